@@ -156,12 +156,12 @@ class ShapeTests(SynchronousTestCase):
         for at in ("2026-11-25T10:00:00Z", "2026-11-25T11:00:00+01:00", "2026-11-25 10:00:00", 1795600800000):
             for more in ([], [b"odd"]):
                 values = [{"at": at, "day": "2026-11-25", "sum": 0.1, "n": 7, "other": 1}, *more]
-                self.assertEqual(table_of(values, columns=columns, odd="skip").to_pylist(), [wanted], at)
+                self.assertEqual(table_of(values, columns=columns, on_invalid="skip").to_pylist(), [wanted], at)
         self.assertEqual(table_of([{"a": 1, "b": 2}], types={"b": str}).to_pylist(), [{"a": 1, "b": "2"}])
         for how in (
             {"types": {"a": "number"}},
             {"types": ["a"]},
-            {"odd": "drop"},
+            {"on_invalid": "drop"},
             {"values": "avro"},
             {"types": {}, "columns": {}},
         ):
@@ -178,8 +178,10 @@ class ShapeTests(SynchronousTestCase):
             values[1234:1234] = odd
             how: dict[str, Any] = {"columns": {"n": "int8", "s": "text"}}
             self.assertIn("offset 1234 of t-3: ", str(self.assertRaises(RecordSchemaMismatch, table_of, values, **how)))
-            self.assertEqual(table_of(values, **how, odd="skip")["n"].to_pylist(), [n % 100 for n in range(3000)])
-            kept = table_of(values, **how, odd="keep")
+            self.assertEqual(
+                table_of(values, **how, on_invalid="skip")["n"].to_pylist(), [n % 100 for n in range(3000)]
+            )
+            kept = table_of(values, **how, on_invalid="keep")
             self.assertEqual(kept["_value"].to_pylist(), [None] * 1234 + odd + [None] * 1766)
             self.assertEqual(kept["_error"].null_count, 3000)
 
@@ -212,7 +214,7 @@ class ShapeTests(SynchronousTestCase):
             b'{"":{"":0},"_offset":[]}',
         ]
         for seed in range(400):
-            table = table_of([good, mutated(random.Random(seed), seeds), good], odd="keep")
+            table = table_of([good, mutated(random.Random(seed), seeds), good], on_invalid="keep")
             table.validate(full=True)
             self.assertEqual((len(table), table.slice(0, 1)), (3, table.slice(2)), seed)
             for form in ("parquet", "csv", "ndjson"):

@@ -47,7 +47,7 @@ class ReaderTests(SynchronousTestCase):
         taken = 0
         for kind in TYPES:
             for first in ("null",) if kind else ("1", "0.5", '"x"', "[0.5]", '{"x":0.5}'):
-                shape = Shape("t", types=kind and {"a": kind}, odd="keep")
+                shape = Shape("t", types=kind and {"a": kind}, on_invalid="keep")
                 shape.find([raw_of([f'{{"a": {first}}}'.encode()])])
                 for source in SOURCES:
                     raw = raw_of([f'{{"a": {source}}}'.encode()])

@@ -69,7 +69,7 @@ class ReadingTests(SynchronousTestCase):
 
     def test_as_a_consumer_sees_it(self) -> None:
         """If this failed, a table would have other records, keys, times or headers than the topic, or than the range."""
-        self.patch(table_reading, "FETCHED", 5000)
+        self.patch(table_reading, "FETCH_BYTES", 5000)
         wanted = sorted(
             (
                 each.partition,

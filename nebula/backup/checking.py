@@ -48,8 +48,8 @@ def whole_batches(place: Place, chunk: ChunkName, lost: Callable[[Gap], object])
                 lost(Gap(behind, header.base_offset, why))
             behind, why = header.end_offset, ""
             yield data[where : where + header.size], header
-    except InvalidBatch as damaged:
-        why = why or f"{chunk.name} is damaged: {damaged}"
+    except InvalidBatch as corrupt:
+        why = why or f"{chunk.name} is damaged: {corrupt}"
     except OSError as error:
         why = f"{chunk.name} cannot be read: {error.strerror or error}"
     if why:

@@ -99,13 +99,13 @@ def catalogs(place: Place) -> list[Catalog]:
     return [catalog_of(place, made) for made in made_at(place)]
 
 
-def readable(place: Place, every: Iterable[str], damaged: list[str]) -> Iterator[Catalog]:
-    """The catalogs of these moments that can be read. `damaged` gets a sentence about each other one."""
+def readable(place: Place, every: Iterable[str], unreadable: list[str]) -> Iterator[Catalog]:
+    """The catalogs of these moments that can be read. `unreadable` gets a sentence about each other one."""
     for made in every:
         try:
             yield catalog_of(place, made)
         except DecodeError as wrong:
-            damaged.append(f"catalogs/{made}.json cannot be read: {wrong}")
+            unreadable.append(f"catalogs/{made}.json cannot be read: {wrong}")
 
 
 def moments(place: Place) -> list[str]:
@@ -445,8 +445,8 @@ def thin_out(place: Place, most: int) -> int:
     """Forget all but the newest catalogs, and the chunks that only those needed. Returns how many files were removed."""
     every, names = made_at(place), place.names()
     needed: dict[tuple[str, int], Offset] = {}
-    damaged: list[str] = []
-    for catalog in readable(place, every[-most:], damaged):
+    unreadable: list[str] = []
+    for catalog in readable(place, every[-most:], unreadable):
         for topic in catalog.topics.values():
             for number, (first, _end) in enumerate(topic.partitions):
                 needed[topic.id, number] = min(first, needed.get((topic.id, number), first))
@@ -457,7 +457,7 @@ def thin_out(place: Place, most: int) -> int:
         for chunk in row
         if key not in needed or chunk.end <= needed[key]
     ]
-    return place.remove(old if damaged else [*old, *unneeded])  # it is unknown which chunks a corrupt catalog needs
+    return place.remove(old if unreadable else [*old, *unneeded])  # it is unknown which chunks a corrupt catalog needs
 
 
 def chosen(place: Place, moment: str | None) -> Catalog:
@@ -469,11 +469,11 @@ def chosen(place: Place, moment: str | None) -> Catalog:
     count = len(every) if moment is None else bisect_right(every, _as_listed(moment.strip(), every) + "~")
     if not count:
         raise BackupFailed(f"there is no backup from {moment} or before; the first is from {every[0]}")
-    damaged: list[str] = []
-    for catalog in readable(place, [every[count - 1]], damaged):
+    unreadable: list[str] = []
+    for catalog in readable(place, [every[count - 1]], unreadable):
         return catalog
     earlier = f". The moment before it is restored with --at {every[count - 2]}" if count > 1 else ""
-    raise BackupFailed(damaged[0] + earlier)
+    raise BackupFailed(unreadable[0] + earlier)
 
 
 def _as_listed(moment: str, every: list[str]) -> str:

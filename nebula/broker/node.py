@@ -93,7 +93,7 @@ class NebulaNode(MultiService):
         """Fires once this node is registered in the cluster's state and a controller leads."""
         self.exit_code = 0
         self._ticks = Repeated(self.clock, self._tick, lambda: self.host.pause)
-        self._looks = Repeated(self.clock, self._look, lambda: self.membership.pause)
+        self._housekeeping_timer = Repeated(self.clock, self._housekeeping, lambda: self.membership.pause)
         self._begun = False
         self._threads: list[StoppableJobRunner] = []
         self.stalls = Stalls()
@@ -198,7 +198,7 @@ class NebulaNode(MultiService):
         self.membership = ClusterMembership(
             self.identity, self.host, self.peers, self.listeners, self.settings, self.clock, self.rng,
             serve=self.calls.serve, joined=lambda cluster: self.gossip.cluster.set_cluster(cluster),
-            caught_up=self._caught_up, look_within=self._looks.call_within,
+            caught_up=self._caught_up, look_within=self._housekeeping_timer.call_within,
         )  # fmt: skip
         self.view = self.membership.view
         self.maintenance = Maintenance(self.view, self.replicas, self.peers)
@@ -360,7 +360,7 @@ class NebulaNode(MultiService):
             self.peers.know(name, host, Ports.of(port).raft)
         self.membership.begin()
         self._ticks.start()
-        self._looks.start()
+        self._housekeeping_timer.start()
         self._beats.start()
         self._notes.start()
 
@@ -385,7 +385,7 @@ class NebulaNode(MultiService):
         self.host.tick(late)
         self.broker.tick()
 
-    def _look(self, _late: float) -> None:
+    def _housekeeping(self, _late: float) -> None:
         self.disk.descriptors.fill_reserve()
         if self.space.tick():
             self.replicas.resume()
@@ -438,7 +438,7 @@ class NebulaNode(MultiService):
             node=self.identity.node, dir=self.settings.data_dir, error=error,
         )  # fmt: skip
         self.exit_code = 5
-        self._looks.stop()  # there may be no controller's replica to look at any more
+        self._housekeeping_timer.stop()  # there may be no controller's replica to look at any more
         self.health.disk_failed()
         self.server.close_all()
         self.peers.stop()
@@ -462,7 +462,7 @@ class NebulaNode(MultiService):
             await self.host.hand_over(self.clock)
             await finish(self.server.connections, self.clock)
         self._ticks.stop()
-        self._looks.stop()
+        self._housekeeping_timer.stop()
         self._beats.stop()
         self._notes.stop()
         for each in self.attached:

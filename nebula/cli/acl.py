@@ -55,7 +55,7 @@ def parse_operations(text: str) -> list[str]:
     return found
 
 
-def parse_thing(kind: str, name: str | None) -> tuple[str, str]:
+def parse_resource(kind: str, name: str | None) -> tuple[str, str]:
     """Parse an ACL's resource type and name. :raises click.UsageError: the type is unknown, or needs a name."""
     known = [word for word in KINDS if word != "any"]
     given, kind = kind, kind.lower().replace("_", "-")
@@ -79,11 +79,11 @@ def row_of(rule: Acl) -> dict[str, Any]:
 
 def _refuse_unseen(what: str, word: str) -> None:
     """A rule that denies something to a name with a letter that nobody sees, or that a word processor put in, denies nothing."""
-    odd = [letter for letter in word if not letter.isprintable()] + [
+    suspicious = [letter for letter in word if not letter.isprintable()] + [
         end for end in word[:1] + word[-1:] if end in CURLY
     ]
-    if odd:
-        letter = unicodedata.name(odd[0], f"U+{ord(odd[0]):04X}").lower()
+    if suspicious:
+        letter = unicodedata.name(suspicious[0], f"U+{ord(suspicious[0]):04X}").lower()
         raise click.UsageError(
             f"The {what} {word!r} has an odd letter ({letter}), so the rule would not hold. Type it anew."
         )
@@ -93,7 +93,7 @@ def parse_rules(
     user: str, operations: str, kind: str, name: str | None, prefix: bool, deny: bool, host: str
 ) -> list[Acl]:
     """A rule for each operation. :raises click.UsageError: there can be none like it."""
-    kind, name = parse_thing(kind, name)
+    kind, name = parse_resource(kind, name)
     for what, word in (("user", user), (kind, name), ("host", host)):
         _refuse_unseen(what, word)
     if kind == "topic" and not TOPIC.fullmatch(name):
@@ -219,7 +219,7 @@ def remove(
         raise click.UsageError("--prefix, --deny and --host need --exact: without it all rules with these words go")
     if exact and not kind:
         raise click.UsageError("--exact needs the operations and the thing, as `nebula acl add` does")
-    what, about = parse_thing(kind, name if exact else name or "*") if kind else ("any", None)
+    what, about = parse_resource(kind, name if exact else name or "*") if kind else ("any", None)
     wanted = [
         AclFilter(principal(user), each, what, about if name or what == "cluster" else None)
         for each in (parse_operations(operations) if operations else ["any"])
@@ -246,7 +246,7 @@ def check(user: str, operation: str, kind: str, name: str | None, host: str, bro
     """May USER do OPERATION to a thing? Says which rule decides. Exits with code 10 if the answer is no."""
     from nebula.cluster.access import acls as rules
 
-    kind, name = parse_thing(kind, name)
+    kind, name = parse_resource(kind, name)
     (deed,) = parse_operations(operation)[:1]
     with connect(brokers) as client:
         found = client.acls(AclFilter(kind=kind, name=name, pattern="match"))

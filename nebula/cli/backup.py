@@ -83,18 +83,18 @@ def list_(place: str, output: str) -> int:
     from nebula.backup.making import moments, readable
     from nebula.backup.places import place_at
 
-    where, damaged = place_at(place), list[str]()
+    where, unreadable = place_at(place), list[str]()
     rows = [
         {
             "moment": each.made, "topics": len(each.topics), "records": each.records, "groups": len(each.groups),
             "users": None if each.users is None else len({user for user, *_rest in each.users}), "complete": not each.incomplete,
         }
-        for each in readable(where, moments(where), damaged)
+        for each in readable(where, moments(where), unreadable)
     ]  # fmt: skip
     show(rows, output)
-    for sentence in damaged:
+    for sentence in unreadable:
         click.echo(sentence, err=True)
-    return int(bool(damaged))
+    return int(bool(unreadable))
 
 
 @click.command()

@@ -31,7 +31,7 @@ USUAL = [("127.0.0.1", 7001), ("127.0.0.1", 7002), ("127.0.0.1", 7003)]
 """Where the nodes of a small cluster on this machine listen. They may belong to different clusters, so they are tried in order."""
 TIMES = {"timeout": 10.0, "delivery_timeout": 10.0, "first_contact": 2.0}
 """Seconds: a person waits, so a command gives up sooner than a program would."""
-HASTE_S = 1.5
+SHORT_TIMEOUT_S = 1.5
 """How long a node is waited for while there are others to ask: longer than a busy one takes."""
 ELECTION_S = 4.0
 """How long a command waits for a leader before it reports that there is none: longer than an election takes."""
@@ -173,7 +173,7 @@ def _reach(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
     for seeds, cluster in _ways(given):
         client = plain(seeds, **{**settings, "first_contact": 0.0})
         with suppress(ClientError):
-            if meet(client, HASTE_S) == cluster or cluster is None:
+            if meet(client, SHORT_TIMEOUT_S) == cluster or cluster is None:
                 if seeds[0] in USUAL[1:] and cluster is None and given == USUAL[:1]:
                     click.echo(f"nobody answers at {DEFAULT}, so this is the cluster at {text_of(seeds[0])}", err=True)
                 return client

@@ -149,7 +149,7 @@ def run(records: int, keep: bool, any_port: bool) -> int:
     try:
         nodes = ProcessCluster(3, base, settings={"CONSOLE": "write"} if keep else None)
         with Breaker(nodes), nodes as cluster:
-            return _tell(cluster, records, keep, time.monotonic() - began)
+            return _run_demo(cluster, records, keep, time.monotonic() - began)
     except ClusterFailed as failed:
         click.echo(f"nebula demo: {failed}", err=True)
         return 1
@@ -165,7 +165,7 @@ def _taken() -> bool:
     return not all(_is_free(port) for i in range(3) for port in Ports.of(PORTS + i))
 
 
-def _tell(cluster: ProcessCluster, records: int, keep: bool, started_s: float) -> int:
+def _run_demo(cluster: ProcessCluster, records: int, keep: bool, started_s: float) -> int:
     click.echo(f"  three nodes ready after {started_s:.2f} s")
     click.echo("  NODE  GOSSIP           RAFT             KAFKA            HTTP                   RSS")
     for name in cluster.names:
@@ -274,7 +274,7 @@ class Counter:
         with NebulaClient(self._brokers) as client:
             for topic in (COUNTED, COUNT):
                 client.create_topic(topic, 1)
-        for work in (self._publish, self._read, self._tell):
+        for work in (self._publish, self._read, self._publish_totals):
             threading.Thread(target=work, daemon=True).start()
 
     def _publish(self) -> None:
@@ -299,13 +299,13 @@ class Counter:
                     self.count.read(int(record.value or 0))
             time.sleep(0.5)
 
-    def _tell(self) -> None:
+    def _publish_totals(self) -> None:
         with NebulaClient(self._brokers, client_id="chaos-count") as client:
             while True:
                 count = self.count
-                told = {"acknowledged": count.acknowledged, "lost": count.lost, "doubled": count.doubled}
+                totals = {"acknowledged": count.acknowledged, "lost": count.lost, "doubled": count.doubled}
                 with suppress(ClientError):
-                    client.publish(COUNT, None, {**told, "silence_ms": round(self._silence_s * 1000)}, timeout=5)
+                    client.publish(COUNT, None, {**totals, "silence_ms": round(self._silence_s * 1000)}, timeout=5)
                 time.sleep(1.0)
 
 

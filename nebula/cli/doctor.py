@@ -37,17 +37,17 @@ SLOW_MS = 500.0
 """A node whose loop stood still for longer is marked."""
 SLOW_SYNC_MS = 50.0
 """Healthy disks sync faster, spinning ones too."""
-LOOKS, BETWEEN_S = 3, 0.5
+CHECK_ROUNDS, BETWEEN_S = 3, 0.5
 """The number of checks and the pause between them. A follower may lag briefly, so a problem counts only if it lasts to
 the final check.
 """
-UNHEARD_LOOKS = 8
+CHECK_ROUNDS_IF_UNREACHABLE = 8
 """The nodes need about three seconds to notice that another one has gone, and to elect leaders in its place."""
 GROUPS = 5
 """The maximum number of groups, and of problems of one kind, that are listed."""
 LASTS_S = 3.0
 """A contradiction of the verdict that lasts this long is not transient."""
-PATIENCE_S = 8.0
+SETTLE_TIMEOUT_S = 8.0
 """After this time, the latest check is accepted. In an unhealthy cluster, each may take seconds."""
 CLOCKS_S, REFUSED_S = 120.0, 3600.0
 """The clock skew between the cluster and this machine at which a warning is given, and at which writes are refused."""
@@ -81,7 +81,7 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
         elif first is None:
             findings = [*examine(client)]
         else:
-            findings = _look(client, first) + upgrading
+            findings = _check_nodes(client, first) + upgrading
     if output == "json":
         click.echo(json.dumps([finding._asdict() for finding in findings], indent=2 if sys.stdout.isatty() else None))
     elif verbose or first is None:
@@ -108,47 +108,49 @@ def _upgrade(levels: dict[str, Any] | None) -> Iterator[Finding]:
     yield Finding("warn", "upgrade", None, text, todo)
 
 
-def _look(client: Any, first: Any) -> list[Finding]:
+def _check_nodes(client: Any, first: Any) -> list[Finding]:
     """Look at the nodes, and ask those that are said to run whether they answer clients, too."""
     addresses = {node.id: (node.host, node.port) for node in client.nodes()}
 
-    def silent(told: Any) -> dict[int, ClientError | None]:
-        up = [node["id"] for node in told["nodes"] if node["state"] == "up" and node["id"] in addresses]
+    def silent(report: Any) -> dict[int, ClientError | None]:
+        up = [node["id"] for node in report["nodes"] if node["state"] == "up" and node["id"] in addresses]
         return dict(zip(up, together(lambda node: contact_error(addresses[node]), up), strict=True))
 
     reasons = silent(first)
-    told = steady(lambda: cluster_report(client), {node for node, why in reasons.items() if why is not None})
-    findings = list(_findings(client, told, addresses, reasons))
+    report = steady(lambda: cluster_report(client), {node for node, why in reasons.items() if why is not None})
+    findings = list(_findings(client, report, addresses, reasons))
     if consistent(findings) is findings:
         return findings
     time.sleep(LASTS_S)
-    told = cluster_report(client)
-    return lasting(findings, list(_findings(client, told, addresses, silent(told))))
+    report = cluster_report(client)
+    return lasting(findings, list(_findings(client, report, addresses, silent(report))))
 
 
-def steady(look: Callable[[], Any], silent: Collection[int] = (), sleep: Callable[[float], object] = time.sleep) -> Any:
-    """Call `look` until its result is stable, and return that.
+def steady(
+    fetch: Callable[[], Any], silent: Collection[int] = (), sleep: Callable[[float], object] = time.sleep
+) -> Any:
+    """Call `fetch` until its result is stable, and return that.
 
     A replica problem must persist: a follower may lag briefly, and an election takes a moment. A node that is reported
     down is accepted immediately. Nodes that are `silent` to clients have probably just failed.
     """
-    told: Any = None
-    until = time.monotonic() + PATIENCE_S
-    for number in range(UNHEARD_LOOKS):
+    report: Any = None
+    until = time.monotonic() + SETTLE_TIMEOUT_S
+    for number in range(CHECK_ROUNDS_IF_UNREACHABLE):
         if number and time.monotonic() > until:
             break
         if number:
             sleep(BETWEEN_S)
-        told = look()
-        if told is None:
+        report = fetch()
+        if report is None:
             break
-        up = {node["id"] for node in told["nodes"] if node["state"] == "up"}
-        status, all_up = told["verdict"]["status"], len(up) == len(told["nodes"])
+        up = {node["id"] for node in report["nodes"] if node["state"] == "up"}
+        status, all_up = report["verdict"]["status"], len(up) == len(report["nodes"])
         if up.isdisjoint(silent) and (status == "ok" or (status == "warn" and not all_up)):
             break
-        if all_up and not silent and number + 1 == LOOKS:
+        if all_up and not silent and number + 1 == CHECK_ROUNDS:
             break
-    return told
+    return report
 
 
 def consistent(findings: list[Finding]) -> list[Finding]:
@@ -197,29 +199,29 @@ def summary(findings: list[Finding]) -> Iterator[str]:
 
 
 def _findings(
-    client: Any, told: Any, addresses: Mapping[int, tuple[str, int]], reasons: Mapping[int, ClientError | None]
+    client: Any, report: Any, addresses: Mapping[int, tuple[str, int]], reasons: Mapping[int, ClientError | None]
 ) -> Iterator[Finding]:
     """The verdict first, then node by node."""
-    verdict, counts, ahead_s = told["verdict"], told["partitions"], told["at"] - time.time()
+    verdict, counts, ahead_s = report["verdict"], report["partitions"], report["at"] - time.time()
     first = Finding(verdict["status"], "cluster", None, verdict["text"], verdict["todo"])
     clock = _clock(ahead_s)
     yield clock._replace(check="cluster") if first.status == "ok" and abs(ahead_s) >= REFUSED_S else first
-    for each in told.get("troubles", ()):
+    for each in report.get("troubles", ()):
         yield Finding(each["status"], each["kind"], None, each["text"], each["todo"])
     yield clock
     text = f"{counted(counts['total'], 'partition')}, {counts['leaderless']} without a leader, {counts['behind']} with replicas behind"
     yield Finding("bad" if counts["leaderless"] else "warn" if counts["behind"] else "ok", "partitions", None, text)
 
     yield from _security(
-        client, [node for node in told["nodes"] if node["state"] == "up" and not reasons.get(node["id"])]
+        client, [node for node in report["nodes"] if node["state"] == "up" and not reasons.get(node["id"])]
     )
-    yield from _groups(client, reporter_id(told) or None)
-    yield from _placement(client, told["nodes"])
+    yield from _groups(client, reporter_id(report) or None)
+    yield from _placement(client, report["nodes"])
 
     def one(node: dict[str, Any]) -> list[Finding]:
         return list(_node(client, node, addresses.get(node["id"]), reasons.get(node["id"])))
 
-    for rows in together(one, told["nodes"]):
+    for rows in together(one, report["nodes"]):
         yield from rows
 
 
@@ -239,10 +241,10 @@ def _clock(ahead_s: float) -> Finding:
 
 def _groups(client: Any, node: int | None) -> Iterator[Finding]:
     """How many groups there are, and what somebody should know of them. It may be over in a moment, so nothing is called bad."""
-    told = client.report(f"groups?sort=-trouble&rows={GROUPS}", node=node) or {}
-    ill = [f"{row['group']}: {row['trouble']}" for row in told.get("rows", ()) if row["trouble"]]
-    if "total" in told:
-        text = "; ".join([counted(told["total"], "group"), *ill]) + (". See `nebula explain GROUP`" if ill else "")
+    report = client.report(f"groups?sort=-trouble&rows={GROUPS}", node=node) or {}
+    ill = [f"{row['group']}: {row['trouble']}" for row in report.get("rows", ()) if row["trouble"]]
+    if "total" in report:
+        text = "; ".join([counted(report["total"], "group"), *ill]) + (". See `nebula explain GROUP`" if ill else "")
         yield Finding("unknown" if ill else "ok", "groups", None, text)
 
 
@@ -289,11 +291,11 @@ def _security(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:
         except ClientError:
             return None
 
-    told = {
+    reports = {
         node["node"]: said for node, said in zip(nodes, together(one, nodes), strict=True) if said and "stage" in said
     }
-    if told:
-        yield how_secured(told)
+    if reports:
+        yield how_secured(reports)
 
 
 def _node(
@@ -368,28 +370,30 @@ CLOSED = 3
 """The stage of a node that speaks only to those with the secret."""
 
 
-def how_secured(told: Mapping[str, Any]) -> Finding:
+def how_secured(reports: Mapping[str, Any]) -> Finding:
     """Describe the cluster's security in one sentence, with the next step.
 
-    :param told: the "security" report of each node that responded.
+    :param reports: the "security" report of each node that responded.
     """
-    having = {name: each for name, each in told.items() if each["stage"]}
+    having = {name: each for name, each in reports.items() if each["stage"]}
     if not having:
-        return _open(told)
-    bare = sorted(told.keys() - having.keys())
+        return _open(reports)
+    bare = sorted(reports.keys() - having.keys())
     if bare:
         text = f"{listed(bare)} {'has' if len(bare) == 1 else 'have'} no secret yet, so the cluster is open still"
         return _warn(text, f"Restart {bare[0]} with --secret-file, and wait until it is ready.")
-    odd = sorted({other for each in having.values() if each["stage"] < CLOSED for other in each["without"]})
-    if odd:
+    unsecured = sorted({other for each in having.values() if each["stage"] < CLOSED for other in each["without"]})
+    if unsecured:
         known = {each["secret"] for each in having.values()}
         if len(known) > 1:
             return _warn(
                 "the nodes have different secrets, so the cluster is open still",
-                f"Give {listed(odd)} the same file, and restart.",
+                f"Give {listed(unsecured)} the same file, and restart.",
             )
-        text = f"the cluster is open still, for {listed(odd)} may have no secret"
-        return _warn(text, f"Start {odd[0]} with --secret-file, or take it off: nebula members remove {odd[0]}.")
+        text = f"the cluster is open still, for {listed(unsecured)} may have no secret"
+        return _warn(
+            text, f"Start {unsecured[0]} with --secret-file, or take it off: nebula members remove {unsecured[0]}."
+        )
     if any(each["stage"] < CLOSED for each in having.values()):
         return _warn("all nodes have the secret, and will insist on it in some seconds", "Wait.")
     if any(each["accepts"] for each in having.values()):
@@ -397,36 +401,36 @@ def how_secured(told: Mapping[str, Any]) -> Finding:
     return _clients(having)
 
 
-def _replaced(told: Mapping[str, Any]) -> Finding:
+def _replaced(reports: Mapping[str, Any]) -> Finding:
     """Several secrets count."""
-    waits = {name: why for each in told.values() for name, why in each["waits"].items()}
+    waits = {name: why for each in reports.values() for name, why in each["waits"].items()}
     if not waits:
         text = "the secret is being replaced by hand, and the old one counts still"
         return _warn(text, "Finish it, or type: nebula secret rotate --yes")
     text = f"the secret is being replaced, and the old one counts still: the nodes wait for {listed(sorted(waits))}"
-    away = sorted(name for name, why in waits.items() if why and name not in told)
+    away = sorted(name for name, why in waits.items() if why and name not in reports)
     return _warn(text, f"Start {away[0]}, or take it off: nebula members remove {away[0]}." if away else "Wait.")
 
 
-def _open(told: Mapping[str, Any]) -> Finding:
-    reached = sorted({each["reached_at"] for each in told.values()} - {""})
+def _open(reports: Mapping[str, Any]) -> Finding:
+    reached = sorted({each["reached_at"] for each in reports.values()} - {""})
     if reached:
         text = f"whoever reaches {reached[0]} can read, change and erase everything (--insecure)"
         return _warn(text, f"To secure the cluster without a stop: {PAGE}")
-    if any(each["guarded"] for each in told.values()):
+    if any(each["guarded"] for each in reports.values()):
         text = "clients log in, and yet everybody on this machine can do everything by the port between nodes"
         return _warn(text, "Restart each node with --secret-file.")
     return Finding("ok", "security", None, "open, on this machine only")
 
 
-def _clients(told: Mapping[str, Any]) -> Finding:
+def _clients(reports: Mapping[str, Any]) -> Finding:
     """The nodes are secured. Are the clients?"""
-    lax = sorted(name for name, each in told.items() if not each["guarded"])
+    lax = sorted(name for name, each in reports.items() if not each["guarded"])
     if not lax:
         return Finding("ok", "security", None, "nodes and clients are secured")
-    bare = sum(told[name]["open_clients"] for name in lax)
+    bare = sum(reports[name]["open_clients"] for name in lax)
     if bare:
-        at = listed(sorted({address for name in lax for address in told[name]["from"]})[:3])
+        at = listed(sorted({address for name in lax for address in reports[name]["from"]})[:3])
         text = f"the nodes are secured. {counted(bare, 'connection')} of clients from {at} {'is' if bare == 1 else 'are'} not"
         return _warn(
             text, f"Give these clients a certificate and a login ({PAGE}), then restart each node with --auth on."

@@ -70,8 +70,8 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> None:
             configs = sorted(client.group_configs(name).values(), key=lambda each: (each.default, each.name))
             show([{"config": each.name, "value": each.value, "set_here": not each.default} for each in configs], output)
             return
-        info, told = client.describe_group(name), client.group_portrait(name)
-    known = {member["member"]: member for member in told["members"]} if told is not None else {}
+        info, portrait = client.describe_group(name), client.group_portrait(name)
+    known = {member["member"]: member for member in portrait["members"]} if portrait is not None else {}
     rows = [
         {
             "member": m.id, "client": m.client_id, "host": m.host.removeprefix("/"), "static": m.instance,
@@ -86,8 +86,11 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> None:
         f"{name}: {info.state}, {epoch}{info.assignor or 'no assignor'}, {counted(len(rows), 'member')}", err=True
     )
     show(rows, output, "no members")
-    if told is not None:
-        for line in (*describe_problems(told, {row["member"]: row["reads"] for row in rows}), *rebalances(told)):
+    if portrait is not None:
+        for line in (
+            *describe_problems(portrait, {row["member"]: row["reads"] for row in rows}),
+            *rebalances(portrait),
+        ):
             click.echo(line, err=True)
 
 

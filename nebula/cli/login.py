@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from nebula.broker.trust.secret import Secret
     from nebula.errors import ClientError
 
-LOOK_S = 5.0
+PROBE_TIMEOUT_S = 5.0
 """Seconds in which a node says whose certificate it has."""
 
 
@@ -48,11 +48,11 @@ def login(secret_file: str, brokers: list[tuple[str, int]]) -> None:
     path = keep(secrets, tuple(map(text_of, brokers[:1] if brokers == USUAL else brokers)), ca)
     contexts.choose(contexts.ADMIN)
     click.echo(f"the commands use {path} from now on", err=True)
-    if trouble := _trouble(secrets, brokers, given):
-        click.echo(f"but the cluster does not let them in now: {trouble}", err=True)
+    if problem := _connection_problem(secrets, brokers, given):
+        click.echo(f"but the cluster does not let them in now: {problem}", err=True)
 
 
-def _trouble(secrets: tuple[Secret, ...], brokers: list[tuple[str, int]], ca: str) -> str:
+def _connection_problem(secrets: tuple[Secret, ...], brokers: list[tuple[str, int]], ca: str) -> str:
     """Why the next command would fail; empty if it would not."""
     from nebula.errors import CertificateRefused
 
@@ -101,7 +101,7 @@ def _refusal(
     trust = trust or ssl.create_default_context(cadata=client_authorities(secrets).decode())
     password = admin_password(secrets[0])
     client = NebulaClient(
-        brokers, ssl_context=trust, user="admin", password=password, timeout=LOOK_S, first_contact=0.0
+        brokers, ssl_context=trust, user="admin", password=password, timeout=PROBE_TIMEOUT_S, first_contact=0.0
     )
     try:
         with client:

@@ -146,15 +146,15 @@ def _batches(files: PartitionFiles, first: int) -> Iterator[dict[str, Any]]:
         _, end, at, header = batch
         if end.offset <= first and not (header.is_marker and end.offset >= first):
             continue
-        told = {}
+        extra = {}
         if ends_transaction(header):
             with suppress(InvalidBatch):  # batches are listed unchecked
-                told["transaction"] = "committed" if read_end(batch_bytes(file, batch)).committed else ABORTED
+                extra["transaction"] = "committed" if read_end(batch_bytes(file, batch)).committed else ABORTED
         yield {
             "base_offset": header.base_offset, "end": str(end), "at": at, "bytes": header.size, "records": header.count,
             "kind": "marker" if header.is_marker else "control" if header.is_control else "data",
             "codec": header.codec, "producer_id": header.producer_id if header.producer_id >= 0 else None,
-            "sequence": header.base_sequence if header.producer_id >= 0 else None, "time": _time(header.max_timestamp), **told,
+            "sequence": header.base_sequence if header.producer_id >= 0 else None, "time": _time(header.max_timestamp), **extra,
         }  # fmt: skip
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from nebula.cli import contexts as kept
-from nebula.cli.cluster import HASTE_S, plain, usual
+from nebula.cli.cluster import SHORT_TIMEOUT_S, plain, usual
 from nebula.cli.replica_moves import members
 
 Complete = Callable[[click.Context, click.Parameter, str], list[str]]
@@ -21,7 +21,7 @@ def _of_cluster(ask: Callable[[Any], Iterable[str]]) -> Complete:
         from nebula.errors import ClientError
 
         try:
-            with plain(context.params.get("brokers") or usual(), timeout=HASTE_S, first_contact=0.0) as client:
+            with plain(context.params.get("brokers") or usual(), timeout=SHORT_TIMEOUT_S, first_contact=0.0) as client:
                 return [name for name in ask(client) if name.startswith(begun)]
         except (ClientError, click.ClickException):
             return []

@@ -97,8 +97,8 @@ class Causes:
             yield self._line(bundle)
 
     def _line(self, bundle: Bundle) -> str:
-        told = bundle.as_change()
-        return f"{clock(told['ts'])}  {told['text']}"
+        change = bundle.as_change()
+        return f"{clock(change['ts'])}  {change['text']}"
 
 
 def clock(moment: float) -> str:
@@ -119,7 +119,7 @@ def follow(client: Any, group: str | None, as_json: bool, sleep: Callable[[float
     place, causes, states, lost = "", Causes(), dict[str, str](), False
     while True:
         try:
-            told = client.report("cluster")
+            report = client.report("cluster")
             news = client.report(f"events?after={quote(place)}")
         except ClientError as failed:
             if not lost:
@@ -130,7 +130,7 @@ def follow(client: Any, group: str | None, as_json: bool, sleep: Callable[[float
         if lost:
             click.echo("the cluster answers again", err=True)
         lost, place = False, news["last_event"]
-        for line in changes(states, told["nodes"]):
+        for line in changes(states, report["nodes"]):
             click.echo(line, err=True)
         for kind, event in news["entries"]:
             if kind == "gap":

@@ -207,7 +207,7 @@ class JsonPublisher(LinePublisher):
         from nebula.errors.client import ClientError
 
         if self._named and self._new:
-            self._make_room(1 + max((row.partition or 0 for row in rows), default=0))
+            self._ensure_partitions(1 + max((row.partition or 0 for row in rows), default=0))
         sent: list[Any] = []
         for row in rows:
             more: dict[str, Any] = {
@@ -228,7 +228,7 @@ class JsonPublisher(LinePublisher):
                     sent[index] = failed
         return sent
 
-    def _make_room(self, partitions: int) -> None:
+    def _ensure_partitions(self, partitions: int) -> None:
         """Give a topic that begins with these records the partitions that they name."""
         from nebula.errors import TopicExists
 
@@ -316,14 +316,14 @@ def _beginning(texts: Iterator[str]) -> tuple[int, list[str], str]:
 
     A line that does not fill its row may be a title. It counts as one only if the names of a record's parts stand below it.
     """
-    above, told = 0, ""
+    above, declared = 0, ""
     ahead: list[str] = []
     filled = 0
     for text in texts:
-        if not ahead and not told and (named := NAMED_SEPARATOR.fullmatch(text)):
-            above, told = above + 1, named[1]
+        if not ahead and not declared and (named := NAMED_SEPARATOR.fullmatch(text)):
+            above, declared = above + 1, named[1]
             continue
-        cells = _cells(text, told or _separator(text))
+        cells = _cells(text, declared or _separator(text))
         if not ahead and not any(cells):
             above += 1
             continue
@@ -331,11 +331,11 @@ def _beginning(texts: Iterator[str]) -> tuple[int, list[str], str]:
         if "value" in cells and (len(ahead) == 1 or len(FIELDS.intersection(cells)) > 1):
             if len(ahead) > 1:
                 click.echo(f"the table begins in line {above + len(ahead)}; what stands above is left out", err=True)
-            return above + len(ahead) - 1, [text], told or _separator(text)
+            return above + len(ahead) - 1, [text], declared or _separator(text)
         filled += any(cells)
         if (len(cells) > 1 and cells[-1]) or filled > TITLE_LINES:
             break
-    return above, ahead, told or _separator(ahead[0] if ahead else "")
+    return above, ahead, declared or _separator(ahead[0] if ahead else "")
 
 
 def _separator(line: str) -> str:

@@ -42,7 +42,7 @@ COMMANDS = {
     "delete": (AT + "delete", "Delete a subject, or one of its versions."),
 }
 ALIASES = {"ls": "list", "add": "register", "create": "register", "get": "show", "describe": "show", "rm": "delete"}
-PATIENCE_S, PAGE = 30.0, 200
+TIMEOUT_S, PAGE = 30.0, 200
 AskRegistry = Callable[..., Any]
 """Takes the method, the path, and the body if there is one."""
 
@@ -98,13 +98,13 @@ def _ask(urls: list[str], context: ssl.SSLContext | None, method: str, path: str
     headers, who = {"content-type": "application/vnd.schemaregistry.v1+json"}, login()
     if who:
         headers["authorization"] = "Basic " + base64.b64encode(f"{who['user']}:{who['password']}".encode()).decode()
-    opener, troubles = build_opener(ProxyHandler({}), NoRedirects, HTTPSHandler(context=context)), []
+    opener, failures = build_opener(ProxyHandler({}), NoRedirects, HTTPSHandler(context=context)), []
     for url in urls:
         request = Request(
             f"{url.rstrip('/')}/{path}", None if body is None else json.dumps(body).encode(), headers, method=method
         )
         try:
-            with opener.open(request, timeout=PATIENCE_S) as answer:
+            with opener.open(request, timeout=TIMEOUT_S) as answer:
                 return json.load(answer)
         except HTTPError as refused:
             text = refused.read(1 << 16).decode("utf-8", "replace").strip()
@@ -115,11 +115,11 @@ def _ask(urls: list[str], context: ssl.SSLContext | None, method: str, path: str
                     text = f"{url} answers {refused.code} with a page, and is no registry. A node has one from Nebula 0.2.0 on."
             raise click.ClickException(f"{RegistryRefusal.code} {printable(text)}") from None
         except (OSError, ValueError, HTTPException) as error:
-            troubles.append(f"{url}: {getattr(error, 'reason', error)}")
+            failures.append(f"{url}: {getattr(error, 'reason', error)}")
             if method == "DELETE" and not isinstance(getattr(error, "reason", None), ConnectionRefusedError):
                 break
     hint = "A node serves HTTP only to its own machine unless listen_http says otherwise; --registry names another address."
-    raise click.ClickException(f"no registry answers ({'; '.join(troubles)}). {hint}")
+    raise click.ClickException(f"no registry answers ({'; '.join(failures)}). {hint}")
 
 
 def _path(subject: str) -> str:
@@ -258,7 +258,7 @@ def decoded_records(
     """
     from nebula.errors import ClientError
 
-    told: set[str] = set()
+    warned: set[str] = set()
     user = login().get("user")
 
     def read(offset: int) -> Iterator[Message]:
@@ -269,7 +269,7 @@ def decoded_records(
                     if not (own_schemas_only and is_foreign):
                         yield each
         else:
-            told.add("unseen")
+            warned.add("unseen")
 
     def decoded(record: Message, part: str) -> bytes | None:
         data: bytes | None = getattr(record, part)
@@ -280,11 +280,11 @@ def decoded_records(
                 return decoded_json(schema, framed[1]).encode("utf-8", "backslashreplace")
             if framed is not None and part == "value" and (why := decoder.why_foreign(framed[0], subject)):
                 raise UndecodableValue(why)
-            if framed is not None and part == "value" and "unseen" in told and user:
+            if framed is not None and part == "value" and "unseen" in warned and user:
                 raise UndecodableValue(UNSEEN.format(user=user))
         except (UndecodableValue, RegistryRefusal, ClientError, RecursionError) as error:
-            if type(error).__name__ not in told:
-                told.add(type(error).__name__)
+            if type(error).__name__ not in warned:
+                warned.add(type(error).__name__)
                 click.echo(f"the {part} at offset {record.offset} is not decoded: {printable(error)}", err=True)
         return data
 

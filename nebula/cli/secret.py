@@ -63,7 +63,7 @@ def certificate(brokers: Any) -> None:
 
 NEXT = "secret.next"
 """The file with the new secret, beside the contexts."""
-PATIENCE_S = 40.0
+ROTATION_TIMEOUT_S = 40.0
 """How long to wait for the rotation. It takes a few seconds, unless a node is down."""
 PAUSE_S, MAX_PAUSE_S = 0.3, 4.0
 """Between two looks. It grows while nobody answers."""
@@ -130,16 +130,16 @@ def _order(client: Any, path: str, expelled: int | None) -> Secret:
     """Order it of one node. Returned is the new secret. :raises ClientError: no node takes the order."""
     from nebula.broker.trust.secret import successor
 
-    told = _standing(client, expelled, REPORT_TIMEOUT_S) or _standing(client, expelled, TIMES["timeout"])
-    if not told:
+    reports = _standing(client, expelled, REPORT_TIMEOUT_S) or _standing(client, expelled, TIMES["timeout"])
+    if not reports:
         raise click.ClickException("no node answers that could do it")
-    known, begun = _names(told), _begun(path)
+    known, begun = _names(reports), _begun(path)
     goes_on = begun is not None and begun.name in known and (len(known) > 1 or not expelled)  # a node may come back
-    new = begun if begun is not None and goes_on else successor(said["number"] for said in told.values())
+    new = begun if begun is not None and goes_on else successor(said["number"] for said in reports.values())
     contexts.write(path, new.reveal() + "\n")
-    if not goes_on and any(said["first_login"] for said in told.values()):
+    if not goes_on and any(said["first_login"] for said in reports.values()):
         _expect(new)
-    client.order(next(iter(told)), f"rotate/{expelled or ''}", new.reveal())
+    client.order(next(iter(reports)), f"rotate/{expelled or ''}", new.reveal())
     return new
 
 
@@ -155,24 +155,24 @@ def _standing(client: Any, expelled: int | None, timeout: float) -> dict[int, An
     return {node.id: said for node, said in zip(nodes, together(one, nodes), strict=True) if said}
 
 
-def _names(told: Mapping[int, Any]) -> set[str]:
+def _names(reports: Mapping[int, Any]) -> set[str]:
     """All secrets that count anywhere."""
-    return {name for said in told.values() for name in (said["secret"], *said["accepts"])}
+    return {name for said in reports.values() for name in (said["secret"], *said["accepts"])}
 
 
 def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
     """Wait until all nodes have one secret. :raises click.ClickException: it takes too long."""
-    until, pause, missing = time.monotonic() + PATIENCE_S, PAUSE_S, ""
+    until, pause, missing = time.monotonic() + ROTATION_TIMEOUT_S, PAUSE_S, ""
     while time.monotonic() < until:
         time.sleep(pause)
         try:
             with connect(brokers) as client:
-                told = _standing(client, expelled, REPORT_TIMEOUT_S)
-                waits = {name: why for said in told.values() for name, why in said["waits"].items()}
-                if not waits and _names(told) == {new.name}:
+                reports = _standing(client, expelled, REPORT_TIMEOUT_S)
+                waits = {name: why for said in reports.values() for name, why in said["waits"].items()}
+                if not waits and _names(reports) == {new.name}:
                     return
-                if told and new.name not in _names(told):
-                    _again(client, new, expelled, told)
+                if reports and new.name not in _names(reports):
+                    _again(client, new, expelled, reports)
             missing = ", ".join(f"{name} ({why})" if why else name for name, why in sorted(waits.items()))
             pause = PAUSE_S
         except ClientError as error:  # perhaps a login too early or too late: who fails too often is made to wait
@@ -183,13 +183,13 @@ def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
     )
 
 
-def _again(client: Any, new: Secret, expelled: int | None, told: Mapping[int, Any]) -> None:
+def _again(client: Any, new: Secret, expelled: int | None, reports: Mapping[int, Any]) -> None:
     """Repeat the order, because the node that had it failed before passing it on.
 
     :raises click.ClickException: someone else has replaced the secret.
     """
-    if max(said["number"] for said in told.values()) >= new.number:
+    if max(said["number"] for said in reports.values()) >= new.number:
         raise click.ClickException(
             "somebody else replaces the secret at the same time. When that is done, type nebula login with the secret of a node"
         )
-    client.order(next(iter(told)), f"rotate/{expelled or ''}", new.reveal())
+    client.order(next(iter(reports)), f"rotate/{expelled or ''}", new.reveal())

@@ -57,7 +57,7 @@ ROWS = 100_000
     help="What the values are. text and bytes give the one column _value.",
 )  # fmt: skip
 @click.option(
-    "--on-invalid", "--odd", "odd", type=click.Choice(["error", "skip", "keep"]), default="error", show_default=True,
+    "--on-invalid", "--odd", "on_invalid", type=click.Choice(["error", "skip", "keep"]), default="error", show_default=True,
     help="How to handle a record that does not fit the columns. keep: it gets the columns _value and _error.",
 )  # fmt: skip
 @click.option(
@@ -76,7 +76,7 @@ def sql(
     output: str,
     types: tuple[str, ...],
     values: str,
-    odd: str,
+    on_invalid: str,
     thorough: bool,
     escape_formulas: bool,
     yes: bool,
@@ -99,7 +99,7 @@ def sql(
     if not all("=" in each for each in types):
         raise click.UsageError("--type takes FIELD=TYPE, such as at=timestamp")
     how = {
-        "since": parse_start(since), "until": parse_start(until, "--until"), "values": values, "odd": odd,
+        "since": parse_start(since), "until": parse_start(until, "--until"), "values": values, "on_invalid": on_invalid,
         "types": dict(each.rsplit("=", 1) for each in types) or None,
     }  # fmt: skip
     need("duckdb")

@@ -28,7 +28,7 @@ def token() -> None:
     """Let new nodes join a secured cluster. With a token a node gets the cluster's secret by itself."""
 
 
-def told(client: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
+def security_reports(client: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
     """The nodes that answer, and what each says of its security."""
     for node in client.nodes():
         try:
@@ -46,7 +46,7 @@ def create(brokers: Any) -> None:
     from nebula.broker.trust.token import JoinToken
 
     with connect(brokers) as client:
-        nodes = list(told(client))
+        nodes = list(security_reports(client))
         authorities = {said["authority"] for _node, said in nodes}
         if len(authorities) != 1 or None in authorities:
             raise click.ClickException(
@@ -76,7 +76,7 @@ def create(brokers: Any) -> None:
 def list_(brokers: Any, output: str) -> None:
     """List the tokens that are valid. The tokens themselves are shown only when they are made."""
     with connect(brokers) as client:
-        found = {row["id"]: row["left_s"] for _node, said in told(client) for row in said["tokens"]}
+        found = {row["id"]: row["left_s"] for _node, said in security_reports(client) for row in said["tokens"]}
     rows = [{"token": number, "minutes_left": -(-left // 60)} for number, left in found.items()]
     show(rows, output, "no tokens; `nebula token create` makes one")
 
@@ -88,7 +88,7 @@ def revoke(number: str, brokers: Any) -> None:
     """Make TOKEN invalid: the whole token, or its eight letters in `nebula token list`. Nodes that have joined with it stay."""
     number = number.split(".")[2] if number.count(".") == 3 else number
     with connect(brokers) as client:
-        knowing = [node for node, said in told(client) if number in {row["id"] for row in said["tokens"]}]
+        knowing = [node for node, said in security_reports(client) if number in {row["id"] for row in said["tokens"]}]
         for node in knowing:
             client.order(node.id, f"revoke/{number}")
     if not knowing:

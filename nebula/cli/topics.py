@@ -76,7 +76,7 @@ def create(name: str, partitions: int | None, replicas: int | None, configs: tup
 def list_(internal: bool, brokers: Any, output: str) -> None:
     """List the topics: how many records and bytes they hold, how many records a second come, and how old the last one is."""
     with connect(brokers) as client:
-        more = _told(client)
+        more = _topic_reports(client)
         topics = client.describe_topics(internal=internal, offsets=False)
         unknown = [each.name for each in topics if more.get(each.name, {}).get("records") is None]
         counted_here = {each.name: each for each in client.describe_topics(unknown)} if unknown else {}
@@ -86,7 +86,7 @@ def list_(internal: bool, brokers: Any, output: str) -> None:
     show(rows, output, "no topics yet; create one with `nebula topic create NAME`, or publish to it")
 
 
-def _told(client: Any) -> dict[str, dict[str, Any]]:
+def _topic_reports(client: Any) -> dict[str, dict[str, Any]]:
     """The nodes' report on all topics, by name, with `ago`: the seconds since the last record. Empty if it is unavailable."""
     at, rows = fetch_report_rows(client, "topics?internal=1")
     return {

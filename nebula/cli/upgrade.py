@@ -24,11 +24,11 @@ def upgrade_levels(client: Any) -> dict[str, Any] | None:
 
     def ask(node: int | None) -> dict[str, Any] | None:
         try:
-            told = client.report("levels", node=node, timeout=REPORT_TIMEOUT_S)
+            report = client.report("levels", node=node, timeout=REPORT_TIMEOUT_S)
         except ClientError:
             return None
         # The first release responds with an error, and a node that is not registered yet does not know the cluster's level.
-        return told if told is not None and told.get("id") else None
+        return report if report is not None and report.get("id") else None
 
     levels = ask(None) or next(filter(None, together(ask, [node.id for node in client.nodes()])), None)
     if levels is None:
@@ -68,6 +68,6 @@ def upgrade(yes: bool, brokers: Any) -> int:
             return 0
         if yes:
             client.order(levels["id"], "finalize", str(after))
-    told = f"the cluster from level {before} to {after}. No node can go back to an older release"
-    click.echo(f"finalized {told} now" if yes else f"would finalize {told} then; add --yes to do it", err=True)
+    question = f"the cluster from level {before} to {after}. No node can go back to an older release"
+    click.echo(f"finalized {question} now" if yes else f"would finalize {question} then; add --yes to do it", err=True)
     return 0

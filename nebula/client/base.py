@@ -54,7 +54,7 @@ T = TypeVar("T")
 RecordsT = TypeVar("RecordsT")
 FutureT = TypeVar("FutureT")
 BlockT = TypeVar("BlockT")
-HASTE_S = 1.0
+ABORT_TIMEOUT_S = 1.0
 """Seconds to wait for the cluster when a block exits after Ctrl-C, or a client's block exits after any exception."""
 
 
@@ -334,7 +334,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         await self._host.shut(timeout)
 
     async def _exit(self, failed: BaseException | None) -> None:
-        await self._host.shut(None if failed is None else HASTE_S)
+        await self._host.shut(None if failed is None else ABORT_TIMEOUT_S)
 
     # Tables.
 
@@ -367,7 +367,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         :param odd: the former name of `on_invalid`.
         :raises nebula.errors.RecordSchemaMismatch: a record does not fit; the error names the first one.
         """
-        shape = {"values": values, "types": types, "columns": columns, "odd": _policy(on_invalid, odd)}
+        shape = {"values": values, "types": types, "columns": columns, "on_invalid": _policy(on_invalid, odd)}
         return await (await self._table(topic, since, until, partitions, timeout, shape))._whole()
 
     @call
@@ -391,10 +391,10 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         :param thorough: find fields and types in all records, which are then read twice, and not only in the first and last ones. Where
             invalid records are no error, this is always done, unless `columns` are stated: a valid record must not look invalid.
         """
-        shape = {"values": values, "types": types, "columns": columns, "odd": _policy(on_invalid, odd)}
+        shape = {"values": values, "types": types, "columns": columns, "on_invalid": _policy(on_invalid, odd)}
         batches = await self._table(topic, since, until, partitions, timeout, shape)
-        if thorough or (shape["odd"] != "error" and columns is None):
-            await batches._look_at_all(keep=False)
+        if thorough or (shape["on_invalid"] != "error" and columns is None):
+            await batches._scan_all(keep=False)
         return batches
 
     async def _table(
@@ -496,7 +496,9 @@ class TransactionSteps:
                 if reader is not None:
                     reader.leave_transaction()
 
-        patience = self._timeout + spare if failed is None else ABORT_S if isinstance(failed, Exception) else HASTE_S
+        patience = (
+            self._timeout + spare if failed is None else ABORT_S if isinstance(failed, Exception) else ABORT_TIMEOUT_S
+        )
         try:
             if self._host.live is not self._host:
                 raise MadeBeforeFork("the parent process ends the transaction")

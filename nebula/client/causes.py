@@ -16,7 +16,14 @@ from nebula.errors.client import (
     Unreachable,
 )
 
-NO_WAY = {errno.ENETUNREACH, errno.EHOSTUNREACH, errno.ENETDOWN, errno.EHOSTDOWN, errno.EADDRNOTAVAIL, errno.EACCES}
+UNREACHABLE_ERRNOS = {
+    errno.ENETUNREACH,
+    errno.EHOSTUNREACH,
+    errno.ENETDOWN,
+    errno.EHOSTDOWN,
+    errno.EADDRNOTAVAIL,
+    errno.EACCES,
+}
 
 
 def cause(error: BaseException, address: Address, handshake: bool = False) -> ClientError:
@@ -37,6 +44,6 @@ def cause(error: BaseException, address: Address, handshake: bool = False) -> Cl
         return ConnectionRefused(f"nothing listens on {address}")
     if number == errno.ETIMEDOUT or "TimeoutError" in kinds:
         return ConnectTimeout(f"{address} did not answer")
-    if number in NO_WAY:
+    if number in UNREACHABLE_ERRNOS:
         return Unreachable(f"{address}: {error}")
     return ConnectionLost(f"the connection to {address} broke ({error or type(error).__name__})")

@@ -416,9 +416,9 @@ class ReactorLink:
         if ITCPTransport.providedBy(transport):
             transport.setTcpNoDelay(True)
         # Not from within this call: a connection may be made before `connect` has returned.
-        self._turns.reactor.callLater(0, self._tell_opened)
+        self._turns.reactor.callLater(0, self._notify_opened)
 
-    def _tell_opened(self) -> None:
+    def _notify_opened(self) -> None:
         if self._receiver is not None:
             self._turns.update_clock()
             self._receiver.opened()

@@ -38,7 +38,7 @@ T = TypeVar("T")
 log = logging.getLogger("nebula.client")
 MAX_SLEEP_S = 60.0
 """The maximum duration of one wait in the selector."""
-LAST_WORD = 1.0
+OUTCOME_GRACE_S = 1.0
 """Seconds that a caller waits after its timeout to learn the outcome from the core."""
 
 
@@ -155,7 +155,7 @@ class IOThread:
         if not self._thread.is_alive():
             raise ClientClosed()
         self.submit(stop, False)
-        if done.acquire(timeout=LAST_WORD) and not isinstance(cell[0].error, CancelledByCaller):
+        if done.acquire(timeout=OUTCOME_GRACE_S) and not isinstance(cell[0].error, CancelledByCaller):
             return cell[0].value()
         raise GaveUp(f"no answer within {timeout:g} s")
 

@@ -176,10 +176,10 @@ class ClientSession(ClientHost):
         self._unheard.append(error)
         if len(self._unheard) == 1:
             try:
-                told = self.thread.submit(self._report_soon)
+                submitted = self.thread.submit(self._report_soon)
             except MadeBeforeFork:
-                told = False
-            if not told:
+                submitted = False
+            if not submitted:
                 self.report()
 
     def _report_soon(self) -> None:
@@ -243,7 +243,7 @@ _open: dict[ClientSession, None] = {}
 _paused: list[ClientSession] = []
 """The sessions that a fork has paused between loop iterations."""
 
-_guarded = False
+_handlers_installed = False
 """Whether this process was asked to finish when it is stopped."""
 
 
@@ -332,10 +332,10 @@ def _left(sessions: Iterable[ClientSession]) -> int:
 
 def finish_when_stopped() -> None:
     """From now on, a signal that ends the process has its clients send what they have and leave their groups first."""
-    global _guarded
-    if _guarded or threading.current_thread() is not threading.main_thread():
+    global _handlers_installed
+    if _handlers_installed or threading.current_thread() is not threading.main_thread():
         return  # only the main thread may ask for signals
-    _guarded = True
+    _handlers_installed = True
     for name in SIGNALS:
         number = getattr(signal, name, None)
         if number is not None and signal.getsignal(number) is signal.SIG_DFL:

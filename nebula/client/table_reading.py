@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("nebula.client")
 Spans = dict[TopicPartition, tuple[Offset, Offset]]
 """Of each partition, the first offset to read and the end."""
-FETCHED, GLANCED = 4 << 20, 64 << 10
+FETCH_BYTES, SAMPLE_FETCH_BYTES = 4 << 20, 64 << 10
 """The size of a normal fetch, and of a fetch for the sample."""
 SAMPLED, SAMPLED_PARTITIONS = 200, 16
 """The sample has so many records from the beginning and from the end of so many partitions: fields come and go with time."""
@@ -70,7 +70,7 @@ class TableBatches:
         sample = []
         for place, (first, end) in list(looked_at.items())[:: max(1, len(looked_at) // SAMPLED_PARTITIONS)]:
             for begin in {first: None, max(first, end - SAMPLED): None}:
-                async for raw in self._raw({place: (begin, end)}, GLANCED):
+                async for raw in self._raw({place: (begin, end)}, SAMPLE_FETCH_BYTES):
                     sample.append(raw.slice(0, SAMPLED))
                     break
         if self._shape.may_name_schemas(sample):
@@ -135,7 +135,7 @@ class TableBatches:
 
         return registered
 
-    async def _raw(self, spans: Spans, size: int = FETCHED) -> AsyncIterator[pa.RecordBatch]:
+    async def _raw(self, spans: Spans, size: int = FETCH_BYTES) -> AsyncIterator[pa.RecordBatch]:
         """Yield the stored records, partition by partition. The next fetch is in flight while the caller processes one."""
         for place, (at, end) in spans.items():
             coming = None
@@ -156,7 +156,9 @@ class TableBatches:
                 while piece is not None:
                     (raw, at), piece = piece, await self._host.work(partial(next, pieces, None))
                     coming = (
-                        await self._asked(place, at, size) if piece is None and at < end and size == FETCHED else None
+                        await self._asked(place, at, size)
+                        if piece is None and at < end and size == FETCH_BYTES
+                        else None
                     )
                     if len(raw):
                         yield raw
@@ -178,7 +180,7 @@ class TableBatches:
 
         return await self._host.run(wait, self._timeout)
 
-    async def _look_at_all(self, keep: bool) -> list[pa.Table] | None:
+    async def _scan_all(self, keep: bool) -> list[pa.Table] | None:
         """Widen the types until they hold all records. With `keep`, returns the tables if that was not needed and none was refused."""
         kept: list[pa.Table] | None = [] if keep else None
         self._shape.skipped = 0
@@ -192,11 +194,11 @@ class TableBatches:
 
     async def _whole(self) -> pa.Table:
         """All as one table. It is read twice only if the sample did not show all types."""
-        tables = await self._look_at_all(keep=True)
+        tables = await self._scan_all(keep=True)
         if tables is None:
             return pa.Table.from_batches([batch async for batch in self], self.schema)
         self._log_notices()
-        self._tell_skipped()
+        self._warn_skipped()
         return pa.concat_tables(tables) if tables else self.schema.empty_table()
 
     async def __aiter__(self) -> AsyncIterator[pa.RecordBatch]:
@@ -210,13 +212,13 @@ class TableBatches:
         except ClientError as failed:
             self.failure = failed
             raise
-        self._tell_skipped()
+        self._warn_skipped()
 
     def _log_notices(self) -> None:
         for notice in self._new_notices():
             log.warning(notice)
 
-    def _tell_skipped(self) -> None:
+    def _warn_skipped(self) -> None:
         if self._shape.skipped:
             log.warning(f"{counted(self._shape.skipped, 'invalid record')} of {self._topic} left out")
 

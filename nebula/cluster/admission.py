@@ -182,7 +182,7 @@ class TimestampRefused(RecordsRefused):
     code = "NEB-1007"
 
 
-def looks_at_records(rules: Admission, header: Header, now_ms: int) -> bool:
+def inspects_records(rules: Admission, header: Header, now_ms: int) -> bool:
     """Whether each record of the batch must be inspected, which takes 2 µs per record."""
     if rules.compacted or rules.append_time:
         return rules.compacted
@@ -202,7 +202,7 @@ def validated(rules: Admission, place: str, batch: memoryview, header: Header, n
         if rules.compacted:
             _check(place, batch, header, now_ms, None)
         return _stamped(batch, header, header.attributes & ~OWN | LOG_APPEND_TIME, now_ms)
-    if not looks_at_records(rules, header, now_ms):
+    if not inspects_records(rules, header, now_ms):
         return header
     bounds = now_ms - rules.before_ms, now_ms + rules.after_ms
     largest = _check(place, batch, header, now_ms, bounds, keys=rules.compacted)

@@ -10,8 +10,8 @@ from nebula.errors.words import counted
 
 TIMES = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 SIZES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30}
-TIMES_TOLD = "ms, s, m (minutes), h, d or w, as in 90m or 3d. Without a unit it is in milliseconds"
-SIZES_TOLD = "k, m, g or t, as in 10m (1k is 1024 bytes). Without a unit it is in bytes"
+TIME_UNITS_HELP = "ms, s, m (minutes), h, d or w, as in 90m or 3d. Without a unit it is in milliseconds"
+SIZE_UNITS_HELP = "k, m, g or t, as in 10m (1k is 1024 bytes). Without a unit it is in bytes"
 WORDS = {
     ".ms": {"day": TIMES["d"], "hour": TIMES["h"], "minute": TIMES["m"], "second": TIMES["s"]},
     ".bytes": {"GiB": SIZES["g"], "MiB": SIZES["m"], "KiB": SIZES["k"]},
@@ -26,8 +26,8 @@ def plain_number(name: str, value: str) -> str:
     :raises BadConfig: the value is no number, or has a unit that is unknown or may mean two things.
     """
     if name.endswith(".ms"):
-        return str(_counted(name, value, TIMES, TIMES_TOLD))
-    return str(_counted(name, value, SIZES, SIZES_TOLD)) if name.endswith(".bytes") else value
+        return str(_counted(name, value, TIMES, TIME_UNITS_HELP))
+    return str(_counted(name, value, SIZES, SIZE_UNITS_HELP)) if name.endswith(".bytes") else value
 
 
 def plain_rate(name: str, value: str) -> float:
@@ -42,19 +42,19 @@ def plain_rate(name: str, value: str) -> float:
     except ValueError:
         pass
     if name.endswith("byte_rate"):
-        return _counted(name, value, SIZES, SIZES_TOLD)
+        return _counted(name, value, SIZES, SIZE_UNITS_HELP)
     hint = (
         f"{value.replace('.', '')} or {value.rstrip('0').rstrip('.')}" if thousands else "a number, such as 50 or 0.5"
     )
     raise BadConfig(f"{name}={value}: write {hint}")
 
 
-def _counted(name: str, value: str, units: Mapping[str, int], told: str) -> int:
+def _counted(name: str, value: str, units: Mapping[str, int], units_help: str) -> int:
     """A whole number with or without a unit. Small and capital letters are the same, but for M: in a time it may mean months."""
     found = re.fullmatch(r"([+-]?\d[\d_]*)\s*([A-Za-z]*)", value.strip())
     unit = found[2] if found else ""
     if found is None or (unit and unit.lower() not in units) or (unit == "M" and units is TIMES):
-        raise BadConfig(f"{name}={value}: write a whole number, or one with a unit: {told}")
+        raise BadConfig(f"{name}={value}: write a whole number, or one with a unit: {units_help}")
     return int(found[1]) * units.get(unit.lower(), 1)
 
 

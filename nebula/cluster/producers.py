@@ -33,7 +33,7 @@ FORMAT = b"\x01"
 MAX_BYTES = 8 << 20
 """Memory for the producers of one partition: enough for 30,000 that write all the time, or 43,000 that wrote once. A snapshot
 of them has at most 4 MB, which are copied in two milliseconds. Above the limit the longest silent producers are forgotten."""
-ROOM = MAX_BYTES // 8
+EVICTION_BYTES = MAX_BYTES // 8
 """Bytes freed at once when the memory is full. Freeing less would cost a full scan for every new producer."""
 NO_SEQUENCE = -1
 """The last sequence number of a producer that has written nothing in its epoch: it begins at 0."""
@@ -235,7 +235,7 @@ class ProducerState:
         """`rows` has grown by so many bytes: forget the longest silent producers if it is too large now."""
         self.size += by
         if self.size > MAX_BYTES:
-            self.forget(most=MAX_BYTES - ROOM)
+            self.forget(most=MAX_BYTES - EVICTION_BYTES)
 
     def forget(self, before: Offset = 0, most: int = MAX_BYTES) -> None:
         """Forget the producers whose last batch ends at `before` or earlier, and the longest silent ones until `most` bytes remain.

@@ -47,7 +47,7 @@ from nebula.levels import FIRST, FOURTH, NEWEST, SECOND, THIRD, Level
 from nebula.model import DecodeError, GroupID, NodeName, Voter
 from nebula.ports import Ports
 
-PARTITIONS_A_PART = 500
+PARTITIONS_PER_PART = 500
 SNAPSHOT_VERSIONS = range(1, 3)
 """Version 2 names the finalized level, which is the third at least. Releases that do not know it refuse the snapshot."""
 MAX_ID_BLOCK = 1_000_000
@@ -414,7 +414,7 @@ class ClusterState:
     def encoded_parts(self) -> Iterator[bytes]:
         """The snapshot in parts, each of which takes some milliseconds. It has the state as it was when the first was taken."""
         topics = [topic for _name, topic in sorted(self.topics.topics.items())]
-        many = len(self.topics.by_group) > PARTITIONS_A_PART and self.level > FIRST
+        many = len(self.topics.by_group) > PARTITIONS_PER_PART and self.level > FIRST
         state = {
             "version": SNAPSHOT_VERSIONS[self.level >= THIRD],
             "level": self.level,
@@ -443,7 +443,7 @@ class ClusterState:
         yield from (b"{", b'"access":')  # two parts, so that the users get a reactor turn of their own
         yield _json(access) + b"," + before[1:] + key
         pieces = _topic_pieces(topics)
-        while part := b"".join(islice(pieces, PARTITIONS_A_PART)):
+        while part := b"".join(islice(pieces, PARTITIONS_PER_PART)):
             yield part
         yield behind
 

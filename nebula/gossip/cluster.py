@@ -154,7 +154,9 @@ class GossipCluster:
         """
         encode_meta(meta)
         if dict(meta) != dict(self._me.member.meta):
-            self._say(replace(self._me, member=replace(self._me.member, meta=dict(meta)), number=self._me.number + 1))
+            self._announce(
+                replace(self._me, member=replace(self._me.member, meta=dict(meta)), number=self._me.number + 1)
+            )
 
     def set_cluster(self, name: str) -> None:
         """This node founded or joined the cluster `name`.
@@ -171,7 +173,7 @@ class GossipCluster:
         self._news.clear()
         self._probes.clear()
         self._seed_names.clear()
-        self._say(self._me)
+        self._announce(self._me)
         for member in known[:GREETED_AT_ONCE]:
             self._ping(Purpose.JOIN, member.name, member.address)
 
@@ -180,7 +182,7 @@ class GossipCluster:
         if self._left:
             return
         self._now = now
-        self._say(Claim(self._me.member, Status.LEFT, self._me.number))
+        self._announce(Claim(self._me.member, Status.LEFT, self._me.number))
         for entry in self._pick(GREETED_AT_ONCE):
             self._send(DatagramKind.GOSSIP, entry.member.address, claims=[encode_claim(self._me)])
 
@@ -188,7 +190,7 @@ class GossipCluster:
     def _left(self) -> bool:
         return self._me.status is Status.LEFT
 
-    def _say(self, claim: Claim) -> None:
+    def _announce(self, claim: Claim) -> None:
         self._me = claim
         self._news.put(claim)
 
@@ -504,7 +506,7 @@ class GossipCluster:
             return
         if claim.status is not Status.ALIVE and claim.number == me.number:
             self.health.worse()
-        self._say(replace(me, number=claim.number + 1))
+        self._announce(replace(me, number=claim.number + 1))
 
 
 class Broadcasts:
@@ -745,7 +747,7 @@ class Table:
         return entry.live and not was
 
     def _learn(self, claim: Claim, now: float) -> bool:
-        if claim.status in (Status.DEAD, Status.LEFT) or not self._has_room():
+        if claim.status in (Status.DEAD, Status.LEFT) or not self._has_capacity():
             return False
         entry = KnownMember(claim.member, Status.ALIVE, claim.number, now)
         self._entries[claim.member.name] = entry
@@ -753,7 +755,7 @@ class Table:
         self._stand(entry, claim, now)
         return True
 
-    def _has_room(self) -> bool:
+    def _has_capacity(self) -> bool:
         if len(self._entries) < self._most:
             return True
         gone = [entry for entry in self._entries.values() if not entry.live]

@@ -43,7 +43,7 @@ MAX_CLAIMS = 255
 QUESTION_SIZE = 192
 """Pings are padded to this size. A response without claims is shorter, so answering an unverified sender cannot amplify traffic."""
 
-REMEMBERED = 256
+CACHE_SIZE = 256
 """Claims, and those of so many datagrams: where nothing changes, members say the same again and again."""
 
 _NUMBERS = struct.Struct(">QQQ")
@@ -86,7 +86,7 @@ def encode(message: Datagram) -> bytes:
     ))  # fmt: skip
 
 
-@lru_cache(REMEMBERED)
+@lru_cache(CACHE_SIZE)
 def encode_claim(claim: Claim) -> bytes:
     m = claim.member
     meta = encode_meta(m.meta)
@@ -170,7 +170,7 @@ class _Reader:
         return layout.unpack_from(self._data, self._at - layout.size)
 
 
-@lru_cache(REMEMBERED)
+@lru_cache(CACHE_SIZE)
 def _claims(data: bytes) -> tuple[Claim, ...]:
     """Parse the end of a datagram: the claims, followed by padding."""
     return _Reader(data, 0).claims()

@@ -291,7 +291,7 @@ WINDOW = 4 << 20
 """Bytes in flight to one follower; a follower further behind is fed from disk at the pace of its acknowledgements."""
 PROBE_BEATS = 3
 """Heartbeats between a probe and the next."""
-SLOWEST = 5
+MAX_BACKOFF_DOUBLINGS = 5
 """How often that pause doubles at most: then it is 10 s with the usual heartbeat."""
 
 
@@ -389,7 +389,7 @@ class Progress:
         """
         stuck = now - self.moved
         if self.probing and self.waiting:
-            if self.heard > self.moved and stuck > PROBE_BEATS * heartbeat * 2 ** min(self.vain, SLOWEST):
+            if self.heard > self.moved and stuck > PROBE_BEATS * heartbeat * 2 ** min(self.vain, MAX_BACKOFF_DOUBLINGS):
                 self.asking, self.vain = not self.vain, self.vain + self.installing
                 self.waiting = self.installing = False
         elif self.unacked and stuck > timeout:

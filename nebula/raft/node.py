@@ -38,7 +38,7 @@ from nebula.records.batch import read_header, stamp
 from nebula.records.compaction import is_filler, rest
 from nebula.records.entries import DATA, MARKER, VOTERS, Entry, Run, StartRecord
 
-LEAP = 1 << 24
+MAX_TERM_JUMP = 1 << 24
 """The maximum number of terms by which a peer may be ahead: half a year of one election per second. A faulty peer might
 send the largest term that a batch can hold, and a group that adopted it could never elect a leader again.
 """
@@ -297,7 +297,7 @@ class RaftNode:
 
     def follow(self, leader: Voter, term: Term, commit: Position, start: Offset) -> None:
         """Take up what the leader reports for many groups in one message. Unlike a heartbeat it is not answered."""
-        if term < self.term or term - self.term > LEAP or (term == self.term and self.lead is not None):
+        if term < self.term or term - self.term > MAX_TERM_JUMP or (term == self.term and self.lead is not None):
             return
         if term > self.term:
             self.become_follower(term, leader)
@@ -396,7 +396,7 @@ class RaftNode:
     def step(self, sender: Voter, message: RaftMessage) -> None:
         """Handle a peer's message. A newer term is taken up first; messages of older terms are answered or ignored (§5.1)."""
         if message.term > self.term:
-            if message.term - self.term > LEAP:
+            if message.term - self.term > MAX_TERM_JUMP:
                 return
             if not isinstance(message, (m.PreVote, m.PreVoteReply)):
                 led_by = sender if isinstance(message, (m.Append, m.Heartbeat, m.Install)) else None

@@ -111,10 +111,12 @@ class RegistryRequest(NamedTuple):
 class RegistryCall:
     """One request. The store may change whenever it waits for `parse`: then its `records` must not be written."""
 
-    def __init__(self, store: SchemaStore, parse: Parse, rights: TopicPermissions, request: RegistryRequest) -> None:
+    def __init__(
+        self, store: SchemaStore, parse: Parse, permissions: TopicPermissions, request: RegistryRequest
+    ) -> None:
         self._store = store
         self._parse = parse
-        self._rights = rights
+        self._permissions = permissions
         self._request = request
         self._name, self._arguments, self._named_context = request.route()
         self._context = self._named_context or DEFAULT
@@ -193,11 +195,11 @@ class RegistryCall:
     # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def _need(self, operation: str, subject: str) -> None:
-        if not self._rights.may(operation, topic_of(subject)):
-            raise RegistryRefusal(40301, self._rights.denied(operation, topic_of(subject)))
+        if not self._permissions.may(operation, topic_of(subject)):
+            raise RegistryRefusal(40301, self._permissions.denied(operation, topic_of(subject)))
 
     def _sees(self, subject: str) -> bool:
-        return self._rights.may("DESCRIBE", topic_of(subject))
+        return self._permissions.may("DESCRIBE", topic_of(subject))
 
     def _readable(self, subject: str, *versions: SchemaVersion | None) -> None:
         """:raises RegistryRefusal: the caller may read neither the subject nor a schema that needs one of these versions."""
@@ -211,12 +213,14 @@ class RegistryCall:
 
     # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _told(self, found: SchemaVersion, *left_out: str) -> dict[str, Any]:
+    async def _version_response(self, found: SchemaVersion, *left_out: str) -> dict[str, Any]:
         """A version as a response has it, in the format that the request asks for."""
-        told = {name: each for name, each in _response(found).items() if name not in left_out}
+        response = {name: each for name, each in _response(found).items() if name not in left_out}
         if (found.kind, self._asked("format")) in (("PROTOBUF", "serialized"), ("AVRO", "resolved")):
-            told["schema"] = await self._parse(self._asked("format"), self._store.text(found.subject, found.content))
-        return told
+            response["schema"] = await self._parse(
+                self._asked("format"), self._store.text(found.subject, found.content)
+            )
+        return response
 
     def _all(self, subject: str, deleted: bool) -> list[SchemaVersion]:
         found = self._store.versions(subject, deleted)
@@ -303,7 +307,7 @@ class RegistryCall:
         asked = self._subject(self._asked("subject"))
         visible = [each for each in versions if self._sees(each.subject)]
         found = min(visible or versions, key=lambda each: (each.subject != asked, each.deleted))
-        return await self._told(found, "id", *(() if visible else ("subject", "version", "ts", "deleted")))
+        return await self._version_response(found, "id", *(() if visible else ("subject", "version", "ts", "deleted")))
 
     async def _text_by_id(self, said: str) -> Any:
         return (await self._by_id(said))["schema"]
@@ -324,7 +328,7 @@ class RegistryCall:
         return self._page(each.version for each in self._shown(found))
 
     async def _version(self, said: str, version: str) -> Any:
-        return await self._told(self._read_one(said, version))
+        return await self._version_response(self._read_one(said, version))
 
     async def _text(self, said: str, version: str) -> Any:
         return (await self._version(said, version))["schema"]
@@ -337,7 +341,7 @@ class RegistryCall:
         wanted = dict(zip(self._request.query.get("key", ()), self._request.query.get("value", ()), strict=False))
         for each in reversed(self._all(self._subject(said, "DESCRIBE"), self._flag("deleted"))):
             if all(property_of(each.content, name) == value for name, value in wanted.items()):
-                return await self._told(each)
+                return await self._version_response(each)
         raise RegistryRefusal(40403, "Schema not found")
 
     async def _contexts(self) -> Any:
@@ -376,7 +380,9 @@ class RegistryCall:
                     raise
         return content, None
 
-    async def _troubles(self, subject: str, content: dict[str, Any], earlier: list[SchemaVersion]) -> list[str]:
+    async def _incompatibilities(
+        self, subject: str, content: dict[str, Any], earlier: list[SchemaVersion]
+    ) -> list[str]:
         """Why a schema may not follow these versions."""
         config = self._setting("CONFIG", subject)
         level, group = str(config["compatibilityLevel"]), config.get("compatibilityGroup")
@@ -426,7 +432,7 @@ class RegistryCall:
                     raise
                 continue
             if same is not None:
-                return await self._told(same)
+                return await self._version_response(same)
         raise RegistryRefusal(40403, "Schema not found")
 
     async def _check(self, said: str, version: str = "") -> Any:
@@ -442,7 +448,7 @@ class RegistryCall:
         try:
             if same is None:
                 await self._validate(subject, content | {"schema": sent["schema"]})
-            found = await self._troubles(subject, content, earlier)
+            found = await self._incompatibilities(subject, content, earlier)
         except RegistryRefusal as refused:
             if refused.number != 42201:
                 raise
@@ -472,14 +478,14 @@ class RegistryCall:
         subject = self._subject(said, "WRITE")
         body = self._to_register(subject)
         number, version = (_given(body, name) for name in ("id", "version"))
-        self._room(subject)
+        self._check_subject_name(subject)
         sent = self._content(subject, body)
         config = self._setting("CONFIG", subject)
         if not number and any(config.get(name) for name, kind in CONFIGS.items() if kind is dict):
             sent = with_version(self._completed(subject, sent), None)
         content, same = await self._spelt(subject, sent)
         if same is not None and number in (0, same.id) and version in (0, same.version):
-            return await self._told(same, "subject", "ts", "deleted")
+            return await self._version_response(same, "subject", "ts", "deleted")
         importing, context = self._writable(subject) == "IMPORT", context_of(subject)[0]
         if importing != bool(number):
             raise RegistryRefusal(42205, f"Subject {subject} is not in {'import' if number else 'read-write'} mode")
@@ -488,7 +494,7 @@ class RegistryCall:
             content = self._next_version(subject, content, version, following)
             if same is None:
                 await self._validate(subject, content | {"schema": sent["schema"]})
-            if found := await self._troubles(subject, content, self._store.versions(subject)):
+            if found := await self._incompatibilities(subject, content, self._store.versions(subject)):
                 text = f'Schema being registered is incompatible with an earlier schema for subject "{subject}"'
                 raise RegistryRefusal(409, f"{text}, details: [{', '.join(found)}]")
         # Earlier releases and other registries may have stored the text as it was sent.
@@ -502,7 +508,7 @@ class RegistryCall:
             number = number or self._store.last_ids.get(context, 0) + 1
             new = SchemaVersion(subject, version or following, number, guid_of(content), False, content)
         self._add(new)
-        return await self._told(new, "subject", "ts", "deleted")
+        return await self._version_response(new, "subject", "ts", "deleted")
 
     def _next_version(self, subject: str, content: dict[str, Any], named: int, following: int) -> dict[str, Any]:
         """A schema with the metadata of the subject's version `following`. :param named: the version in the request, or 0."""
@@ -526,12 +532,12 @@ class RegistryCall:
             if each.deleted and each.id == new.id and each.version < new.version and not store.referring([each]):
                 self.records.append(store.record("SCHEMA", each.subject, None, each.version))
 
-    def _room(self, subject: str) -> None:
+    def _check_subject_name(self, subject: str) -> None:
         """:raises RegistryRefusal: nothing can be kept under this name."""
         context, name = context_of(subject)
-        odd = not subject.isprintable() or len(subject) > MAX_SUBJECT_LENGTH or name in ("__GLOBAL", "__EMPTY")
+        invalid = not subject.isprintable() or len(subject) > MAX_SUBJECT_LENGTH or name in ("__GLOBAL", "__EMPTY")
         reserved = (not name and self._name == "register") or (name and subject.startswith(GLOBAL))
-        if odd or reserved or not re.fullmatch(r"\.[\w.-]*", context):
+        if invalid or reserved or not re.fullmatch(r"\.[\w.-]*", context):
             raise RegistryRefusal(
                 42208, f"The specified subject '{subject[:MAX_SUBJECT_LENGTH]}' is not a valid subject."
             )
@@ -679,7 +685,7 @@ class RegistryCall:
             for name, value in body.items()
             if name not in ("compatibilityLevel", *RECORD_KEYS) and (value or name in CONFIGS)
         }
-        self._room(subject)
+        self._check_subject_name(subject)
         self._writable(subject)
         config = self._store.settings.get(("CONFIG", subject), {"subject": subject} if subject else {}) | {
             "compatibilityLevel" if name == "compatibility" else name: value for name, value in changes.items()
@@ -694,7 +700,7 @@ class RegistryCall:
         subject, mode = self._subject(said, "ALTER_CONFIGS"), str(self._body().get("mode")).upper()
         if mode not in MODES:
             raise RegistryRefusal(42204, f"Invalid mode. Valid values are {', '.join(MODES)}")
-        self._room(subject)
+        self._check_subject_name(subject)
         if mode == "IMPORT":
             self._need("ALTER_CONFIGS", "")  # who chooses ids can use up all of them
         if mode == "IMPORT" and self._setting("MODE", subject)["mode"] != mode and not self._flag("force"):

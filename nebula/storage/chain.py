@@ -125,8 +125,8 @@ class Chain:
             return self.active
         try:
             return self._sealed.get(self.rows[number])
-        except CorruptLog as damage:
-            self.report_corruption(str(damage))
+        except CorruptLog as corruption:
+            self.report_corruption(str(corruption))
 
     def locate(self, number: int, place: Position) -> tuple[int, FoundBatch | None]:
         """Where the batch behind `place` begins in its segment's file. If `place` is inside a filler, also returns that filler."""

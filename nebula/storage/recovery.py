@@ -138,7 +138,7 @@ class Recovery:
             self._from_scratch()
         yield from self._extend()
         yield from self._follow()
-        self._judge()
+        self._check_end()
         self._cut()
         if self.quarantine is None:
             if quarantined:
@@ -293,7 +293,7 @@ class Recovery:
 
     # ── judging and cutting ─────────────────────────────────────────────────────────────────────────────────────────
 
-    def _judge(self) -> None:
+    def _check_end(self) -> None:
         if self.end < self._start.position:
             self._drop_all()
         if self._known is not None and self.end < self._known:

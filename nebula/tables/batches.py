@@ -53,8 +53,8 @@ def raw_rows(
             if len(plain) >= PIECE:
                 yield _of_plain(plain, place, first, end), behind
                 plain = bytearray()
-    except InvalidBatch as damaged:
-        raise CorruptRecords(f"the batch at offset {max(first, behind)} of {place}: {damaged}") from damaged
+    except InvalidBatch as corrupt:
+        raise CorruptRecords(f"the batch at offset {max(first, behind)} of {place}: {corrupt}") from corrupt
     if behind >= 0:
         yield _of_plain(plain, place, first, end), behind
 
@@ -79,10 +79,10 @@ def _of_plain(plain: bytearray, place: TopicPartition, first: Offset, end: Offse
             some = [record for record in read_records(plain, at) if first <= record.offset < end]
             if any(not -(1 << 63) <= record.timestamp < 1 << 63 for record in some):
                 raise InvalidBatch("a time beyond 64 bits")
-        except InvalidBatch as damaged:
+        except InvalidBatch as corrupt:
             raise CorruptRecords(
-                f"offsets {header.base_offset} to {header.end_offset - 1} of {place}: {damaged}"
-            ) from damaged
+                f"offsets {header.base_offset} to {header.end_offset - 1} of {place}: {corrupt}"
+            ) from corrupt
         rows += some
     return pa.record_batch(
         [[place.partition] * len(rows), *(zip(*rows, strict=True) if rows else [[]] * 5)], schema=RAW

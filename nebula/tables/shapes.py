@@ -29,7 +29,7 @@ from nebula.tables.writing import NANOSECONDS
 
 Registered = Callable[[int | str | None, str], ParsedSchema | None]
 """Finds the schema of an id or guid, or without one the newest. It also gets the subject."""
-VALUES, ODD = ("auto", "json", "schema", "text", "bytes"), ("error", "skip", "keep")
+VALUES, INVALID_POLICIES = ("auto", "json", "schema", "text", "bytes"), ("error", "skip", "keep")
 TEXT, BYTES, WHOLE, REAL, TRUTH, TIME = (
     pa.string(),
     pa.binary(),
@@ -90,12 +90,15 @@ class Shape:
         values: str | Callable[[bytes], Any] = "auto",
         types: Mapping[str, Any] | None = None,
         columns: Mapping[str, Any] | pa.Schema | None = None,
-        odd: str = "error",
+        on_invalid: str = "error",
         registered: Registered | None = None,
         threads: bool = True,
     ) -> None:
         """`NebulaClient.table` explains the arguments. :param threads: JSON is read on all cores. :raises InvalidArgument: one is wrong."""
-        for name, chosen, known in (("values", "auto" if callable(values) else values, VALUES), ("odd", odd, ODD)):
+        for name, chosen, known in (
+            ("values", "auto" if callable(values) else values, VALUES),
+            ("on_invalid", on_invalid, INVALID_POLICIES),
+        ):
             if chosen not in known:
                 raise InvalidArgument(f"{name} is {chosen!r}; it should be one of {', '.join(known)}")
         if types is not None and columns is not None:
@@ -109,7 +112,7 @@ class Shape:
         self._max_decimal_digits = 76
         if self._stated and values in ("text", "bytes"):
             raise InvalidArgument(f"with values={values!r} there are no fields: leave out their types")
-        self._topic, self._odd, self.registered, self._threads = topic, odd, registered, threads
+        self._topic, self._on_invalid, self.registered, self._threads = topic, on_invalid, registered, threads
         self._asked, self._values = values, values
         self._finds = columns is None
         self._found: dict[str, Any] = {}
@@ -229,7 +232,7 @@ class Shape:
                 newest = DeclaredKinds().fields(self._newest.definition, None)
                 kinds = {renamed.get(name, name): each for name, each in kinds.items()}
                 kinds |= {name: newest[name] for name in defaults}
-            self._make_room(kinds)
+            self._check_column_count(kinds)
             if message is not None:
                 self._protobuf_times |= {name for name, kind in kinds.items() if _has_times(kind)}
             for name, kind in kinds.items():
@@ -254,7 +257,7 @@ class Shape:
             own[name] = field.type
         if not self._fielded:
             own["_value"] = self._plain["value"]
-        if self._odd == "keep":
+        if self._on_invalid == "keep":
             own |= {"_value": own.get("_value", BYTES), "_error": TEXT}
         self.schema = pa.schema(own)
 
@@ -300,12 +303,12 @@ class Shape:
             if not fixed and self._plain[part] == TEXT and _as_text(column) is None:
                 self._plain[part] = BYTES
                 self._settle()
-        odd: dict[int, str] = {}
-        parts = self._parts(raw, 0, odd, True) if self._fielded else []
+        invalid: dict[int, str] = {}
+        parts = self._parts(raw, 0, invalid, True) if self._fielded else []
         if self.schema != before:
             return None
         try:
-            return self._joined(raw, parts, odd)
+            return self._joined(raw, parts, invalid)
         except RecordSchemaMismatch:
             return None
 
@@ -313,11 +316,11 @@ class Shape:
 
     def rows(self, raw: pa.RecordBatch) -> pa.Table:
         """Records as a table with `schema`. :raises RecordSchemaMismatch: one does not fit, and should neither be skipped nor kept."""
-        odd: dict[int, str] = {}
-        return self._joined(raw, self._parts(raw, 0, odd, False) if self._fielded else [], odd)
+        invalid: dict[int, str] = {}
+        return self._joined(raw, self._parts(raw, 0, invalid, False) if self._fielded else [], invalid)
 
-    def _parts(self, raw: pa.RecordBatch, at: int, odd: dict[int, str], widen: bool) -> list[pa.Table]:
-        """Decode the fields of the records starting at row `at`. `odd` collects the reason for each invalid row."""
+    def _parts(self, raw: pa.RecordBatch, at: int, invalid: dict[int, str], widen: bool) -> list[pa.Table]:
+        """Decode the fields of the records starting at row `at`. `invalid` collects the reason for each invalid row."""
         if not len(raw):
             return []
         if self._values == "json":
@@ -330,9 +333,9 @@ class Shape:
                 step = max(FEW, -(-len(raw) // PARTS))
                 starts = range(0, len(raw), step)
                 return [
-                    part for start in starts for part in self._parts(raw.slice(start, step), at + start, odd, widen)
+                    part for start in starts for part in self._parts(raw.slice(start, step), at + start, invalid, widen)
                 ]
-        return [self._read_by_python(raw, at, odd, widen)]
+        return [self._read_by_python(raw, at, invalid, widen)]
 
     def _note_large_ints(self, table: pa.Table) -> None:
         """Remember the fields that could not become float64 if a later record has a fraction."""
@@ -348,13 +351,13 @@ class Shape:
                     if name in found and (moment := nanoseconds(found[name])) % NANOSECONDS[unit]:
                         self._stated[name] = pa.timestamp("ns" if moment % NANOSECONDS["us"] else "us", "UTC")
 
-    def _read_by_python(self, raw: pa.RecordBatch, at: int, odd: dict[int, str], widen: bool) -> pa.Table:
+    def _read_by_python(self, raw: pa.RecordBatch, at: int, invalid: dict[int, str], widen: bool) -> pa.Table:
         objects: list[dict[str, Any]] = []
         for row, (value, headers) in enumerate(zip(raw["value"].to_pylist(), _headers(raw), strict=True), at):
             try:
                 found = {} if value is None else self._decoded(value, headers, widen and self._finds)
             except UNREADABLE as wrong:
-                found, odd[row] = {}, _why(wrong)
+                found, invalid[row] = {}, _why(wrong)
             objects.append(found)
         if widen:
             self._refine_time_units(objects)
@@ -364,8 +367,8 @@ class Shape:
             try:
                 objects[row] = fit(found)
             except UNREADABLE as wrong:
-                objects[row], odd[at + row] = {}, _why(wrong)
-        return pa.Table.from_struct_array(_array(objects, pa.struct(self._fields), at, odd))
+                objects[row], invalid[at + row] = {}, _why(wrong)
+        return pa.Table.from_struct_array(_array(objects, pa.struct(self._fields), at, invalid))
 
     def _decoded(self, value: bytes, headers: Sequence[tuple[str, bytes | None]], widen: bool) -> dict[str, Any]:
         declared: Container[str] = ()
@@ -402,69 +405,75 @@ class Shape:
             return TEXT if path in self._far_times else _wider(kind, FOUND[NanosecondTime])
         return kind
 
-    def _make_room(self, found: dict[str, Any]) -> None:
+    def _check_column_count(self, found: dict[str, Any]) -> None:
         if len(self._found) + len(found) > MAX_COLUMNS and len(self._found.keys() | found.keys()) > MAX_COLUMNS:
             raise ValueError(
                 f"with its fields the table would have more than {MAX_COLUMNS} columns; state those you need"
             )
 
     def _learn(self, found: dict[str, Any]) -> None:
-        self._make_room(found)
+        self._check_column_count(found)
         for name, value in found.items():
             if name not in self._found:
                 name.encode()  # JSON can spell half a letter
             self._found[name] = None if name in self._stated else _merged(self._found.get(name), value, MAX_DEPTH)
 
-    def _joined(self, raw: pa.RecordBatch, parts: list[pa.Table], odd: dict[int, str]) -> pa.Table:
+    def _joined(self, raw: pa.RecordBatch, parts: list[pa.Table], invalid: dict[int, str]) -> pa.Table:
         """Join the records' own columns with the decoded fields, and apply the policy for invalid records."""
         times = raw["time"]
         if len(raw) and pc.min(times).as_py() < 0:
             times = pc.if_else(pc.equal(times, -1), None, times)
-        made = [raw["partition"], raw["offset"], times.view(TIME), self._keys(raw, odd), self._header_lists(raw, odd)]
+        made = [
+            raw["partition"],
+            raw["offset"],
+            times.view(TIME),
+            self._keys(raw, invalid),
+            self._header_lists(raw, invalid),
+        ]
         if self._fielded:
             made += pa.concat_tables(parts).columns if parts else self._fields.empty_table().columns
         else:
-            made.append(self._plain_column(raw["value"], "value", odd))
-        if odd and self._odd == "error":
-            row = min(odd)
+            made.append(self._plain_column(raw["value"], "value", invalid))
+        if invalid and self._on_invalid == "error":
+            row = min(invalid)
             raise RecordSchemaMismatch(
-                f"offset {raw['offset'][row]} of {self._topic}-{raw['partition'][row]}: {odd[row]}"
+                f"offset {raw['offset'][row]} of {self._topic}-{raw['partition'][row]}: {invalid[row]}"
             )
-        errors = pa.array([odd.get(row) for row in range(len(raw))], TEXT) if odd else pa.nulls(len(raw), TEXT)
-        if self._odd == "keep":
+        errors = pa.array([invalid.get(row) for row in range(len(raw))], TEXT) if invalid else pa.nulls(len(raw), TEXT)
+        if self._on_invalid == "keep":
             made += [pc.if_else(errors.is_valid(), raw["value"], None), errors][not self._fielded :]
         table = pa.Table.from_arrays(made, schema=self.schema)
-        if odd and self._odd == "skip":
-            self.skipped += len(odd)
+        if invalid and self._on_invalid == "skip":
+            self.skipped += len(invalid)
             return table.filter(errors.is_null())
         return table
 
-    def _plain_column(self, column: pa.Array, part: str, odd: dict[int, str]) -> pa.Array:
+    def _plain_column(self, column: pa.Array, part: str, invalid: dict[int, str]) -> pa.Array:
         """Bytes as they are, or as text."""
         if self._plain[part] == BYTES:
             return column
         if (text := _as_text(column)) is not None:
             return text
-        return _array(column.to_pylist(), TEXT, 0, odd, f"its {part} is no text, unlike those that were looked at")
+        return _array(column.to_pylist(), TEXT, 0, invalid, f"its {part} is no text, unlike those that were looked at")
 
-    def _keys(self, raw: pa.RecordBatch, odd: dict[int, str]) -> pa.Array:
+    def _keys(self, raw: pa.RecordBatch, invalid: dict[int, str]) -> pa.Array:
         if not self._keys_have_schemas or self.registered is None:
-            return self._plain_column(raw["key"], "key", odd)
+            return self._plain_column(raw["key"], "key", invalid)
         keys: list[str | None] = []
         for row, (key, headers) in enumerate(zip(raw["key"].to_pylist(), _headers(raw), strict=True)):
             try:
                 keys.append(None if key is None else as_cell_text(self._by_schema(key, "key", headers)[0]))
             except UNREADABLE as wrong:
                 keys.append(None)
-                odd[row] = _why(wrong)
-        return _array(keys, TEXT, 0, odd)
+                invalid[row] = _why(wrong)
+        return _array(keys, TEXT, 0, invalid)
 
-    def _header_lists(self, raw: pa.RecordBatch, odd: dict[int, str]) -> pa.Array:
+    def _header_lists(self, raw: pa.RecordBatch, invalid: dict[int, str]) -> pa.Array:
         wanted = self.schema.field("_headers").type
         try:
             return raw["headers"].cast(wanted)
         except pa.ArrowInvalid:
-            return _array(_headers(raw), wanted, 0, odd, "a header is no text, unlike those that were looked at")
+            return _array(_headers(raw), wanted, 0, invalid, "a header is no text, unlike those that were looked at")
 
 
 def _headers(raw: pa.RecordBatch) -> list[list[tuple[str, bytes | None]]]:
@@ -487,17 +496,17 @@ def _as_text(column: pa.Array) -> pa.Array | None:
         return None
 
 
-def _array(objects: list[Any], kind: pa.DataType, at: int, odd: dict[int, str], why: str = "") -> pa.Array:
-    """Objects as a column, with null for those that Arrow refuses. `odd` collects their rows, counted from `at`."""
+def _array(objects: list[Any], kind: pa.DataType, at: int, invalid: dict[int, str], why: str = "") -> pa.Array:
+    """Objects as a column, with null for those that Arrow refuses. `invalid` collects their rows, counted from `at`."""
     try:
         return pa.array(objects, kind)
     except UNREADABLE as wrong:
         if len(objects) == 1:
-            odd.setdefault(at, why or _why(wrong))
+            invalid.setdefault(at, why or _why(wrong))
             return pa.nulls(1, kind)
     half = len(objects) // 2
     return pa.concat_arrays(
-        [_array(objects[:half], kind, at, odd, why), _array(objects[half:], kind, at + half, odd, why)]
+        [_array(objects[:half], kind, at, invalid, why), _array(objects[half:], kind, at + half, invalid, why)]
     )
 
 

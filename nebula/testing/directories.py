@@ -14,7 +14,7 @@ from nebula.platforms import try_lock
 PREFIX = "nebula-"
 OWNER = "owner"
 """A file in each directory, locked as long as a process of the cluster lives."""
-ABREAST = 16
+MAX_CONCURRENT_REMOVALS = 16
 """Folders that are removed at a time: on a busy disk each file waits for the file system's journal, and a cluster may have 100,000."""
 _owners: dict[str, int] = {}
 """Descriptors of the locked files, by directory."""
@@ -46,7 +46,10 @@ def remove_directory(directory: str) -> None:
 
 def _remove(directory: str) -> None:
     innermost = [path for path, folders, _files in os.walk(directory) if not folders]
-    with suppress(RuntimeError), ThreadPoolExecutor(ABREAST) as pool:  # a process that ends begins no more threads
+    with (
+        suppress(RuntimeError),
+        ThreadPoolExecutor(MAX_CONCURRENT_REMOVALS) as pool,
+    ):  # a process that ends begins no more threads
         for path in innermost:
             pool.submit(shutil.rmtree, path, ignore_errors=True)
     shutil.rmtree(directory, ignore_errors=True)

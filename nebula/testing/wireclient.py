@@ -29,9 +29,9 @@ class WireClient:
             self._socket = tls.wrap_socket(self._socket, server_hostname=address[0])
         self._serial = 0
         if login is not None:
-            self._log_in(*login)
+            self._authenticate(*login)
 
-    def _log_in(self, user: str, password: str) -> None:
+    def _authenticate(self, user: str, password: str) -> None:
         from scramp import ScramClient
 
         scram = ScramClient(["SCRAM-SHA-256"], user, password)

@@ -281,7 +281,7 @@ class WorkerProcess:
         """Fires when the worker has come so far, with this process or a later one."""
         done: Deferred[None] = Deferred()
         self._waiting.append((stage, done))
-        self._tell()
+        self._notify_waiters()
         return done
 
     async def stop(self) -> None:
@@ -299,14 +299,14 @@ class WorkerProcess:
 
     def _heard(self, state: str) -> None:
         """Handle a state notification from the worker, in the format of sd_notify(3)."""
-        self._look_after()
+        self._restart_watchdog()
         self._reach(WorkerStage.BEGUN)
         if state == "READY=1":
             self._reach(WorkerStage.READY)
         elif state == CAUGHT_UP:
             self._reach(WorkerStage.CAUGHT_UP)
 
-    def _look_after(self) -> None:
+    def _restart_watchdog(self) -> None:
         """Restart the worker's watchdog timer."""
         if self._watch is not None and self._watch.active():
             self._watch.cancel()
@@ -324,9 +324,9 @@ class WorkerProcess:
     def _reach(self, stage: WorkerStage) -> None:
         if stage not in self._reached:
             self._reached.add(stage)
-            self._tell()
+            self._notify_waiters()
 
-    def _tell(self) -> None:
+    def _notify_waiters(self) -> None:
         waiting, self._waiting = self._waiting, []
         for stage, done in waiting:
             if stage in self._reached:

@@ -53,9 +53,9 @@ class CaughtUpNotice:
     def ready(self) -> None:
         """The node is registered: from now on its replicas catch up."""
         if not self._stopping:
-            self._missing().addCallback(self._told)
+            self._missing().addCallback(self._on_readiness)
 
-    def _told(self, missing: list[str]) -> None:
+    def _on_readiness(self, missing: list[str]) -> None:
         if not missing:
             self._say(CAUGHT_UP)
         elif not self._stopping:

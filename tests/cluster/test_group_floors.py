@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from nebula.cluster.groups import Committed, Group
-from nebula.cluster.groups.offsets import Floor, Floors, floors, handfuls
+from nebula.cluster.groups.offsets import Floor, Floors, floors, group_chunks
 from tests.cluster.group_story import Story
 
 
@@ -58,7 +58,7 @@ class HandfulTests(Story):
             group.offsets.keep({("t", index): Committed(size, -1, "", 0) for index in range(size)})
         found: Floors = {}
         counts = []
-        for some in handfuls(groups, 5):
+        for some in group_chunks(groups, 5):
             counts.append([len(group.offsets) for group in some])
             floors(some, 0, before=found)
         self.assertEqual(counts, [[3, 0], [9], [1, 1]])

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups import Cause, GroupError, JoinRequest, JoinResult, RebalanceLog
 from nebula.cluster.groups.classic.member import topics_of
-from nebula.cluster.groups.rebalances import NOTES, OF_ONE_GROUP, REMEMBERED
+from nebula.cluster.groups.rebalances import MAX_REBALANCES, NOTES, OF_ONE_GROUP
 from nebula.wire import errors
 from tests.cluster.group_story import Story
 from tests.cluster.outcomes import asked, code, codes, refusal
@@ -240,17 +240,17 @@ class MemoryTests(SynchronousTestCase):
     def test_bounded(self) -> None:
         """Broken: a bad night fills the memory."""
         log = RebalanceLog()
-        for count in range(REMEMBERED + 10):
+        for count in range(MAX_REBALANCES + 10):
             log.begin(f"g{count}", 1, 1, Cause.OTHER, "c", float(count))
         self.assertEqual([row.group for row in log.newest(limit=10_000)][-1], "g10")
-        self.assertEqual(len(log.newest(limit=10_000)), REMEMBERED)
+        self.assertEqual(len(log.newest(limit=10_000)), MAX_REBALANCES)
         self.assertEqual(log.begin("g", 1, 1, Cause.OTHER, "x" * 10_000, 0.0).text, "x" * 300)
 
     def test_a_noisy_group_leaves_room(self) -> None:
         """Broken: one group that rebalances all the time hides why another one did."""
         log = RebalanceLog()
         log.begin("quiet", 1, 1, Cause.SESSION, "member c-7 silent for 10.2 s", 0.0)
-        for count in range(REMEMBERED + 10):
+        for count in range(MAX_REBALANCES + 10):
             log.begin("noisy", count, 1, Cause.OTHER, "c", float(count))
         self.assertEqual(log.newest("quiet")[0].text, "member c-7 silent for 10.2 s")
         self.assertEqual(len(log.newest("noisy", 1000)), OF_ONE_GROUP)

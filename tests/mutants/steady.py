@@ -62,7 +62,7 @@ STEADY = (
            SteadyGroups._on_resigned, "(replica.term, replica.leader) != (term, leader)", "replica.leader != leader",
            _by("LeaderFaultTests.test_a_late_resignation")),
     Mutant("a follower that wakes alone does not ask its steady leader",
-           SteadyGroups._is_lonely, "replica.group != CONTROLLER", "False",
+           SteadyGroups._is_leader_silent, "replica.group != CONTROLLER", "False",
            _by("FollowerFaultTests.test_followers_that_wake_alone")),
     Mutant("steady followers do not ask a leader that is back",
            Dormancy._greet_some, "self.steady.ask_leaders(followers)", "pass",

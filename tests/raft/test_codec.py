@@ -12,7 +12,7 @@ from nebula.levels import FIRST
 from nebula.model import TERMS, DecodeError, Position, Voter
 from nebula.raft import codec
 from nebula.raft import messages as m
-from nebula.raft.node import LEAP
+from nebula.raft.node import MAX_TERM_JUMP
 from nebula.records.entries import Run, StartRecord
 from tests.raft.test_paper import N2, node
 
@@ -59,8 +59,8 @@ class CodecTests(SynchronousTestCase):
             raft.step(N2, replace(message, term=last, **({"granted": False} if hasattr(message, "granted") else {})))
             raft.follow(N2, last, Position(0, 0), 0)
             self.assertEqual((raft.term, raft.leader), (4, None), message)
-        raft.step(N2, m.Heartbeat(4 + LEAP, Position(0, 0), 1))  # it was away for very long
-        self.assertEqual((raft.term, raft.leader), (4 + LEAP, N2))
+        raft.step(N2, m.Heartbeat(4 + MAX_TERM_JUMP, Position(0, 0), 1))  # it was away for very long
+        self.assertEqual((raft.term, raft.leader), (4 + MAX_TERM_JUMP, N2))
 
     def test_positions_that_no_log_has(self) -> None:
         """If this failed, a log could be made to begin where nothing can be appended any more."""

@@ -6,7 +6,7 @@ from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.membership import REOPENED_A_TURN
+from nebula.broker.control.membership import MAX_REOPENS_AT_ONCE
 from nebula.broker.replicas.host import TICK_CALM, TICK_IDLE
 from tests.simulator.cluster import reactor
 from tests.simulator.cluster.files import SYNC_S
@@ -103,7 +103,7 @@ class ManyPartitionsTests(SynchronousTestCase):
     def test_a_node_that_comes_back(self) -> None:
         """If this failed, each start of a node with thousands of partitions would begin thousands of elections."""
         with Scene() as scene:
-            topic = scene.create("t", 3 * REOPENED_A_TURN)
+            topic = scene.create("t", 3 * MAX_REOPENS_AT_ONCE)
             scene.run_for(ASLEEP_S)
             back = scene.members["n2"]
             back.away_s = 4.0, 4.0

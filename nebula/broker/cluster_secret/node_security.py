@@ -112,13 +112,15 @@ class NodeSecurity:
         peers: Peers,
         gossip: GossipProtocol,
         view: ClusterView,
-        logins: Authenticator,
+        authenticator: Authenticator,
         clients: NodeServer,
         audit: Audit,
     ) -> None:
         """:param trust: what this node proves to others; None if its cluster is open, and there is nothing to look after."""
         self.trust = trust
-        self.tokens = Invitations(view, logins.wall_ms, lambda: trust.secrets[0].name if trust is not None else "")
+        self.tokens = Invitations(
+            view, authenticator.wall_ms, lambda: trust.secrets[0].name if trust is not None else ""
+        )
         self._settings = settings
         self._identity = identity
         self._listeners = listeners
@@ -126,10 +128,10 @@ class NodeSecurity:
         self._view = view
         self._clients = clients
         self._audit = audit
-        self._authenticator = logins
+        self._authenticator = authenticator
         self._warnings = LimitedWarnings()
         """Rate-limits warnings about unauthenticated peers, which can retry without limit."""
-        self._first = FirstCredentials(logins, lambda: view.leader(CONTROLLER)[0] == identity.node)
+        self._first = FirstCredentials(authenticator, lambda: view.leader(CONTROLLER)[0] == identity.node)
         self._rekeying: Rekeying | None = None
         self._rotation: Rotation | None = None
         self._rotation_order: RotationOrder | None = None
@@ -149,7 +151,7 @@ class NodeSecurity:
             self._distrust = DistrustCheck(clients, self._is_distrusted, monotonic)
             if listeners.trust is not None:
                 self._previous_certificate = PreviousCertificate(listeners.trust, peers.hellos, peers.call)
-                listeners.trust.on_client_ca_removed = logins.client_ca_removed
+                listeners.trust.on_client_ca_removed = authenticator.client_ca_removed
 
     def serve_peers(self, serve: ServeCall) -> None:
         """Register what other nodes ask."""
@@ -241,11 +243,11 @@ class NodeSecurity:
     def security_report(self, asker: Caller) -> dict[str, Any]:
         """How well this node is secured, for `nebula doctor`, whose own connections do not count."""
         clients = [each for each in self._clients.connections if each.client_id not in (None, asker.client_id)]
-        told = security_report(
+        report = security_report(
             self.trust, {name: self._peers.stage_of(name) for name in self._others()}, clients,
-            guarded=self._identity.auth_required or self._settings.auth == "on", reached_at=beyond_loopback(self._settings),
+            auth_required=self._identity.auth_required or self._settings.auth == "on", reached_at=beyond_loopback(self._settings),
         )  # fmt: skip
-        return told | {
+        return report | {
             "port": self._listeners.gossip[1], "tokens": self.tokens.rows(),
             "waits": self._waits(),
             "first_login": self.trust is not None and self._first.counts(self.trust.secrets),
@@ -297,8 +299,8 @@ class FirstCredentials:
     The node that leads the controller replaces the password; the others would do it if that node ended.
     """
 
-    def __init__(self, logins: Authenticator, leads: Callable[[], bool]) -> None:
-        self._logins = logins
+    def __init__(self, authenticator: Authenticator, leads: Callable[[], bool]) -> None:
+        self._authenticator = authenticator
         self._leads = leads
         self._previous_certificate: set[str] = set()
         """Passwords that must not open the cluster any more."""
@@ -317,11 +319,11 @@ class FirstCredentials:
     def tick(self) -> None:
         """Called about once a second, until no former password counts."""
         if self._previous_certificate:
-            found = self._logins.first_with(self._previous_certificate)
+            found = self._authenticator.first_with(self._previous_certificate)
             if not found:
                 self._previous_certificate.clear()
             elif self._leads():
-                self._logins.replace_first(found, self._now)
+                self._authenticator.replace_first(found, self._now)
 
     @property
     def pending(self) -> bool:
@@ -331,7 +333,7 @@ class FirstCredentials:
     def counts(self, secrets: Sequence[Secret]) -> bool:
         """Has `admin` a password from one of these secrets? It takes milliseconds, and any client may ask: once a second is enough."""
         if monotonic() - self._counted[0] >= 1:
-            self._counted = monotonic(), bool(self._logins.first_with(map(admin_password, secrets)))
+            self._counted = monotonic(), bool(self._authenticator.first_with(map(admin_password, secrets)))
         return self._counted[1]
 
 
@@ -425,13 +427,13 @@ def security_report(
     others: Mapping[NodeName, SecurityStage],
     clients: Iterable[KafkaConnection],
     *,
-    guarded: bool,
+    auth_required: bool,
     reached_at: str,
 ) -> dict[str, Any]:
     """``{"stage", "secret", "accepts", "number", "certificate", "authority", "without", "guarded", "open_clients",
     "from", "reached_at"}``.
 
-    :param others: the verified stages of the other registered nodes. :param guarded: whether clients must authenticate.
+    :param others: the verified stages of the other registered nodes. :param auth_required: whether clients must authenticate.
     :param reached_at: an address that other machines may reach; empty if there is none.
     """
     bare = [each for each in clients if each.certificate is None or each.principal == ANONYMOUS]
@@ -443,7 +445,7 @@ def security_report(
         "certificate": client_authorities(trust.secrets[:1]).decode() if trust is not None else None,
         "authority": authority_of(trust.secrets[0]) if trust is not None else None,
         "without": sorted(name for name, stage in others.items() if stage is SecurityStage.OPEN) if trust is not None else [],
-        "guarded": guarded, "open_clients": len(bare), "from": sorted({each.address for each in bare})[:SHOWN],
+        "guarded": auth_required, "open_clients": len(bare), "from": sorted({each.address for each in bare})[:SHOWN],
         "reached_at": reached_at,
     }  # fmt: skip
 

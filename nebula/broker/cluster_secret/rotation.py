@@ -86,7 +86,7 @@ class Rotation:
         self._ask = ask
         self._asking: set[NodeName] = set()
         self._steps: dict[NodeName, RotationStep] = {}
-        self._trouble: dict[NodeName, str] = {}
+        self._errors: dict[NodeName, str] = {}
         """Why a node has not gone on, as far as it is known."""
         self._kept = os.path.join(directory, ROTATION)
         self.new: Secret | None = None
@@ -115,7 +115,7 @@ class Rotation:
         if newest not in mine:
             self._write([*mine, newest])
         self._steps.clear()
-        self._trouble.clear()
+        self._errors.clear()
         self.new, self.expelled = newest, gone
         self._keep()
 
@@ -129,7 +129,7 @@ class Rotation:
             return
         for name in self._awaited():
             if name not in self._asking:
-                self._tell(name)
+                self._send_secret(name)
         self._go_on()
 
     def waits(self) -> dict[NodeName, str]:
@@ -137,7 +137,7 @@ class Rotation:
         if self.new is None:
             return {}
         steps = {**{name: self._steps.get(name, RotationStep.NONE) for name in self._awaited()}, self._me: self.step}
-        return {name: self._trouble.get(name, "") for name, step in steps.items() if step is not RotationStep.DONE}
+        return {name: self._errors.get(name, "") for name, step in steps.items() if step is not RotationStep.DONE}
 
     @property
     def step(self) -> RotationStep:
@@ -147,7 +147,7 @@ class Rotation:
     def _awaited(self) -> list[NodeName]:
         return [name for name in self._others() or () if name not in self.expelled]
 
-    def _tell(self, name: NodeName) -> None:
+    def _send_secret(self, name: NodeName) -> None:
         """Give a node the secret, and hear how far it is."""
         new, said = self.new, self.step
         if new is None or name in self.expelled:
@@ -155,21 +155,21 @@ class Rotation:
         self._asking.add(name)
 
         def answered(step: Any) -> None:
-            self._trouble.pop(name, None)
+            self._errors.pop(name, None)
             self._note(name, new, step)
 
         def failed(failure: Failure) -> None:
             failure.trap(NebulaError)
-            self._trouble[name] = failure.getErrorMessage()
+            self._errors[name] = failure.getErrorMessage()
 
         def over(_none: None) -> None:
             self._asking.discard(name)
             self._go_on()
             if (self.new, self.step) != (new, said):
-                self._tell(name)  # else it would hear of that a second later
+                self._send_secret(name)  # else it would hear of that a second later
 
-        told = self._ask(name, "rotate", [self._me, new.reveal(), sorted(self.expelled), said])
-        told.addCallbacks(answered, failed).addBoth(over)
+        asked = self._ask(name, "rotate", [self._me, new.reveal(), sorted(self.expelled), said])
+        asked.addCallbacks(answered, failed).addBoth(over)
 
     def _heard(self, name: NodeName, secret: str, expelled: list[Any], step: int) -> int:
         """Handle another node's report of the new secret and its step. Return this node's step."""
@@ -199,7 +199,7 @@ class Rotation:
         try:
             self._write([self.new, *rest] if step is RotationStep.ACCEPTS else [self.new])
         except NebulaError as error:
-            self._trouble[self._me] = str(error)
+            self._errors[self._me] = str(error)
         else:
             self._go_on()  # a node without others has nobody to wait for
 
@@ -209,7 +209,7 @@ class Rotation:
             write_secrets(self._path, secrets)
         except OSError as error:
             raise NebulaError(f"{self._me} cannot write {self._path}: {error.strerror or error}") from error
-        self._trouble.pop(self._me, None)
+        self._errors.pop(self._me, None)
         self._look()
 
     def obstacle(self) -> str:
@@ -240,7 +240,7 @@ class Rotation:
     def _end(self) -> None:
         self.new, self.expelled = None, frozenset()
         self._steps.clear()
-        self._trouble.clear()
+        self._errors.clear()
         with suppress(OSError):
             os.remove(self._kept)
 

@@ -35,7 +35,7 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL, PartitionPlacement, Topic
 from nebula.model import GroupID, NodeName, TopicPartition, Voter
 
-OPENED_A_TURN, TURN_S = 50, 0.015
+MAX_OPENS_AT_ONCE, TURN_S = 50, 0.015
 """The maximum number of replicas created or opened per reactor turn, and the time limit in seconds. A busy disk can be
 slow for every new file, and a stall as long as the election timeout would cost this node all its leaderships.
 """
@@ -159,7 +159,7 @@ class AssignedReplicas:
                 group = self._to_open.popleft()
                 new += self._is_new(group)
                 opened.append(self._open(group))
-                late = new >= OPENED_A_TURN or self._clock() - began > TURN_S
+                late = new >= MAX_OPENS_AT_ONCE or self._clock() - began > TURN_S
                 if late and self._later is not None:
                     break
         for replica, preferred in filter(None, opened):

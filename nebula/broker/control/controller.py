@@ -55,7 +55,7 @@ SNAPSHOT_BYTES = 1 << 20
 """Bytes applied between snapshots: a few thousand commands, which keeps the log at about three segments. If the
 snapshot is larger, its size is used instead, so that writing snapshots costs no more than writing the log.
 """
-PARTS_A_TURN = 2
+SNAPSHOT_PARTS_AT_ONCE = 2
 """Parts of a snapshot that are encoded at a time. A small one has only one."""
 
 
@@ -252,8 +252,8 @@ class Controller:
                 return False
             self._encoding = place, self._grown, self.state.encoded_parts(), []
         place, covered, parts, made = self._encoding
-        made += (new := list(islice(parts, PARTS_A_TURN)))
-        if len(new) == PARTS_A_TURN:
+        made += (new := list(islice(parts, SNAPSHOT_PARTS_AT_ONCE)))
+        if len(new) == SNAPSHOT_PARTS_AT_ONCE:
             return False
         snapshot, self._encoding = b"".join(made), None
         self.replica.begin_at(place, place.offset, b"", snapshot)

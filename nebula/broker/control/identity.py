@@ -140,7 +140,7 @@ class Identity:
         self.save()
 
 
-def wished_id(name: NodeName) -> int:
+def preferred_id(name: NodeName) -> int:
     """The number that a name ends in, so that people who read "node 2" think of n2 and of no other; 0 if there is none.
 
     Later workers of a machine have its number behind the thousands: n2.w3 is node 2002.

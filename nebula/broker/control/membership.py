@@ -19,7 +19,7 @@ from twisted.logger import Logger
 from nebula.broker.control.assigned_replicas import TURN_S, AssignedReplicas
 from nebula.broker.control.cluster_formation import ClusterFormation
 from nebula.broker.control.controller import CONTROLLER_TOPIC, SEGMENT_BYTES, Controller, Propagation
-from nebula.broker.control.identity import Identity, wished_id
+from nebula.broker.control.identity import Identity, preferred_id
 from nebula.broker.control.links import Addresses, Links
 from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.control.view import CHANGE_S, ClusterView
@@ -34,25 +34,25 @@ from nebula.broker.replicas.rounds import Rounds
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.commands import Command, FinishReassign, RegisterNode
 from nebula.cluster.results import Result
-from nebula.cluster.state import PARTITIONS_A_PART, ClusterState, NodeInfo
+from nebula.cluster.state import PARTITIONS_PER_PART, ClusterState, NodeInfo
 from nebula.levels import THIRD, Level
 from nebula.model import TERMS, GroupID, NebulaError, NodeName, Offset, Position, Term, Voter
 
-CROWD_PAUSE_S = 0.2
+BUSY_PAUSE_S = 0.2
 """Seconds between batches of new replicas while many groups are awake: about the time that new ones take to become dormant."""
 UNLED, LED_WITHIN_S = 100, 5.0
 """Replica creation pauses while more than `UNLED` awake groups have no leader, for at most `LED_WITHIN_S` seconds. On
 an overloaded machine their elections would delay each other and keep restarting.
 """
-REOPENED_A_TURN = 50
+MAX_REOPENS_AT_ONCE = 50
 """The maximum number of replicas opened per reactor turn at startup. On a busy machine, where each takes 10 ms,
 `TURN_S` applies first.
 """
-HEARD_A_TURN = 500
+MAX_ANNOUNCEMENTS_AT_ONCE = 500
 """The number of another node's leaderships recorded per reactor turn."""
-LOOK, LOOK_STARTING = 1.0, 0.05
+TICK_S, STARTING_TICK_S = 1.0, 0.05
 """Seconds between periodic ticks, normally and until this node is ready."""
-LOOK_MOVING = 0.1
+MOVING_TICK_S = 0.1
 """Seconds between ticks while groups change members or leaders. Each step waits for the previous one and takes a few round trips."""
 
 
@@ -129,7 +129,7 @@ class ClusterMembership(ReplicaListener):
             return
         if name in self.view.state.former:
             self._links.call(name, "forgotten", None).addErrback(lambda _gone: None)
-        self._announcements.tell_all(name)
+        self._announcements.announce_all(name)
         self._host.dormancy.met(voter, bool(hello.get("opening", False)))
         self._host.replicas.begin_elections(self._links.connected)
 
@@ -231,7 +231,7 @@ class ClusterMembership(ReplicaListener):
     def _later(self, call: Callable[[], None], were_new: bool) -> None:
         self.view.advanced()
         if were_new and self._host.replicas.crowded:
-            self._clock.callLater(CROWD_PAUSE_S, self._open_more, call, self._clock.seconds() + LED_WITHIN_S)
+            self._clock.callLater(BUSY_PAUSE_S, self._open_more, call, self._clock.seconds() + LED_WITHIN_S)
         else:
             self._clock.callLater(0, call)
 
@@ -239,7 +239,7 @@ class ClusterMembership(ReplicaListener):
         """Create the next batch of replicas once the previous ones have leaders, or at `until` at the latest."""
         unled = sum(replica.leader is None for replica in self._host.replicas.active.values())
         if unled > UNLED and self._clock.seconds() < until:
-            self._clock.callLater(CROWD_PAUSE_S, self._open_more, call, until)
+            self._clock.callLater(BUSY_PAUSE_S, self._open_more, call, until)
         else:
             call()
 
@@ -247,13 +247,13 @@ class ClusterMembership(ReplicaListener):
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
         if replica.group == CONTROLLER:
-            self.registration.look_soon()
+            self.registration.advance_soon()
         elif replica.leads:
             self._leads(replica)
 
     def _led_elsewhere(self, rows: list[tuple[GroupID, Term, NodeName]]) -> None:
         """Record another node's leaderships. A newly connected node may announce thousands."""
-        rows, rest = rows[:HEARD_A_TURN], rows[HEARD_A_TURN:]
+        rows, rest = rows[:MAX_ANNOUNCEMENTS_AT_ONCE], rows[MAX_ANNOUNCEMENTS_AT_ONCE:]
         if rest:
             self._clock.callLater(0, self._led_elsewhere, rest)
         if self._stopped:
@@ -266,7 +266,7 @@ class ClusterMembership(ReplicaListener):
         self._announcements.add(replica)
         partition = self.view.partition(replica.group)
         if partition is not None and not partition.settled:
-            self._look_within(LOOK_MOVING)  # as long as two vote that need each other, the next step must not wait
+            self._look_within(MOVING_TICK_S)  # as long as two vote that need each other, the next step must not wait
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -274,8 +274,8 @@ class ClusterMembership(ReplicaListener):
     def pause(self) -> float:
         """Seconds until the next tick."""
         if not self.view.caught_up:
-            return LOOK_STARTING
-        return LOOK_MOVING if self.mover.moving or self.mover.handing else LOOK
+            return STARTING_TICK_S
+        return MOVING_TICK_S if self.mover.moving or self.mover.handing else TICK_S
 
     def tick(self) -> None:
         """Called about once a second, and more often at a start and while groups move."""
@@ -287,21 +287,23 @@ class ClusterMembership(ReplicaListener):
         self.registration.tick()
         if self.view.caught_up:
             now, state = self._clock.seconds(), controller.state
-            self.mover.tick(now, self.assignment.goals(state), self.assignment.wanted.unsettled, everybody(state))
+            self.mover.tick(
+                now, self.assignment.goals(state), self.assignment.wanted.unsettled, registered_nodes(state)
+            )
             self._lone_replicas.tick(now, state)
             if self._full_disk.tick():
                 self._links.greet_again()
             self._removal.tick(controller)
             compact = partial(self._host.drain.call_replica, controller.replica, controller.compact)
-            if len(state.topics.by_group) > PARTITIONS_A_PART:  # defer it, to avoid stalling the reactor
+            if len(state.topics.by_group) > PARTITIONS_PER_PART:  # defer it, to avoid stalling the reactor
                 self._clock.callLater(0, compact)
             else:
                 compact()
 
     def _reached(self, group: GroupID, goal: tuple[Voter, ...]) -> None:
         """Report a finished reassignment to the controller. A lost report is repeated at the next tick."""
-        told = self.view.submit(FinishReassign(group, tuple(voter.node for voter in goal)))
-        told.addErrback(lambda failure: failure.trap(NebulaError) and None)
+        submitted = self.view.submit(FinishReassign(group, tuple(voter.node for voter in goal)))
+        submitted.addErrback(lambda failure: failure.trap(NebulaError) and None)
 
     def _live_followers(self, controller: Replica) -> list[NodeName]:
         members = (*controller.members.voters, *controller.members.learners)
@@ -320,7 +322,7 @@ def _some(files: Iterator[GroupID], seconds: Callable[[], float]) -> list[GroupI
     opened, began = list[GroupID](), seconds()
     for group in files:
         opened.append(group)
-        if len(opened) >= REOPENED_A_TURN or seconds() - began > TURN_S:
+        if len(opened) >= MAX_REOPENS_AT_ONCE or seconds() - began > TURN_S:
             break
     return opened
 
@@ -330,7 +332,7 @@ def members(settings: NodeSettings) -> frozenset[NodeName]:
     return frozenset({settings.node, *settings.peers})
 
 
-def everybody(state: ClusterState) -> frozenset[Voter]:
+def registered_nodes(state: ClusterState) -> frozenset[Voter]:
     """All registered nodes: each follows the controller's log, if not as voter then as learner."""
     return frozenset(Voter(name, info.incarnation) for name, info in state.nodes.items())
 
@@ -389,13 +391,13 @@ class LeaderAnnouncements:
     def _spread(self) -> None:
         news, self._news = self._news, []
         for name in self._links.hellos():
-            self._tell(name, news)
+            self._announce_to(name, news)
 
-    def tell_all(self, name: NodeName) -> None:
+    def announce_all(self, name: NodeName) -> None:
         """Announce all leaderships to a newly connected node, which may have missed some."""
-        self._replicas.visit(partial(self._tell, name))
+        self._replicas.visit(partial(self._announce_to, name))
 
-    def _tell(self, name: NodeName, replicas: Iterable[Replica]) -> None:
+    def _announce_to(self, name: NodeName, replicas: Iterable[Replica]) -> None:
         me = self._replicas.me.node
         rows = [[replica.group, replica.term, me] for replica in replicas if replica.leads]
         if rows:
@@ -531,7 +533,7 @@ class Registration:
         if controller is None or wanted is None or self._stopped:
             return
         known = controller.state.nodes.get(wanted.name)
-        if known is not None and _says(known, wanted) and not self._forgotten:
+        if known is not None and _matches(known, wanted) and not self._forgotten:
             if not self._view.caught_up:
                 self._catch_up(controller)
         elif not self._asking:
@@ -544,7 +546,7 @@ class Registration:
         if at.client_addresses is None:
             return None
         host, port = at.gossip
-        wish = wished_id(me.node)
+        wish = preferred_id(me.node)
         return RegisterNode(
             me.node, me.incarnation, host, port, at.client_addresses, wish, at.raft_address, self._founded(),
             self._rack if self._view.finalized(THIRD) else "",
@@ -560,16 +562,16 @@ class Registration:
         """Ready once everything that was decided before this start is applied here: a client must not miss a topic."""
         if self._read_point is None and not self._asking:
             self._asking = True
-            asked = controller.read_point().addCallback(self._told)
+            asked = controller.read_point().addCallback(self._on_read_point)
             asked.addErrback(lambda failure: failure.trap(NebulaError)).addBoth(self._answered)
         if self._read_point is not None and controller.applied >= self._read_point:
             self._caught_up()
 
-    def _told(self, point: Offset) -> None:
+    def _on_read_point(self, point: Offset) -> None:
         self._read_point = point
-        self.look_soon()
+        self.advance_soon()
 
-    def look_soon(self) -> None:
+    def advance_soon(self) -> None:
         """Try the next startup step without waiting for a tick, after a leader, a response or this node's registration has appeared."""
         if not self._view.caught_up:
             at_turn_end(self._reactor, self._go_on)
@@ -581,7 +583,7 @@ class Registration:
     def applied(self, command: Command) -> None:
         """The cluster's state has changed."""
         if isinstance(command, RegisterNode) and command.name == self._view.me.node:
-            self.look_soon()
+            self.advance_soon()
 
     def forgotten(self) -> None:
         """A peer says that this node was unregistered: register it again."""
@@ -591,7 +593,7 @@ class Registration:
         self._stopped = True
 
 
-def _says(known: NodeInfo, wanted: RegisterNode) -> bool:
+def _matches(known: NodeInfo, wanted: RegisterNode) -> bool:
     """Whether the node's registration matches the desired one."""
     return (known.incarnation, known.host, known.port, known.client_addresses, known.raft, known.rack) == (
         wanted.incarnation, wanted.host, wanted.port, wanted.clients, wanted.raft, wanted.rack,

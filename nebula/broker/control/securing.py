@@ -141,7 +141,7 @@ def _make(path: str) -> Secret:
 # `--peers`. It sends the token only over TLS, to a node whose certificate is signed by the authority that the token
 # names. So no one else sees the token, and no secret is accepted from an unauthenticated server.
 
-PATIENCE_S = 5.0
+STEP_TIMEOUT_S = 5.0
 """Seconds for each step with one peer."""
 MAX_RESPONSE_BYTES = 64 << 10
 """The maximum size of the join response, which holds a few secrets."""
@@ -162,8 +162,8 @@ def ask(token: JoinToken, me: NodeName, peers: Mapping[NodeName, tuple[str, int]
         try:
             return _ask_one(token, me, name, (host, Ports.of(port).raft))
         except (NotJoined, OSError, ValueError) as error:
-            told = error.strerror if isinstance(error, OSError) and error.strerror else error
-            reasons.append(f"{name} ({text_of((host, Ports.of(port).raft))}): {told}")
+            reason = error.strerror if isinstance(error, OSError) and error.strerror else error
+            reasons.append(f"{name} ({text_of((host, Ports.of(port).raft))}): {reason}")
     raise NotJoined("; ".join(reasons) or "it needs --peers with a node of the cluster")
 
 
@@ -171,7 +171,7 @@ def _ask_one(token: JoinToken, me: NodeName, peer: NodeName, address: tuple[str,
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # `_check` does it, by the token
-    with socket.create_connection(address, PATIENCE_S) as plain, context.wrap_socket(plain) as tls:
+    with socket.create_connection(address, STEP_TIMEOUT_S) as plain, context.wrap_socket(plain) as tls:
         _check(tls.getpeercert(binary_form=True) or b"", token, peer)
         body = b"J" + json.dumps({"id": token.id, "secret": token.secret, "node": me}).encode()
         tls.sendall(_LENGTH.pack(len(body)) + body)

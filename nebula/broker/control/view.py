@@ -37,9 +37,9 @@ CHANGE_S, AGAIN_S = 5.0, 0.05
 """How long a mutating request may wait for the read point (longer than an election, shorter than client timeouts), and
 the retry interval.
 """
-ABREAST_S = 0.25
+CATCH_UP_WAIT_S = 0.25
 """How long a metadata response waits for changes that other nodes have already applied. A heartbeat delivers them."""
-PATIENCE_S = 1.0
+ELECTION_WAIT_S = 1.0
 """How long responses may wait for a leader after a group is first seen without one. An election takes about 0.1 s."""
 
 
@@ -264,7 +264,7 @@ class ClusterView(ReplicaListener):
         if self.live_leader(group)[0] is not None:
             return False
         now = self._reactor.seconds()
-        return bool(now - self._unled.setdefault(group, now) < PATIENCE_S)
+        return bool(now - self._unled.setdefault(group, now) < ELECTION_WAIT_S)
 
     def hinted(self, rows: list[tuple[GroupID, Term, NodeName]]) -> None:
         """A peer says which groups it leads."""
@@ -288,7 +288,7 @@ class ClusterView(ReplicaListener):
 
     def wait_for_seen_topics(self) -> Deferred[None]:
         """Fire once this node knows every topic that a client may have learned of from another node, or after
-        ABREAST_S.
+        CATCH_UP_WAIT_S.
 
         Nodes apply the controller's commands within milliseconds of each other. librdkafka discards its queued records
         for partitions that a response omits, so no response may be older than the previous one. Unlike
@@ -300,7 +300,7 @@ class ClusterView(ReplicaListener):
 
         def heard(_none: None) -> Deferred[None]:
             decided = peer_check.decided
-            return self.wait_until(lambda: controller.applied >= decided, ABREAST_S)
+            return self.wait_until(lambda: controller.applied >= decided, CATCH_UP_WAIT_S)
 
         return peer_check.wait().addCallback(heard)
 
@@ -316,16 +316,16 @@ class ClusterView(ReplicaListener):
             return succeed(None)
 
         def ask() -> None:
-            controller.read_point().addCallbacks(told, unknown)
+            controller.read_point().addCallbacks(on_read_point, unknown)
 
-        def told(offset: Offset) -> None:
+        def on_read_point(offset: Offset) -> None:
             decided.append(offset)
             self._waits.changed()
 
         def unknown(failure: Failure) -> None:
             failure.trap(NebulaError)
             if not patient:
-                told(0)
+                on_read_point(0)
             elif not done.called:
                 self._reactor.callLater(AGAIN_S, ask)
 
@@ -435,19 +435,19 @@ class PeerCheckRound:
     def begin(self) -> None:
         for name in [*self._silent]:
             self._peer_check.links.call(name, "alive", None).addBoth(self._heard, name)
-        self._look()
+        self._check()
 
     def _heard(self, answer: object, name: NodeName) -> None:
         if isinstance(answer, int):
             self._peer_check.decided = max(self._peer_check.decided, answer)
         self._silent.pop(name, None)
-        self._look()
+        self._check()
 
     def _overdue(self) -> None:
         self._late = True
-        self._look()
+        self._check()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         if not self._silent or (self._late and self._peer_check.controller() not in self._silent):
             self._end()
 
@@ -466,7 +466,7 @@ class BoundedWaits:
     def __init__(self, reactor: Clock) -> None:
         self._reactor = reactor
         self._waits: dict[Deferred[None], Callable[[], bool]] = {}
-        self._look_soon = Once(partial(at_turn_end, reactor), self._look)
+        self._look_soon = Once(partial(at_turn_end, reactor), self._check)
 
     def wait(self, check: Callable[[], bool], seconds: float) -> Deferred[None]:
         """Fires when `check` is true after a change, or when `seconds` are over; it never fails."""
@@ -489,7 +489,7 @@ class BoundedWaits:
         if self._waits:
             self._look_soon()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         for done in [done for done, check in self._waits.items() if check()]:
             self._end(done)
 

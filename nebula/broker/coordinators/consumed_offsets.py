@@ -22,7 +22,7 @@ from nebula.broker.coordinators.share_states import ShareStates, ShareStateShard
 from nebula.broker.process.clock import DatedClock, pause, within
 from nebula.broker.upkeep.retention import Question
 from nebula.cluster.cleaning import NeededOffsets
-from nebula.cluster.groups.offsets import HANDFUL, Floors, floors, handfuls
+from nebula.cluster.groups.offsets import ROWS_AT_ONCE, Floors, floors, group_chunks
 from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.shares.records import TOPIC as STATES
 from nebula.cluster.shares.records import UNKNOWN
@@ -125,7 +125,7 @@ class ConsumedRounds:
                 if topic is not None and topic.name in topics and state.start != UNKNOWN:
                     live = state.start if state.written_ms >= self._clock.wall_ms() - doubt_ms - idle_ms else None
                     rows.append((idle_ms, topic.name, key.partition, live, state.start))
-            if not number % HANDFUL:
+            if not number % ROWS_AT_ONCE:
                 await pause(self._clock)
         return rows
 
@@ -133,7 +133,7 @@ class ConsumedRounds:
         """By topic and partition, how far the groups of these shards have read. The scan spans several reactor turns."""
         found, since_ms = Floors(), self._clock.wall_ms() - self._clock.doubt_ms() - idle_ms
         for shard in shards:
-            for some in handfuls(list(shard.groups.values())):
+            for some in group_chunks(list(shard.groups.values())):
                 floors(some, since_ms, self._cluster.is_current_topic, found)
                 await pause(self._clock)
         return found

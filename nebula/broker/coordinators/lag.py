@@ -33,7 +33,7 @@ from nebula.storage import CorruptLog
 
 ROUND_S = 10.0
 """Seconds for which a measurement is reused. Lag is usually watched over minutes."""
-MAX_PLACES = 10_000
+MAX_GROUP_PARTITIONS = 10_000
 """(group, partition) pairs that are asked about in one round. If there are more, the log says so once, and the rest is left out."""
 ASKED = 500
 """Pairs per request to a leader, which reads a record for each."""
@@ -90,7 +90,7 @@ class LagWatch:
         self._clock = clock
         self._rows: list[PartitionLag] = []
         self._asked_at = float("-inf")
-        self._told = False
+        self._warned = False
         self._going = False
         """Whether a measurement is in progress."""
         self._waiting = WaitList[None]()
@@ -155,7 +155,7 @@ class LagWatch:
             for topic_id, topic in group.begun.items()
             for number in topic.partitions
         )
-        return dict(islice(places, MAX_PLACES))
+        return dict(islice(places, MAX_GROUP_PARTITIONS))
 
     async def _starts(self, keys: Mapping[tuple[str, str, int], ShareKey]) -> list[GroupPlace]:
         """The positions of share groups in the partitions that they have begun to read."""
@@ -194,7 +194,7 @@ class LagWatch:
             for group in list(shard.groups.values()):
                 if pace.spend(1):
                     await pace.rest()
-                if count >= MAX_PLACES:  # counted only: looking is what takes long
+                if count >= MAX_GROUP_PARTITIONS:  # counted only: looking is what takes long
                     count += len(group.offsets)
                     continue
                 async for (name, index), committed in pace.through(group.offsets.items(), 4):
@@ -203,12 +203,14 @@ class LagWatch:
                         continue
                     leader, _ = cluster.live_leader(topic.partitions[index].group)
                     count += 1
-                    if leader is not None and count <= MAX_PLACES:
+                    if leader is not None and count <= MAX_GROUP_PARTITIONS:
                         found.setdefault(leader, []).append((group.name, name, index, committed.offset))
-        if count > MAX_PLACES and not self._told:
-            self._told = True
+        if count > MAX_GROUP_PARTITIONS and not self._warned:
+            self._warned = True
             self.log.warn(
-                "{count} offsets are committed here; the lag of {most} is measured", count=count, most=MAX_PLACES
+                "{count} offsets are committed here; the lag of {most} is measured",
+                count=count,
+                most=MAX_GROUP_PARTITIONS,
             )
         return found
 
@@ -220,7 +222,7 @@ class LagWatch:
     def here(self, asks: LagQuestion) -> LagResult:
         """Respond to another node's lag query."""
         answers: LagResult = []
-        for topic, index, committed in asks[:MAX_PLACES]:
+        for topic, index, committed in asks[:MAX_GROUP_PARTITIONS]:
             replica = self._replicas.by_name.get(TopicPartition(topic, index))
             if replica is None or not replica.serving:
                 answers.append(None)

@@ -33,7 +33,7 @@ from nebula.records.batch import walk
 from nebula.storage import CorruptLog
 from nebula.wire import errors
 
-LOOK_S = 0.25
+LOCK_CHECK_INTERVAL_S = 0.25
 """Seconds between checks for expired acquisition locks."""
 IDLE_S = 300.0
 """Seconds after which an unused partition is evicted. Its state can be read again."""
@@ -114,7 +114,7 @@ class LedSharePartitions:
         now = self._clock.seconds()
         if now < self._look_at:
             return
-        self._look_at, before = now + LOOK_S, len(self._led)
+        self._look_at, before = now + LOCK_CHECK_INTERVAL_S, len(self._led)
         for key, led in list(self._led.items()):
             if not led.alive or (now - led.used_at > IDLE_S and led.quiet):
                 led.end(errors.NOT_LEADER_OR_FOLLOWER)
@@ -201,7 +201,7 @@ class LedSharePartition:
         self._clock = clock
         self._settings = settings
         self._write_letters = write_letters
-        self._burying = False
+        self._writing_dead_letters = False
         self.dead_letter_error = ""
         """The reason why the next dead letter cannot be written; empty if none is waiting."""
         self.machine: SharePartition | None = None
@@ -238,7 +238,7 @@ class LedSharePartition:
             and self.machine.quiet
             and self._stored_version == self.machine.version
             and not self._writing
-            and not self._burying
+            and not self._writing_dead_letters
         )
 
     # ── waiting for it ──────────────────────────────────────────────────────────────────────────────────────────────
@@ -291,7 +291,7 @@ class LedSharePartition:
                     await self._begin(machine)
                 if not self.ended:
                     self.machine = machine
-                    self._bury_given_up(machine)
+                    self._start_dead_letters(machine)
                     self.moved()
                 return
             await pause(self._clock, AGAIN_S)
@@ -344,14 +344,14 @@ class LedSharePartition:
             self._stored_version, self._written_at = version, self._clock.seconds()
             waiting.fire(0)
         self._writing = False
-        self._bury_given_up(machine)
+        self._start_dead_letters(machine)
 
-    def _bury_given_up(self, machine: SharePartition) -> None:
-        if not self._burying and not self.ended and machine.letters():
-            self._burying = True
-            Deferred.fromCoroutine(self._bury(machine)).addErrback(self._failed)
+    def _start_dead_letters(self, machine: SharePartition) -> None:
+        if not self._writing_dead_letters and not self.ended and machine.letters():
+            self._writing_dead_letters = True
+            Deferred.fromCoroutine(self._write_dead_letters(machine)).addErrback(self._failed)
 
-    async def _bury(self, machine: SharePartition) -> None:
+    async def _write_dead_letters(self, machine: SharePartition) -> None:
         """Write the dead letters of records whose abandonment is already stored, then archive these records. After a
         crash, the next leader writes the dead letters again.
         """
@@ -360,7 +360,7 @@ class LedSharePartition:
             if not self.alive:
                 return
             machine.buried(letter)
-        self._burying = False
+        self._writing_dead_letters = False
         self.settle()
 
     async def _store(self) -> int:

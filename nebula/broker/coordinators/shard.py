@@ -365,7 +365,7 @@ class Shards(Generic[S]):
                 self._load()
 
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 """The maximum interval between checks of all partitions. Checking fifty of them at every tick would dominate an idle node's CPU."""
 
 
@@ -465,7 +465,7 @@ class CoordinatedTopic(ClusterListener, Generic[S]):
             return
         now = self._led.now()
         if self._changes.any or now >= self._look_at:
-            self._changes.any, self._look_at = False, now + LOOK_S
+            self._changes.any, self._look_at = False, now + CHECK_INTERVAL_S
             for index in range(len(topic.partitions)):
                 replica = self._replicas.by_name.get(TopicPartition(self.name, index))
                 if not self._led.follow(index, replica):

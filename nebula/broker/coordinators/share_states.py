@@ -181,7 +181,7 @@ AGAIN = frozenset((
 """The retriable error codes."""
 AGAIN_S = 0.1
 """Seconds between two tries: an election takes as long."""
-PATIENCE_S = 10.0
+RETRY_TIMEOUT_S = 10.0
 """The maximum time for which a request is retried."""
 IN_ONE_CALL = 1_000
 """Rows in one call to a node."""
@@ -208,7 +208,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         await self._one("write", [*key, _sent(state)])
 
     async def describe(
-        self, rows: Sequence[tuple[ShareKey, Offset]], patience_s: float = PATIENCE_S, with_spans: bool = False
+        self, rows: Sequence[tuple[ShareKey, Offset]], patience_s: float = RETRY_TIMEOUT_S, with_spans: bool = False
     ) -> list[ShareState | None]:
         """The states for partitions and the starts of their logs; None where there is none, or nobody can say.
 
@@ -224,7 +224,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
             raise ShareRefused(code)
         return _state(state)
 
-    async def ask(self, what: str, rows: Sequence[StateRow], patience_s: float = PATIENCE_S) -> list[StateResult]:
+    async def ask(self, what: str, rows: Sequence[StateRow], patience_s: float = RETRY_TIMEOUT_S) -> list[StateResult]:
         """Send the rows to the nodes that own their states, retrying retriable errors. The results are in the order of the rows."""
         until = self._clock.seconds() + patience_s
         found: list[StateResult] = [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)

@@ -80,7 +80,7 @@ class TransactionShard(Shard):
     def abandon(self) -> None:
         self.ending.clear()
         for name in list(self._waiting):
-            self._tell_settled(name)
+            self._notify_settled(name)
 
     def _keep(self, name: str, row: Transaction | None) -> None:
         before = self.rows.pop(name, None)
@@ -134,7 +134,7 @@ class TransactionShard(Shard):
             self._clock.callLater(COMPLETE_S, self._write_complete, self._unwritten)
         self._unwritten.append(_record(name, row))
         self._keep(name, row)
-        self._tell_settled(name)
+        self._notify_settled(name)
 
     def _write_complete(self, records: list[KeyedRow]) -> None:
         if records is self._unwritten:
@@ -149,7 +149,7 @@ class TransactionShard(Shard):
             with suppress(TimeoutError):
                 await within(self._clock, SETTLED_S, done)
 
-    def _tell_settled(self, name: str) -> None:
+    def _notify_settled(self, name: str) -> None:
         for done in self._waiting.pop(name, ()):
             if not done.called:
                 done.callback(None)
@@ -166,7 +166,7 @@ class TransactionShard(Shard):
                 self._keep(name, row)
                 done.callback(None)
             if name in self._waiting and name not in self.ending and name not in self._changing:
-                self._tell_settled(name)
+                self._notify_settled(name)
 
         records, self._unwritten = self._unwritten, []
         self.write([*records, _record(name, row)], stored)
@@ -515,12 +515,12 @@ class MarkerSender:
         if controller is None:
             return
 
-        def told(decided: Offset) -> None:
+        def on_read_point(decided: Offset) -> None:
             for ending, place in missing:
                 if controller.applied >= decided and self._leader(place) is None:
                     self._done(ending, place)
 
-        controller.read_point().addCallbacks(told, lambda failure: failure.trap(NebulaError) and None)
+        controller.read_point().addCallbacks(on_read_point, lambda failure: failure.trap(NebulaError) and None)
 
     def _complete(self, ending: PendingMarkers) -> None:
         """All partitions have their markers."""
@@ -644,9 +644,9 @@ class MarkerWriter:
         place = TopicPartition(topic, index)
         replica = self._replicas.by_name.get(place)
         if replica is None or not replica.serving:
-            return self._tell(row, errors.NOT_LEADER_OR_FOLLOWER)
+            return self._settle(row, errors.NOT_LEADER_OR_FOLLOWER)
         if not self._offsets.takes_markers(place):
-            return self._tell(row, errors.COORDINATOR_LOAD_IN_PROGRESS)
+            return self._settle(row, errors.COORDINATOR_LOAD_IN_PROGRESS)
         batch = end_batch(producer_id, epoch, TransactionEnd(committed, coordinator_epoch), self._wall_ms())
         try:
             replica.appends.end_transaction(batch, partial(self._done, row))
@@ -657,9 +657,9 @@ class MarkerWriter:
         code = 0 if error is None else CODES.get(type(error), errors.NOT_LEADER_OR_FOLLOWER)
         if not code:
             self._offsets.transaction_ended(TopicPartition(row[0], row[1]), row[2], row[4])
-        self._tell(row, code)
+        self._settle(row, code)
 
-    def _tell(self, row: MarkerRow, code: int) -> None:
+    def _settle(self, row: MarkerRow, code: int) -> None:
         for call in self._waiting.pop(row):
             call.settle(row, code)
 

@@ -42,10 +42,11 @@ PAUSE_S = 0.02
 LATEST = 9
 """Rounds that are asked. Their average would not do: one slow round among quick ones says nothing of the next."""
 
-LONG_S, WARY_S = 0.25, 300.0
+LONG_S, SLOW_DISK_PENALTY_S = 0.25, 300.0
 """A disk that once took `LONG_S` for a round may do so again, and each time the whole node would pause; after a pause of a second it would
-lose all its leaderships (scenario 22). So nothing is synced in place for a while: `WARY_S` after a round of twice that length, and less
-by the square after a shorter one. Pauses of 0.1 s are usual during a checkpoint, and must not end the fast path's own syncs."""
+lose all its leaderships. So nothing is synced in place for a while: `SLOW_DISK_PENALTY_S` after a round of twice
+that length, and less by the square after a shorter one.
+Pauses of 0.1 s are usual during a checkpoint, and must not end the fast path's own syncs."""
 
 
 class _Round:
@@ -226,7 +227,7 @@ class GroupCommit:
         """A small round took so long."""
         self._slow = (self._slow << 1 | (seconds >= QUICK_S)) % (1 << LATEST)
         if seconds > LONG_S:
-            wary_s = WARY_S * min(1.0, seconds / (2 * LONG_S)) ** 2
+            wary_s = SLOW_DISK_PENALTY_S * min(1.0, seconds / (2 * LONG_S)) ** 2
             self._wary_until = max(self._wary_until, self._system.monotonic() + wary_s)
 
     def stop(self) -> None:

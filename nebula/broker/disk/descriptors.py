@@ -22,9 +22,9 @@ from nebula.broker.disk.system import SYSTEM, System
 from nebula.model import StartRefused
 from nebula.storage.disk import NONE_LEFT
 
-LOOKED_AT = 32
+MAX_EVICTION_SCAN = 32
 """Files passed over before one goes all the same: closing one must not cost a walk over all."""
-LEAST = 16
+MIN_OPEN_FILES = 16
 """Files open at once, however few descriptors there are: a log reads from one while it writes to another."""
 RESERVE = 8
 """Descriptors in reserve: each of the node's threads may need two at a time, to remove a directory."""
@@ -51,7 +51,7 @@ def derived(limit: int) -> int:
 
     The other half is for connections, for the duplicates of sync rounds (`duplicates`), and for files open for a moment.
     """
-    return max(LEAST, limit // 2)
+    return max(MIN_OPEN_FILES, limit // 2)
 
 
 def chosen(asked: int, limit: int) -> int:
@@ -61,9 +61,9 @@ def chosen(asked: int, limit: int) -> int:
     """
     if not asked:
         return derived(limit)
-    if not LEAST <= asked <= limit * 3 // 4:
+    if not MIN_OPEN_FILES <= asked <= limit * 3 // 4:
         raise StartRefused(
-            f"NEB-1206 open_files: must be {LEAST} to {limit * 3 // 4}, three quarters of the {limit} open files that this"
+            f"NEB-1206 open_files: must be {MIN_OPEN_FILES} to {limit * 3 // 4}, three quarters of the {limit} open files that this"
             f" process may have, not {asked}. Raise the limit (ulimit -n, LimitNOFILE), or leave open_files out."
         )
     return asked
@@ -71,17 +71,17 @@ def chosen(asked: int, limit: int) -> int:
 
 def duplicates(limit: int) -> int:
     """How many descriptors one sync round may duplicate: two rounds, one running and one waiting, take a quarter."""
-    return max(LEAST, limit // 8)
+    return max(MIN_OPEN_FILES, limit // 8)
 
 
 def connections(limit: int) -> int:
     """How many clients may be connected: a fifth. The last twentieth is for peers, and for files open for a moment."""
-    return max(LEAST, limit // 5)
+    return max(MIN_OPEN_FILES, limit // 5)
 
 
 class Descriptors:
     def __init__(self, cap: int, system: System = SYSTEM) -> None:
-        self.cap = max(LEAST, cap)
+        self.cap = max(MIN_OPEN_FILES, cap)
         self._files = system.files
         self._open: dict[ClosableFile, None] = {}
         """The oldest first."""
@@ -143,7 +143,7 @@ class Descriptors:
 
     def _park_one(self) -> None:
         idle = None
-        for _ in range(min(LOOKED_AT, len(self._open))):
+        for _ in range(min(MAX_EVICTION_SCAN, len(self._open))):
             file = next(iter(self._open))
             del self._open[file]
             if not file.used:

@@ -26,7 +26,7 @@ IOV_MAX = 1024
 TRIES, PAUSE_S = 500, 0.02
 """For a descriptor, where the process has no more: ten seconds on a thread that may wait."""
 
-LEAST_FILES = 100
+MIN_FREE_INODES = 100
 """Files that a disk must still take to count as one with room: a few partitions' worth. It is full of files, too, with none."""
 
 
@@ -196,9 +196,9 @@ class RealDisk:
 
     def _open(self, path: str, flags: int, mode: int = 0o640) -> int:
         """A descriptor for a moment."""
-        return self._patiently(self.system.files.open, path, flags | os.O_CLOEXEC, mode)
+        return self._with_descriptor(self.system.files.open, path, flags | os.O_CLOEXEC, mode)
 
-    def _patiently(self, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
+    def _with_descriptor(self, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
         """Make a call that needs a descriptor for a moment. It may be made several times.
 
         That there are too many open files says nothing of the disk. So one is taken from a log or from the reserve, or, on other threads
@@ -266,7 +266,7 @@ class RealDisk:
     def free(self, path: str) -> int:
         """Bytes that a user other than root may still write to the file system of `path`. 0 if it takes no more files."""
         found = self.system.files.statvfs(path)
-        if found.f_files and found.f_favail < LEAST_FILES:  # some count no files, and say 0 of both
+        if found.f_files and found.f_favail < MIN_FREE_INODES:  # some count no files, and say 0 of both
             return 0
         return found.f_bavail * found.f_frsize
 
@@ -281,7 +281,7 @@ class RealDisk:
 
     def listdir(self, path: str) -> list[str]:
         """The names in a directory, sorted."""
-        return sorted(self._patiently(self.system.files.listdir, path))
+        return sorted(self._with_descriptor(self.system.files.listdir, path))
 
     def makedirs(self, path: str) -> None:
         """Make a directory and those above it, durably; no error if it is there."""
@@ -304,7 +304,7 @@ class RealDisk:
     def rmtree(self, path: str) -> None:
         """Remove a directory and all in it; no error if it is not there."""
         with suppress(FileNotFoundError):
-            self._patiently(self.system.rmtree, path)
+            self._with_descriptor(self.system.rmtree, path)
 
     def sync_dir(self, path: str) -> None:
         """Make the names in a directory durable."""

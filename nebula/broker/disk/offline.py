@@ -186,7 +186,7 @@ class PartitionFiles:
                         found = at, self.end
                         self.needs_replay = True
                     else:
-                        found = _behind(file, at) if self._judge(base, following, at) else None
+                        found = _behind(file, at) if self._check_segment_end(base, following, at) else None
             finally:
                 file.close()
 
@@ -194,7 +194,7 @@ class PartitionFiles:
         later = [number for number, base in enumerate(self.bases) if base.offset <= first]
         return self.bases[later[-1] if later else 0 :]
 
-    def _judge(self, base: Position, following: Position | None, at: int) -> bool:
+    def _check_segment_end(self, base: Position, following: Position | None, at: int) -> bool:
         """Record corruption if this segment's chain of batches ends too early, at the byte `at`. Return whether it does."""
         goal = following if following is not None else self.durable
         if goal is None or self.end >= goal:

@@ -25,7 +25,7 @@ BALLAST_BYTES = 4 << 20
 MIN_FREE_BYTES = 16 << 20
 """How much must be free beside the ballast before logs are written to again: two segments. With less, the disk would be full again at
 once, and each time clients are refused."""
-LEAST_BYTES = 1 << 20
+MIN_START_BYTES = 1 << 20
 """A node does not start with less: it would fail at its first ballot."""
 
 
@@ -85,7 +85,7 @@ class Space:
         if self.hold():
             return
         try:
-            self._reserve(min(LEAST_BYTES, self._ballast))
+            self._reserve(min(MIN_START_BYTES, self._ballast))
         except OSError as error:
             if not is_full(error) or has_none_left(error):
                 raise

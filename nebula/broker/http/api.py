@@ -195,8 +195,8 @@ class SentLines(PacedSender):
         self._request.registerProducer(self, True)
         line = first
         while line is not None and not self._gone:
-            if told := form(line):
-                self._request.write(told)
+            if chunk := form(line):
+                self._request.write(chunk)
             if self._room is not None:
                 await self._room
             line = await following(self._lines)

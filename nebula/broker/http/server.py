@@ -315,11 +315,11 @@ class HttpServer:
         return (503, TEXT, f"{wrong}\n".encode()) if wrong else (200, TEXT, b"alive\n")
 
     def _ready(self) -> Deferred[PageResource]:
-        def told(missing: list[str]) -> PageResource:
+        def render_readiness(missing: list[str]) -> PageResource:
             text = "".join(f"{line}\n" for line in missing) or "ready\n"
             return (503 if missing else 200, TEXT, text.encode())
 
-        return self._source.ready().addCallback(told)
+        return self._source.ready().addCallback(render_readiness)
 
     # Attached to a node.
 

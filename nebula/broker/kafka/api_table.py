@@ -46,11 +46,11 @@ from nebula.broker.kafka.auth.request_checks import (
     CREATE,
     DELETE,
     DESCRIBE,
+    DESCRIBE_CLUSTER,
     DESCRIBE_CONFIGS,
     FREE,
     GROUP,
     IN_ROWS,
-    LOOK,
     MEMBER,
     READ,
     TOPIC,
@@ -153,7 +153,7 @@ def removed_node(_rows: Rows, asked: Any, answer: Any) -> Iterable[Change]:
     return [(str(asked["broker_id"]), answer["error_code"])]
 
 
-def tell_changes(audit: Audit, caller: Caller, call: str, changes: Iterable[Change]) -> None:
+def audit_changes(audit: Audit, caller: Caller, call: str, changes: Iterable[Change]) -> None:
     """Write a request's changes to the audit log, one line per error code."""
     outcomes: dict[int, list[str]] = defaultdict(list)
     for changed, code in changes:
@@ -297,8 +297,8 @@ CALLS: dict[int, Call] = {
             "AlterPartitionReassignments", PlacementApi.alter_partition_reassignments, ADMINISTER, PlacementApi.MOVED, TO_CHANGE,
             changed_partitions,
         ),
-        Call("ListPartitionReassignments", PlacementApi.list_partition_reassignments, LOOK, catch_up=TO_READ),
-        Call("DescribeLogDirs", LogApi.describe_log_dirs, LOOK),
+        Call("ListPartitionReassignments", PlacementApi.list_partition_reassignments, DESCRIBE_CLUSTER, catch_up=TO_READ),
+        Call("DescribeLogDirs", LogApi.describe_log_dirs, DESCRIBE_CLUSTER),
         Call("AlterReplicaLogDirs", LogApi.alter_replica_log_dirs, (WholeRequest(ALTER, CLUSTER, refuse=no_moves),)),
         # Configs.
         Call(
@@ -318,18 +318,18 @@ CALLS: dict[int, Call] = {
         Call("ApiVersions", ClusterApi.api_versions, FREE),
         Call("UpdateFeatures", ClusterApi.update_features, ADMINISTER),
         Call("DescribeCluster", ClusterApi.describe_cluster, FREE),
-        Call("DescribeQuorum", QuorumApi.describe_quorum, LOOK, QuorumApi.DESCRIBED),
+        Call("DescribeQuorum", QuorumApi.describe_quorum, DESCRIBE_CLUSTER, QuorumApi.DESCRIBED),
         Call("UnregisterBroker", ClusterApi.unregister_broker, ADMINISTER, changes=removed_node),
         # Authentication, users and delegation tokens.
         Call("SaslHandshake", UserApi.handshake, FREE),
         Call("SaslAuthenticate", UserApi.authenticate, FREE),
-        Call("DescribeUserScramCredentials", UserApi.describe_user_scram_credentials, LOOK, catch_up=TO_READ),
+        Call("DescribeUserScramCredentials", UserApi.describe_user_scram_credentials, DESCRIBE_CLUSTER, catch_up=TO_READ),
         Call(
             "AlterUserScramCredentials", UserApi.alter_user_scram_credentials, (WholeRequest(ALTER, CLUSTER, refuse=no_users),),
             UserApi.ALTERED, TO_CHANGE, changed_rows,
         ),
         # ACLs and quotas.
-        Call("DescribeAcls", AclApi.describe_acls, LOOK, catch_up=TO_READ),
+        Call("DescribeAcls", AclApi.describe_acls, DESCRIBE_CLUSTER, catch_up=TO_READ),
         Call("CreateAcls", AclApi.create_acls, ADMINISTER_ROWS, AclApi.CREATED, TO_CHANGE, added_rules),
         Call("DeleteAcls", AclApi.delete_acls, ADMINISTER_ROWS, AclApi.DELETED, TO_CHANGE, removed_rules),
         Call(
@@ -416,7 +416,7 @@ class Calls:
             return outcome.addCallback(audited, call.changes, body)  # handlers that make changes are coroutines
 
         def audited(answer: Any, changes: Changes, body: Any) -> Any:
-            tell_changes(authorizer.audit, caller, call.kafka_name, changes(call.rows, body, answer))
+            audit_changes(authorizer.audit, caller, call.kafka_name, changes(call.rows, body, answer))
             return answer
 
         def judged(body: Any) -> Any:

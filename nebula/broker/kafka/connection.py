@@ -155,7 +155,7 @@ KNOWN = {
     errors.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
 }  # fmt: skip
 """Errors that the partition's producer state repeats by itself, or after which the batch is in the log."""
-LOOKED_BACK = 16
+REFUSAL_WINDOW = 16
 """Produce requests after which a rejection is forgotten. Idempotent clients have at most five in flight."""
 MAX_REFUSALS = 4096
 """Refusals kept for one connection, some 300 bytes each; the oldest go first."""
@@ -187,7 +187,7 @@ class RefusedBatches:
         self._request += 1
         while self.rows:
             oldest = next(iter(self.rows))
-            if len(self.rows) <= MAX_REFUSALS and self.rows[oldest].request > self._request - LOOKED_BACK:
+            if len(self.rows) <= MAX_REFUSALS and self.rows[oldest].request > self._request - REFUSAL_WINDOW:
                 break
             del self.rows[oldest]
 

@@ -104,14 +104,14 @@ class ConnectionLimits:
 # A client that vanishes behind a NAT or firewall never closes its connection. Kafka closes it after ten minutes
 # (`connections.max.idle.ms`), and every client can reconnect.
 #
-# A client that is sending a request or receiving responses must transfer LEAST_BYTES within SLOW_S; otherwise a few
+# A client that is sending a request or receiving responses must transfer MIN_TRANSFER_BYTES within SLOW_S; otherwise a few
 # bytes a minute would hold megabytes forever. When unread responses exceed UNREAD_BYTES in total, clients that read
 # nothing for HURRY_S are closed too.
 
 FIRST_S = 10.0
 """Seconds from the connection to the first whole request, a TLS handshake included."""
 SLOW_S = 30.0
-LEAST_BYTES = 16 << 10
+MIN_TRANSFER_BYTES = 16 << 10
 """Bytes to transfer within SLOW_S. A smaller request must be complete by then."""
 UNREAD_BYTES = 256 << 20
 HURRY_S = 5.0
@@ -123,7 +123,7 @@ HELD_MS = 30_000
 """The TCP user timeout while responses are buffered (up to `HIGH_WATER` plus the largest response). A client that
 acknowledges nothing for this long is dead or malicious.
 """
-LOOKS = 10
+SCANS_PER_TIMEOUT = 10
 """Scans of all connections per shortest timeout, so that each is closed at most 10% late."""
 
 
@@ -152,7 +152,7 @@ class IdleClients:
         now = perf_counter()
         if now < self._next:
             return
-        pause = min(self._after, FIRST_S) / LOOKS
+        pause = min(self._after, FIRST_S) / SCANS_PER_TIMEOUT
         late, self._next = now - self._next > FIRST_S / 2, now + pause
         if late:
             return  # the node itself stalled, so requests may be unread
@@ -183,7 +183,7 @@ class IdleClients:
                 continue
             what, left = task
             known = before.get(connection)
-            if known is None or known[0] != what or known[1] - left >= LEAST_BYTES:
+            if known is None or known[0] != what or known[1] - left >= MIN_TRANSFER_BYTES:
                 known = what, left, now
             self._moving[connection] = known
             unread += connection.pending_bytes
@@ -197,7 +197,7 @@ INTAKE_BYTES = 512 << 20
 """Memory for all large requests together. A single request that is larger is admitted alone."""
 STUCK_S = 10.0
 """A client that is alive sends or reads something within this time."""
-LOOK_S = 1.0
+STALL_SCAN_INTERVAL_S = 1.0
 """Seconds between scans for stalled clients while a request waits for memory."""
 
 
@@ -228,7 +228,7 @@ class RequestMemory:
         if self._line or not self._fits(size):
             self._line[connection] = size
             if self._timer is None:
-                self._timer = self._reactor.callLater(LOOK_S, self._look)
+                self._timer = self._reactor.callLater(STALL_SCAN_INTERVAL_S, self._close_stalled)
             return False
         self._begin(connection, size)
         return True
@@ -256,9 +256,9 @@ class RequestMemory:
         self._begun[connection] = size
         self.bytes += size
 
-    def _look(self) -> None:
+    def _close_stalled(self) -> None:
         """Close stalled connections that hold memory which others are waiting for."""
-        self._timer = self._reactor.callLater(LOOK_S, self._look)
+        self._timer = self._reactor.callLater(STALL_SCAN_INTERVAL_S, self._close_stalled)
         now, before, self._seen = self._reactor.seconds(), self._seen, {}
         for connection in list(self._begun):
             movement = connection.movement()
@@ -278,7 +278,7 @@ class RequestMemory:
 
 WAITS = frozenset(wire.NUMBERS[name] for name in ("Fetch", "JoinGroup", "SyncGroup"))
 """APIs that may wait for a long time. Shutdown does not wait for them: their clients retry on another node."""
-LOOKS_S, TAKEN_S, DONE_S = 1.0, 2.0, 5.0
+KEEP_SERVING_S, TAKEN_S, DONE_S = 1.0, 2.0, 5.0
 """Seconds to keep processing new requests, to wait for clients to read their responses, and to wait for the node's own
 work. A single node cannot transfer leadership, and its disk may be slow. Some supervisors kill ten seconds after the
 signal.
@@ -290,6 +290,6 @@ async def finish(connections: ConnectionLimits, clock: Clock) -> None:
     """Fires when all connections are closed, or time is up."""
     began, owes = clock.seconds(), True
     while len(connections) and clock.seconds() < began + (DONE_S if owes else TAKEN_S):
-        looks = clock.seconds() < began + LOOKS_S
+        looks = clock.seconds() < began + KEEP_SERVING_S
         owes = sum(connection.finish(looks) for connection in connections) > 0
         await pause(clock, PAUSE_S)

@@ -103,7 +103,7 @@ class ServiceHost:
         self.topics = TopicCreation(cluster, settings, rng)
         self.level = ClusterLevel(cluster, peers)
         self.turns = Turns(reactor)
-        self._guard(trust, jobs)
+        self._set_up_security(trust, jobs)
         self.partitions = PartitionServers(cluster, replicas, peers, listeners, settings.rack)
         self.follower_reads = FollowerReads(replicas, peers.call, serve, clock.seconds)
         self.produce_shortcut = ProduceShortcut(cluster, replicas, self.authorizer, self.quotas, self.wall_ms)
@@ -140,7 +140,7 @@ class ServiceHost:
         self.shares.states.serve_peers(serve)
         serve("publish", self.publisher.publish_here, (str, int, str))
 
-    def _guard(self, trust: NodeTrust | None, jobs: Callable[[], JobRunner]) -> None:
+    def _set_up_security(self, trust: NodeTrust | None, jobs: Callable[[], JobRunner]) -> None:
         """Set up authentication, authorization, quotas and the audit log."""
         cluster, settings, reactor = self.cluster, self.settings, self.reactor
         self.audit = Audit(settings.audit_log, settings.node)

@@ -76,13 +76,13 @@ class LongPoll(Generic[A]):
     def _wake(self) -> None:
         if not self._due:
             self._due = True
-            self._turns.soon(self._look)
+            self._turns.soon(self._try_attempt)
 
     def _expire(self) -> None:
         self._timer = None
-        self._look()
+        self._try_attempt()
 
-    def _look(self) -> None:
+    def _try_attempt(self) -> None:
         last = self._timer is None
         if self._waits and not self._trying and (self._due or last):
             self._due = False
@@ -98,7 +98,7 @@ class LongPoll(Generic[A]):
             if self._waits and (outcome[1] or last):
                 self._give(outcome[0])
             else:
-                self._look()
+                self._try_attempt()
 
         def failed(failure: Failure) -> None:
             self._release()

@@ -135,9 +135,9 @@ class PartitionServers:
 
     def _address(self, info: NodeInfo, caller: Caller) -> tuple[str, int]:
         if info.name == self._cluster.me.node:
-            told = self._listeners.address_for_client(caller.listener, caller.local)
-            if told is not None:
-                return plain_if_address(told[0]), told[1]
+            advertised = self._listeners.address_for_client(caller.listener, caller.local)
+            if advertised is not None:
+                return plain_if_address(advertised[0]), advertised[1]
         addresses = info.client_addresses
         host, port = addresses[caller.listener if caller.listener < len(addresses) else 0]
         if host in UNSPECIFIED:  # wildcard address: advertise the host that peers use

@@ -23,7 +23,7 @@ Who may READ, WRITE, DELETE or ALTER something may also DESCRIBE it. Who may ALT
 """
 
 
-def said(right: RequiredAcl) -> str:
+def describe_acl(right: RequiredAcl) -> str:
     """Describe a required ACL in words."""
     thing = right.resource.name.lower().replace("_", " ")
     either = " or the cluster" if isinstance(right, EachRow | ShownRows) and right.or_cluster else ""
@@ -33,8 +33,8 @@ def said(right: RequiredAcl) -> str:
 def acls_page() -> str:
     rows = []
     for call in sorted(CALLS.values(), key=lambda call: call.kafka_name):
-        rights = dict.fromkeys(map(said, call.needs))
-        rows.append(f"| {call.kafka_name} | {call.acl_summary or ', '.join(rights) or 'none'} |\n")
+        acls = dict.fromkeys(map(describe_acl, call.needs))
+        rows.append(f"| {call.kafka_name} | {call.acl_summary or ', '.join(acls) or 'none'} |\n")
     return HEAD + "".join(rows)
 
 

@@ -98,9 +98,11 @@ class CallRefused(NebulaError):
         self.kafka_code = kafka_code
 
 
-SAID = b"Programs speak Kafka's protocol here. The console is on P+3000: 8001 for a node started with --port 5001.\n"
+HTTP_HINT = (
+    b"Programs speak Kafka's protocol here. The console is on P+3000: 8001 for a node started with --port 5001.\n"
+)
 NO_HTTP = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%b" % (
-    len(SAID), SAID
+    len(HTTP_HINT), HTTP_HINT
 )  # fmt: skip
 """The response to an HTTP client that connects to the Kafka port."""
 

@@ -32,9 +32,9 @@ from nebula.storage import CorruptLog
 
 PIECE = 64 << 10
 """Bytes read and applied per reactor turn."""
-RESPONSE_TIMEOUT_S, PATIENCE_S, AGAIN_S = 1.0, 3.0, 0.05
+RESPONSE_TIMEOUT_S, FIND_LEADER_TIMEOUT_S, AGAIN_S = 1.0, 3.0, 0.05
 """The timeout of one read, the time allowed for finding a leader, and the pause between retries."""
-TELL_S = 0.25
+ANNOUNCE_TIMEOUT_S = 0.25
 """How long a change waits for the other nodes to have it."""
 STALE_S = 600.0
 """A copy that could not follow for so long is read anew: compaction may have removed tombstones that it has not seen."""
@@ -93,11 +93,13 @@ class SchemaTopic:
             Deferred.fromCoroutine(self._follow())
         return done
 
-    def tell_all(self) -> Deferred[object]:
-        """Announce a write. Fires after TELL_S, or once all nodes have it, so that none rejects records with a new schema."""
+    def announce_write(self) -> Deferred[object]:
+        """Announce a write. Fires after ANNOUNCE_TIMEOUT_S, or once all nodes have it, so that none rejects records with a new schema."""
         others = [name for name in self._cluster.up() if name != self._cluster.me.node]
-        told = [within(self._clock, TELL_S, self._peers.call(name, "schemas_changed", None)) for name in others]
-        return DeferredList([self.catch_up(False), *told], consumeErrors=True).addCallback(lambda _outcomes: None)
+        announced = [
+            within(self._clock, ANNOUNCE_TIMEOUT_S, self._peers.call(name, "schemas_changed", None)) for name in others
+        ]
+        return DeferredList([self.catch_up(False), *announced], consumeErrors=True).addCallback(lambda _outcomes: None)
 
     async def _follow(self) -> None:
         self._following = True
@@ -109,7 +111,7 @@ class SchemaTopic:
                     await self._read_all(sure)
                     self._current_at, reached = began, True
                 except (NebulaError, TimeoutError):
-                    if not sure or self._clock.seconds() - began > PATIENCE_S:
+                    if not sure or self._clock.seconds() - began > FIND_LEADER_TIMEOUT_S:
                         break
                     await pause(self._clock, AGAIN_S)
                 except Exception:  # otherwise all later callers would wait forever
@@ -149,20 +151,20 @@ class SchemaTopic:
         self.store, self.offset, self._topic_id = store, offset, topic_id
 
     def _apply(self, store: SchemaStore, data: bytes, first: Offset) -> None:
-        odd = []
+        invalid = []
         for at, header in walk(data):
             try:
                 records = () if header.is_control else read_records(data, at)
-                odd += [
+                invalid += [
                     each.offset
                     for each in records
                     if each.offset >= first and not store.apply(each.key, each.value, each.timestamp)
                 ]
             except InvalidBatch:
-                odd.append(header.base_offset)
-        if odd:
+                invalid.append(header.base_offset)
+        if invalid:
             text = "{topic} has {count} records that are not a registry's, from offset {first} on: they are passed over"
-            self.log.warn(text, topic=SCHEMAS_TOPIC, count=len(odd), first=odd[0])
+            self.log.warn(text, topic=SCHEMAS_TOPIC, count=len(invalid), first=invalid[0])
 
     async def _read_here(self, topic_id: str, offset: Offset, sure: bool) -> tuple[str, Offset, Offset]:
         """Batches from `offset` on, where they end, and where the topic ends."""

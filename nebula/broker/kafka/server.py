@@ -198,9 +198,9 @@ class ClientProtocol(FramedProtocol):
     def _deliver(self, frames: Sequence[memoryview]) -> None:
         super()._deliver(frames)
         if self._large:
-            self._let_go()
+            self._release_memory()
 
-    def _let_go(self) -> None:
+    def _release_memory(self) -> None:
         """Release the memory of the large request once it is fully received and processed."""
         if not (self._frames.missing or self._held or self._later):
             self._large = False
@@ -273,13 +273,13 @@ class ClientProtocol(FramedProtocol):
         if len(received) < 4 or len(received) < 4 + int.from_bytes(received[:4], "big"):
             return super().take_up(received)
         self._hold()
-        self._guarded(self.dataReceived, received)
+        self._call_safely(self.dataReceived, received)
         self.flush_soon()
 
     def hand_over(self) -> bytes:
         begun = super().hand_over()
         if self._large:
-            self._let_go()
+            self._release_memory()
         return begun
 
     def queue_response(self, slot: ResponseSlot) -> ResponseSlot:
@@ -454,7 +454,7 @@ class ClientProtocol(FramedProtocol):
         while self._later and self.open and not self.paused:
             self._take(self._later.popleft())
         if self._large:
-            self._let_go()
+            self._release_memory()
         if not self.paused:
             self.resume()
 

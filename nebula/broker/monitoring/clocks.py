@@ -25,7 +25,7 @@ from nebula.levels import FIRST, FOURTH, level_of
 from nebula.model import NebulaError, NodeName
 from nebula.worker_names import machine_of
 
-ALIKE_S = 5.0
+MAX_SKEW_S = 5.0
 """Clocks that differ by no more agree."""
 EVERY_S, ACCOUNT_S = 10.0, 50.0
 """Seconds between requests to a node, and the additional seconds if it responds with a full account."""
@@ -60,9 +60,9 @@ class ClusterClock(NodeClock):
 
     def wall_ms(self) -> int:
         own, steady = self.wall_s(), self._steady()
-        if own - steady > self._high + ALIKE_S:
+        if own - steady > self._high + MAX_SKEW_S:
             own = steady + self._high
-        elif own - steady < self._low - ALIKE_S:
+        elif own - steady < self._low - MAX_SKEW_S:
             own = steady + self._low
         return int(own * 1000)
 
@@ -72,7 +72,7 @@ class ClusterClock(NodeClock):
         zero = self.wall_ms() / 1000 - self._steady()
         apart = sorted([0.0, *(abs(vote - zero) for vote in self._votes)])
         majority = apart[len(apart) // 2]
-        return int(majority * 1000) if majority > ALIKE_S else 0
+        return int(majority * 1000) if majority > MAX_SKEW_S else 0
 
     def ahead_s(self) -> dict[NodeName, float]:
         """By how much the clock of each machine is ahead of the time that counts here; this one's first."""
@@ -83,7 +83,7 @@ class ClusterClock(NodeClock):
     def tick(self, links: Links, nodes: Collection[NodeName]) -> None:
         """Request the time from those of `nodes` that are due."""
         now, zero = self.seconds(), self.wall_s() - self._steady()
-        if abs(zero - self._own_zero) > ALIKE_S:  # the others may be set about now, too
+        if abs(zero - self._own_zero) > MAX_SKEW_S:  # the others may be set about now, too
             self._eager_until = now + EVERY_S
         self._own_zero = zero
         others = [name for name in nodes if machine_of(name) != self._machine]
@@ -99,21 +99,21 @@ class ClusterClock(NodeClock):
     async def _measure(self, links: Links, name: NodeName) -> None:
         """Ask what a node's own clock says. Releases without the call "time" have it in their account for the console."""
         level, asked = level_of(links.hellos().get(name, {})), self._steady()
-        told: float | None = None
+        peer_time: float | None = None
         try:
             if level >= FOURTH:
-                told = await links.call(name, "time", None)
+                peer_time = await links.call(name, "time", None)
             elif level > FIRST:
                 self._due[name] += ACCOUNT_S
                 account = await links.call(name, "account", ["", 0, 0, 0, 0])
-                told = account["now"]["at"] + account["age"]
+                peer_time = account["now"]["at"] + account["age"]
         except NebulaError:
             asked = -math.inf
         answered = self._steady()
         if answered - asked > RESPONSE_TIMEOUT_S:
             self._due[name] = self.seconds()
         else:
-            self._zeros[name] = None if told is None else told - (asked + answered) / 2
+            self._zeros[name] = None if peer_time is None else peer_time - (asked + answered) / 2
             self._count()
 
     def _by_machine(self) -> dict[NodeName, float]:

@@ -142,7 +142,7 @@ class Health:
             if self._clock.seconds() >= deadline:
                 return (
                     missing
-                    + self._tell({group: goal for group, goal in behind if self._behind(group, goal)})
+                    + self._describe_lagging({group: goal for group, goal in behind if self._behind(group, goal)})
                     + self._why(unfit)
                 )
             await pause(self._clock, STEP_S)
@@ -288,7 +288,7 @@ class Health:
             if up.get(voter.node) != voter.incarnation
         }
 
-    def _tell(self, goals: dict[GroupID, Offset]) -> list[str]:
+    def _describe_lagging(self, goals: dict[GroupID, Offset]) -> list[str]:
         if not goals:
             return []
         groups = self._replicas.groups

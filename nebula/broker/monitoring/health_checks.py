@@ -24,7 +24,7 @@ from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.lag import LagWatch, PartitionLag
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.coordinators.transaction_coordinators import MAX_TRANSACTION_TIMEOUT_MS
-from nebula.broker.monitoring.clocks import ALIKE_S, ClusterClock
+from nebula.broker.monitoring.clocks import MAX_SKEW_S, ClusterClock
 from nebula.broker.monitoring.types import HealthProblem, ProblemKind
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.stalls import StallProfiler
@@ -36,15 +36,15 @@ from nebula.model import NodeName, Offset, TopicPartition
 
 MAX_PROBLEMS_PER_KIND = 20
 """The maximum number of problems of one kind that a node reports."""
-LOOK_S = 10.0
+CHECK_INTERVAL_S = 10.0
 FILLS = 0.9
 """The disk usage from which a disk counts as filling up."""
-PACE_S, LEAST_PACE_S, FULL_SOON_S = 3 * 3600, 3600, 12 * 3600
+PACE_S, MIN_PACE_S, FULL_SOON_S = 3 * 3600, 3600, 12 * 3600
 """The pace at which a disk fills is that of the last three hours, and is believed after one. Half a day's warning is enough."""
 UNREAD_S = 300.0
 HANGS_S = MAX_TRANSACTION_TIMEOUT_MS / 1000 + 300
 """A coordinator would have ended the transaction long before."""
-STANDS_S = 0.5
+LONG_STALL_S = 0.5
 """The event-loop stall that counts as a problem: half of the election timeout."""
 
 
@@ -56,7 +56,7 @@ class HeldPartition(NamedTuple):
     first: Offset
 
 
-def _trouble(kind: ProblemKind, about: str, text: str, todo: str, bad: bool = False) -> HealthProblem:
+def _problem(kind: ProblemKind, about: str, text: str, todo: str, bad: bool = False) -> HealthProblem:
     return {"kind": kind, "about": about, "status": "bad" if bad else "warn", "text": text, "todo": todo}
 
 
@@ -66,7 +66,7 @@ def filling(node: NodeName, free: int, size: int, full_in_s: float = FULL_SOON_S
     if used >= FILLS or full_in_s < FULL_SOON_S:
         pace = f": at this pace it is full in {span(full_in_s)}" if full_in_s < FULL_SOON_S else ""
         text = f"The disk of {node} ({used:.0%}) fills up{pace}."
-        yield _trouble("disk", node, text, "Free space, or let retention delete more, before it is full.")
+        yield _problem("disk", node, text, "Free space, or let retention delete more, before it is full.")
 
 
 def unread(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | None:
@@ -110,7 +110,7 @@ class HealthChecks:
         self._room = room
         self._me = cluster.me.node
         self._next = 0.0
-        self._free: deque[tuple[float, int]] = deque(maxlen=int(PACE_S / LOOK_S))
+        self._free: deque[tuple[float, int]] = deque(maxlen=int(PACE_S / CHECK_INTERVAL_S))
         self._open: dict[HeldPartition, int] = {}
         """When each was first seen. Followers note it too, so that a new leader knows."""
 
@@ -119,7 +119,7 @@ class HealthChecks:
         self._clock.tick(self._links, self._cluster.state.nodes)
         now = self._clock.seconds()
         if now >= self._next:
-            self._next = now + LOOK_S
+            self._next = now + CHECK_INTERVAL_S
             with suppress(OSError):  # a disk that fails ends the node at its next write
                 self._free.append((now, self._room()[0]))
             Deferred.fromCoroutine(self.note_open())
@@ -154,11 +154,11 @@ class HealthChecks:
             self._unread,
             self._standing,
         )
-        return [trouble for kind in kinds for trouble in islice(kind(), MAX_PROBLEMS_PER_KIND)]
+        return [problem for kind in kinds for problem in islice(kind(), MAX_PROBLEMS_PER_KIND)]
 
     def samples(self) -> Iterator[Sample]:
         """Metrics: one series per problem, and the values that the checks use."""
-        for labels in dict.fromkeys((trouble["kind"], trouble["about"]) for trouble in self.all()):
+        for labels in dict.fromkeys((problem["kind"], problem["about"]) for problem in self.all()):
             yield "nebula_trouble", labels, 1
         yield "nebula_clock_ahead_seconds", (), round(next(iter(self._clock.ahead_s().values())), 2)
         yield "nebula_transaction_open_seconds_max", (), max((seconds for _, seconds in self.held()), default=0.0)
@@ -189,20 +189,20 @@ class HealthChecks:
                     how = f"ended {left} ago, at {day}: clients refuse it" if end < now else f"ends in {left}, at {day}"
                     text = f"The certificate of {self._me} for {name_of(certificate)} {how}."
                     todo = f"Replace {own.place} on {self._me}. No restart is needed."
-                    yield _trouble("certificate", self._me, text, todo, bad=end < now)
+                    yield _problem("certificate", self._me, text, todo, bad=end < now)
 
     def _clocks(self) -> Iterator[HealthProblem]:
         (here, own), *others = self._clock.ahead_s().items()
         undecided = self._clock.doubt_ms() > 0
         for name, ahead in [(here, own), *(each for each in others if self._links.up(each[0]))]:
-            if abs(ahead) > ALIKE_S and undecided:
+            if abs(ahead) > MAX_SKEW_S and undecided:
                 both = " and ".join(sorted((here, name)))
                 text = f"The clocks of {both} differ by {span(abs(ahead))}, and no majority says which is right."
                 todo = "Set the wrong one, and turn on NTP. Until then, what expires is kept that much longer."
-                yield _trouble("clock", both, text, todo)
-            elif abs(ahead) > ALIKE_S:
+                yield _problem("clock", both, text, todo)
+            elif abs(ahead) > MAX_SKEW_S:
                 text = f"The clock of {name} is {span(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'} the others."
-                yield _trouble(
+                yield _problem(
                     "clock", name, text, f"Set the clock of {name}, and turn on NTP there. No restart is needed."
                 )
 
@@ -213,7 +213,7 @@ class HealthChecks:
                     "Wait if `nebula backup restore` still runs; else type it again. "
                     f"To give it up, delete the topic: `nebula topic delete {name} --yes`."
                 )
-                yield _trouble(
+                yield _problem(
                     "restore", name, f"The topic {name} takes no records until its restore is finished.", todo
                 )
 
@@ -225,7 +225,7 @@ class HealthChecks:
                     f"readers of committed records wait in {place} at offset {first}."
                 )
                 todo = "Find it with `nebula txn list`, and end it with `nebula txn abort`."
-                yield _trouble("transaction", str(place), text, todo)
+                yield _problem("transaction", str(place), text, todo)
 
     def _dead_letters(self) -> Iterator[HealthProblem]:
         for led in self._shares.blocked_dead_letters():
@@ -238,12 +238,12 @@ class HealthChecks:
                 f"Create or reconfigure the topic {led.settings.letters_to}. "
                 "To discard the dead letters instead, remove errors.deadletterqueue.topic.name from the group."
             )
-            yield _trouble("dead_letter", group, text, todo)
+            yield _problem("dead_letter", group, text, todo)
 
     def _disk(self) -> Iterator[HealthProblem]:
         (free, size), now = self._room(), self._clock.seconds()
         began, before = self._free[0] if self._free else (now, free)
-        shrinks = now - began >= LEAST_PACE_S and free < before
+        shrinks = now - began >= MIN_PACE_S and free < before
         return filling(self._me, free, size, free * (now - began) / (before - free) if shrinks else FULL_SOON_S)
 
     def _unread(self) -> Iterator[HealthProblem]:
@@ -258,10 +258,10 @@ class HealthChecks:
                     todo = (
                         f"Start its consumers. If it is not needed any more: `nebula group delete {quote(name)} --yes`."
                     )
-                    yield _trouble("group", name, f"The group {name} stands still, and {said}.", todo)
+                    yield _problem("group", name, f"The group {name} stands still, and {said}.", todo)
 
     def _standing(self) -> Iterator[HealthProblem]:
-        worst = max(self.turns.lately(), key=lambda turn: turn.seconds, default=None)
-        if worst is not None and worst.seconds >= STANDS_S:
+        worst = max(self.turns.recent(), key=lambda turn: turn.seconds, default=None)
+        if worst is not None and worst.seconds >= LONG_STALL_S:
             text = f"{self._me} answered nobody for {worst.seconds:.1f} s lately, because it computed in {worst.doing}."
-            yield _trouble("turn", self._me, text, "Please report this line. If it repeats, ask less of that at once.")
+            yield _problem("turn", self._me, text, "Please report this line. If it repeats, ask less of that at once.")

@@ -5,7 +5,7 @@ lacks what the other acknowledged (scenario 50). So every process draws a random
 hello.
 
 1. A node accepts one run of each name, and keeps to it for as long as it receives messages from it.
-2. A process whose hellos are refused for that reason for `PATIENCE_S` exits with NEB-1210.
+2. A process whose hellos are refused for that reason for `EXIT_AFTER_S` exits with NEB-1210.
 
 A node that was killed and restarted is not refused: the connections of its earlier run are closed or silent.
 """
@@ -22,7 +22,7 @@ from nebula.model import NodeName, StartRefused
 ALIVE_S = 5.0
 """A run that was heard within this many seconds is alive. Nodes are heard ten times a second; on a very busy machine one may be silent for
 seconds, and its twin must not take its place then."""
-PATIENCE_S = 10.0
+EXIT_AFTER_S = 10.0
 """Seconds of refusals before a process ends: an earlier run may take a while to stop."""
 PAUSE_S = 3.0
 """Refusals further apart than this are unrelated: a refused process reconnects twice a second."""
@@ -35,7 +35,7 @@ class GreetedConnection(Protocol):
     transport: Any
 
 
-def find_twin(hello: Hello, connections: Iterable[GreetedConnection], silence: float) -> Hello | None:
+def find_duplicate(hello: Hello, connections: Iterable[GreetedConnection], silence: float) -> Hello | None:
     """Return the hello of another live process with the same node name. If that process has gone silent, close its
     connections.
 
@@ -67,7 +67,7 @@ class DuplicateNames:
         if now - self._last > PAUSE_S:
             self._first = now
         self._last = now
-        if now - self._first >= PATIENCE_S and not self._over:
+        if now - self._first >= EXIT_AFTER_S and not self._over:
             self._over = True
             self._refuse(
                 StartRefused(

@@ -35,15 +35,15 @@ class ForeignPeers:
         self._clock = clock
         self._began = clock.seconds()
         self._refuse = refuse
-        self._told: set[tuple[NodeName, str]] = set()
+        self._reported: set[tuple[NodeName, str]] = set()
         self._found: set[NodeName] = set()
         """The contacts whose addresses turned out to belong to a foreign peer."""
 
     def met(self, hello: Hello, mine: str, dialled: NodeName | None) -> None:
         """Handle a node of another cluster, which connected to this one or responded at the address of `dialled`."""
         who = hello["node"], hello["cluster"]
-        if who not in self._told and len(self._told) < MAX_REPORTED_PEERS:
-            self._told.add(who)
+        if who not in self._reported and len(self._reported) < MAX_REPORTED_PEERS:
+            self._reported.add(who)
             self.log.warn(
                 "NEB-1205 {node} at {address} belongs to cluster {theirs}, this node to {mine}: refused. Remove it"
                 " from --peers, or give it an empty --data-dir to join this cluster.",

@@ -281,10 +281,10 @@ class Listeners:
         """The addresses that other nodes advertise for this one, per listener; None until all listeners are bound."""
         if any(each.port is None for each in self.clients):
             return None
-        told = [self.address_for_client(number, each.address) for number, each in enumerate(self.clients)]
-        known = [address for address in told if address is not None]
+        advertised = [self.address_for_client(number, each.address) for number, each in enumerate(self.clients)]
+        known = [address for address in advertised if address is not None]
         first = known[0] if known else (self.gossip[0], Ports.of(self.gossip[1]).clients)
-        return tuple(address or first for address in told)
+        return tuple(address or first for address in advertised)
 
     @property
     def listening_at(self) -> list[str]:

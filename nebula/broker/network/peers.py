@@ -28,7 +28,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from nebula.addresses import plain_if_address
-from nebula.broker.network.duplicate_names import GreetedConnection, find_twin
+from nebula.broker.network.duplicate_names import GreetedConnection, find_duplicate
 from nebula.broker.network.peer_frames import ANSWER, CALL, HELLO, INVITATION, LENGTH, PORTS, MessageEncoder, body_of
 from nebula.broker.network.tls import TLSFactory, TLSProtocol, why_no_handshake
 from nebula.broker.network.tls_or_plain import TLSOrPlain
@@ -50,7 +50,7 @@ MAX_NAMELESS = 32
 """The maximum number of Raft connections that have sent no hello or come from an unknown node; the oldest is evicted. A
 real peer sends its hello immediately, and others must not use up the descriptors that logs and clients need.
 """
-MAX_GUESTS = 32
+MAX_JOINING_NODES = 32
 """The maximum number of joining nodes that are dialled before the cluster knows them. Beyond it, an unreachable one is evicted."""
 
 
@@ -153,7 +153,7 @@ class Peers:
         self.addresses[name] = (host, port)
         if name not in self._links:
             guests = [other for other in self._links if not self.is_member(other)]
-            if len(guests) >= MAX_GUESTS and not self.is_member(name):
+            if len(guests) >= MAX_JOINING_NODES and not self.is_member(name):
                 self.forget(min(guests, key=self.up))
             self._links[name] = (PeerLink(self, name, "control"), PeerLink(self, name, "bulk"))
             for link in self._links[name]:
@@ -184,12 +184,12 @@ class Peers:
             return False
         return True
 
-    def twin_of(self, hello: Hello) -> Hello | None:
+    def duplicate_of(self, hello: Hello) -> Hello | None:
         """The hello of a different process with the same node name, if that process is this node or is connected to it."""
         name, mine = hello["node"], self.hello()
         if name == mine["node"]:
             return mine if hello.get("run") != mine.get("run") else None
-        return find_twin(hello, self._connections(), self.seconds() - self.heard.get(name, float("-inf")))
+        return find_duplicate(hello, self._connections(), self.seconds() - self.heard.get(name, float("-inf")))
 
     def newest(self, hello: Hello) -> Hello:
         """The latest hello of the process that has just sent `hello`."""
@@ -528,7 +528,7 @@ class PeerProtocol(FramedProtocol):
         if self.link is not None and "twin" in hello:
             peers.on_refused(str(hello["twin"]), hello["node"])
             return True
-        twin = peers.twin_of(hello)
+        twin = peers.duplicate_of(hello)
         if twin is None:
             return False
         if self.link is None:
@@ -567,12 +567,12 @@ class PeerProtocol(FramedProtocol):
         self.open = False
         self._over(self._deadline)
         if self.remote is None:
-            self._complain(why_no_handshake(reason))
+            self._log_distrust(why_no_handshake(reason))
         self.peers.accepted.pop(self, None)
         if self.link is not None:
             self.link.lost(self)
 
-    def _complain(self, why: str) -> None:
+    def _log_distrust(self, why: str) -> None:
         if why:
             there = f"{self.link.name} at " if self.link is not None else ""
             if self.link is not None and self.peers.trust is not None:
@@ -593,9 +593,9 @@ single larger call is allowed.
 """
 CALL_S = 10.0
 """The timeout of a call: the length of several elections. A hung peer keeps its connections open, so calls would wait forever."""
-MISTAKEN_S = 1.0
+WRONG_NODE_PAUSE_S = 1.0
 """Seconds before a node is looked for again after another one answered in its place."""
-GUEST_TRIES = 60
+MAX_NON_MEMBER_DIALS = 60
 """The number of failed dials, half a minute's worth, after which a non-member is forgotten."""
 BULK_LIMIT = 64 << 20
 """Bytes queued on one link before messages are dropped; Raft sends them again."""
@@ -613,10 +613,10 @@ class PeerLink(ClientFactory):
     noisy = False
     log = Logger()
 
-    def __init__(self, peers: Peers, name: NodeName, lane: str) -> None:
+    def __init__(self, peers: Peers, name: NodeName, channel: str) -> None:
         self.peers = peers
         self.name = name
-        self.lane = lane
+        self.channel = channel
         self.protocol_now: PeerProtocol | None = None
         self.remote: Hello | None = None
         self.outbox: list[Buffer] = []
@@ -663,10 +663,10 @@ class PeerLink(ClientFactory):
         if self._was_up and self.refused:
             # The process was there, its connections fell, and its port refuses: the best evidence there is that it died.
             self._was_up = False
-            if self.lane == "control":
+            if self.channel == "control":
                 self.log.info("{name} closed its connections and refuses new ones: taken for dead", name=self.name)
                 self.peers.on_dead(self.name)
-        if self.lane == "control":
+        if self.channel == "control":
             self.peers.try_elsewhere(self.name)
         self._again()
 
@@ -679,7 +679,7 @@ class PeerLink(ClientFactory):
         self._again()
 
     def _again(self) -> None:
-        if self._tries >= GUEST_TRIES and not self.stopped and not self.peers.is_member(self.name):
+        if self._tries >= MAX_NON_MEMBER_DIALS and not self.stopped and not self.peers.is_member(self.name):
             self.peers.forget(self.name)
         if not self.stopped and self._retry is None:
             self._retry = self.peers.reactor.callLater(self._delay, self.dial)
@@ -693,7 +693,7 @@ class PeerLink(ClientFactory):
 
     def wrong_node(self) -> None:
         """Handle another node at the address: redial after a delay, at the alternative address if there is one."""
-        self._delay = MISTAKEN_S
+        self._delay = WRONG_NODE_PAUSE_S
         self.peers.try_elsewhere(self.name)
 
     def greeted(self, protocol: PeerProtocol, hello: Hello) -> None:

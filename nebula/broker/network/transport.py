@@ -160,17 +160,17 @@ class FramedProtocol(Protocol):
 
     def take_up(self, received: bytes) -> None:
         """Continue with the part of a frame that the fast path has received. One that has failed may have more, and must still stop."""
-        self._guarded(self._frames.take_up, received)
+        self._call_safely(self._frames.take_up, received)
 
     def returned(self, received: bytes) -> None:
         """Handle the bytes at which the fast path has stopped, and what it has left in OpenSSL."""
-        self._guarded(self.dataReceived, received)
+        self._call_safely(self.dataReceived, received)
         if isinstance(self._transport, TLSProtocol):
-            self._guarded(self._transport.read_on)
+            self._call_safely(self._transport.read_on)
 
     def passed_on(self, frame: bytearray) -> None:
         """Handle a frame that the fast path has read."""
-        self._guarded(self._deliver, [memoryview(frame)])
+        self._call_safely(self._deliver, [memoryview(frame)])
 
     def send_rest(self, rest: bytearray, is_encrypted: bool) -> None:
         """Send what the socket did not take from the fast path."""
@@ -185,7 +185,7 @@ class FramedProtocol(Protocol):
         self.warnings.warn(self.log, "tls", text, peer=self._peer(), reason=error_reason(code))
         self._abort()
 
-    def _guarded(self, call: Callable[..., object], *args: object) -> None:
+    def _call_safely(self, call: Callable[..., object], *args: object) -> None:
         """Call a function so that an exception closes only this connection, as the reactor does for reads."""
         try:
             if self._writer is not None:

@@ -49,7 +49,7 @@ class Worker(Generic[W]):
 
     def give(self, work: W) -> None:
         if self.thread is None:
-            self.thread = threading.Thread(target=self._work_off, name=f"nebula-{self._name}", daemon=True)
+            self.thread = threading.Thread(target=self._run_jobs, name=f"nebula-{self._name}", daemon=True)
             self.thread.start()
         self._given.put(work)
 
@@ -65,7 +65,7 @@ class Worker(Generic[W]):
         while not self._finished.empty():
             self._over(self._finished.get())
 
-    def _work_off(self) -> None:
+    def _run_jobs(self) -> None:
         while (work := self._given.get()) is not None:
             self._run(work)
             self._finished.put(work)

@@ -24,9 +24,9 @@ def stop_on_signals(reactor: Any) -> None:
     """Let each of `SIGNALS` stop the reactor, from its start on. One that is ignored stays so: that is what nohup does."""
 
     def received(number: int, _frame: object) -> None:
-        reactor.callFromThread(told, signal.Signals(number).name)
+        reactor.callFromThread(on_signal, signal.Signals(number).name)
 
-    def told(name: str) -> None:
+    def on_signal(name: str) -> None:
         log.info("Received {name}, shutting down.", name=name)
         stop(reactor)
 

@@ -23,9 +23,9 @@ from nebula.broker.process.counters import Sample
 LONG_S = 0.05
 STEP_S = 0.01
 """CPU time between interrupts. A stall may have lasted this long before the first one."""
-LATELY_S = 600.0
+RECENT_S = 600.0
 LOGGED = 20
-"""Lines in the log within LATELY_S."""
+"""Lines in the log within RECENT_S."""
 NAMED = 4
 """The number of functions that describe a stall."""
 Stack = tuple[str, ...]
@@ -85,9 +85,9 @@ class StallProfiler:
         self._turns: deque[Stall] = deque(maxlen=1000)
         self.count = 0
 
-    def lately(self) -> list[Stall]:
+    def recent(self) -> list[Stall]:
         """Those of the last ten minutes."""
-        since = self._seconds() - LATELY_S
+        since = self._seconds() - RECENT_S
         return [turn for turn in self._turns if turn.at >= since]
 
     def samples(self) -> Iterator[Sample]:
@@ -108,7 +108,7 @@ class StallProfiler:
         if took > LONG_S:
             self.count += 1
             self._turns.append(Stall(self._seconds(), took, doing(stacks)))
-            if len(self.lately()) <= LOGGED:
+            if len(self.recent()) <= LOGGED:
                 self.log.info(
                     "a long turn: {ms} ms of processor time, seen at work {seen} times, in {doing}",
                     ms=round(took * 1000), seen=len(stacks) + 1, doing=self._turns[-1].doing,

@@ -45,7 +45,7 @@ from nebula.raft.messages import AppendReply
 
 SleepQuestion = tuple[GroupID, int, tuple[int, int], int]
 """A leader's view of a group: its ID, term, end, and desired log start."""
-LOOK_S = 0.25
+IDLE_CHECK_INTERVAL_S = 0.25
 """Seconds between two attempts to make awake groups dormant. A group is idle if nothing was appended for so long."""
 AT_ONCE = 500
 """Groups per peer call: about 30 kB, and a few milliseconds on each side."""
@@ -118,9 +118,9 @@ class Dormancy:
         """
         self._given_up[replica.group] = replica.raft.voters
         for voter in replica.raft.voters:
-            self._tell_given_up(voter.node, replica.group)
+            self._announce_resigned(voter.node, replica.group)
 
-    def _tell_given_up(self, name: NodeName, group: GroupID) -> None:
+    def _announce_resigned(self, name: NodeName, group: GroupID) -> None:
         """`greet` repeats a call that is lost, when the connection is back."""
         me = self._replicas.me
         if name != me.node:
@@ -165,7 +165,7 @@ class Dormancy:
         self._greetings[name] = deque(self._replicas.groups)
         for group, voters in self._given_up.items():
             if group not in self._replicas.groups and any(voter.node == name for voter in voters):
-                self._tell_given_up(name, group)
+                self._announce_resigned(name, group)
 
     def _greet_some(self, name: NodeName) -> None:
         """Ask the next question. None is asked while many groups are awake, because those that disagree would wake as well."""
@@ -198,11 +198,11 @@ class Dormancy:
     # ── falling asleep ──────────────────────────────────────────────────────────────────────────────────────────────
 
     def propose_sleep(self) -> None:
-        """Once in `LOOK_S`: make the groups dormant that are led here and need no ticks."""
+        """Once in `IDLE_CHECK_INTERVAL_S`: make the groups dormant that are led here and need no ticks."""
         now = self._clock()
         if now < self._look_at:
             return
-        self._look_at = now + LOOK_S
+        self._look_at = now + IDLE_CHECK_INTERVAL_S
         asked: dict[NodeName, list[SleepQuestion]] = {}
         unled: list[Replica] = []
         for group, replica in list(self._replicas.active.items()):
@@ -211,7 +211,7 @@ class Dormancy:
                 if group != CONTROLLER and raft.leader is None and not raft.busy:
                     unled.append(replica)
                 continue
-            idle = replica.appended_at <= now - LOOK_S
+            idle = replica.appended_at <= now - IDLE_CHECK_INTERVAL_S
             if self._replicas.allows_steady:
                 if idle or not replica.is_strict:
                     self.steady.try_rest(replica)
@@ -319,7 +319,7 @@ def sleep_question(replica: Replica) -> SleepQuestion:
     return replica.group, raft.term, (raft.end().term, raft.end().offset), raft.start_goal
 
 
-ABREAST = 100
+MAX_ELECTIONS = 100
 """The maximum number of concurrent elections started here. They share one ballot sync and one marker sync, and do not
 stall the reactor.
 """
@@ -327,7 +327,7 @@ UNLED = 300
 """The limit on awake groups that have no leader, or a new local leader that has not made them dormant yet. Beyond it no
 more are woken: their messages must not take longer than their timeouts, and an overloaded node keeps them all awake.
 """
-TRICKLE = 10
+MIN_ELECTIONS = 10
 """The number of elections that this node starts regardless of load."""
 AWAKE = 50
 """While this node opens its replicas, no more elections are begun than keep so many groups awake: they would hold it up, and most of the
@@ -374,7 +374,7 @@ class ElectionQueue:
         """When each group's turn comes. An entry of the heap with another time is out of date."""
         self._yielded: set[GroupID] = set()
         """Groups that were left to a voter whose turn comes first. This happens once for each."""
-        self._abreast = float(ABREAST)
+        self._abreast = float(MAX_ELECTIONS)
         """The number of concurrent elections that this node can currently handle."""
         self._ticked = clock()
         self._standing: dict[GroupID, float] = {}
@@ -445,7 +445,7 @@ class ElectionQueue:
         """Wake the groups whose turn has come, as many as may hold elections at a time."""
         now = self._clock()
         late, self._ticked = now - self._ticked > LATE_S, now
-        self._abreast = max(TRICKLE, self._abreast * SLOWER) if late else min(ABREAST, self._abreast + 1)
+        self._abreast = max(MIN_ELECTIONS, self._abreast * SLOWER) if late else min(MAX_ELECTIONS, self._abreast + 1)
         if not self._due:
             return
         self._standing = {
@@ -453,10 +453,10 @@ class ElectionQueue:
         }
         active = self._replicas.active
         if self._replicas.opening:
-            room = min(TRICKLE - len(self._standing), AWAKE - len(active))
+            room = min(MIN_ELECTIONS - len(self._standing), AWAKE - len(active))
         else:
             new = sum(map(_is_new, active.values()))
-            room = min(max(int(self._abreast), TRICKLE) - len(self._standing), UNLED - new)
+            room = min(max(int(self._abreast), MIN_ELECTIONS) - len(self._standing), UNLED - new)
         while room > 0 and self._line and self._line[0][0] <= now:
             due, _age, group = heappop(self._line)
             if self._due.get(group) != due:

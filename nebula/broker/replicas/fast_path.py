@@ -224,7 +224,7 @@ class FastPath:
 
     def prepare(self) -> None:
         """Attach what can be attached, and report what Python has done since the last wait."""
-        self._guarded(self._prepare)
+        self._call_safely(self._prepare)
 
     def _prepare(self) -> None:
         rules = self.current_rules()
@@ -263,7 +263,7 @@ class FastPath:
             seconds = min(seconds, BACKLOG_WAIT_S)
         paused_after = int(self._replicas.paused_after * 1e6)
         if not self.stopped:
-            self._guarded(self._run, self._extension.wait, epoll_fd, int(seconds * 1e6), paused_after, events)
+            self._call_safely(self._run, self._extension.wait, epoll_fd, int(seconds * 1e6), paused_after, events)
         self._replicas.step_down_after_pause()
         return events
 
@@ -271,9 +271,9 @@ class FastPath:
         """Like `wait`, for a simulator. `io` writes, reads, syncs, sends and has the time. Each turn has the bytes that have arrived on
         some connections; the turns that are left when Python is needed stay in the iterator."""
         if not self._replicas.step_down_after_pause() and not self.stopped:
-            self._guarded(self._run, self._extension.simulate, io, turns)
+            self._call_safely(self._run, self._extension.simulate, io, turns)
 
-    def _guarded(self, call: Callable[..., None], *args: Any) -> None:
+    def _call_safely(self, call: Callable[..., None], *args: Any) -> None:
         try:
             call(*args)
         except Exception as error:  # nobody knows what was done, and the logs on disk will say

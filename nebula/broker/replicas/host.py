@@ -21,7 +21,7 @@ from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment, S
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import CROWD, Replicas
+from nebula.broker.replicas.replicas import MANY_GROUPS, Replicas
 from nebula.model import OFFSETS, TERMS, GroupID, NebulaError, NodeName, NotLeading, Term, Voter
 from nebula.raft import RaftSettings
 from nebula.raft.leader import majority
@@ -29,7 +29,7 @@ from nebula.storage import BallotJournal
 
 TICK = 0.02
 """Seconds between ticks of all groups while one of them may need an election; a fifth of the heartbeat interval."""
-TICKED_EASILY, MAX_TICK_S = 200, 0.05
+MAX_GROUPS_AT_FULL_RATE, MAX_TICK_S = 200, 0.05
 """Where more groups are awake, they are ticked less often: a tick of a thousand takes some milliseconds. At most this long
 between two ticks: heartbeats are late by half their interval then, and elections by a twentieth of their timeout."""
 TICK_CALM, TICK_IDLE = 0.1, 0.2
@@ -94,7 +94,7 @@ class ReplicaHost:
             and all(replica.raft.elector.is_calm for replica in active.values())
         ):
             return self._idle_pause if len(active) == 1 and not replicas.activity.watched else self._calm_pause
-        return min(TICK * (1 + len(active) / TICKED_EASILY), MAX_TICK_S)
+        return min(TICK * (1 + len(active) / MAX_GROUPS_AT_FULL_RATE), MAX_TICK_S)
 
     def tick(self, late: float = 0.0) -> None:
         """Let time pass for all replicas. `late`: by how many seconds this tick comes later than it was due."""
@@ -115,7 +115,7 @@ class ReplicaHost:
         deadline, active = clock.seconds() + HAND_OVER_S, self.replicas.active
         while clock.seconds() < deadline:
             awake = sum(replica.serving for replica in active.values())
-            if not self.replicas.hand_over(self.presence.reached, awake + max(1, CROWD - len(active))):
+            if not self.replicas.hand_over(self.presence.reached, awake + max(1, MANY_GROUPS - len(active))):
                 return
             await pause(clock, TICK)
 
@@ -215,7 +215,7 @@ class UnconfirmedLeaders:
         self._confirmed(replica).addBoth(answered)
 
 
-PATIENCE_S = 0.3
+CONFIRM_TIMEOUT_S = 0.3
 """A node that has not responded by then may be hung, so the groups wake to find out."""
 
 
@@ -268,7 +268,7 @@ class DormantReads:
         return done
 
     def tick(self) -> None:
-        """Wait for nobody longer than `PATIENCE_S`."""
+        """Wait for nobody longer than `CONFIRM_TIMEOUT_S`."""
         if self._open:
             now = self._clock()
             for late in [each for each in self._open if each.until <= now]:
@@ -277,7 +277,7 @@ class DormantReads:
     def _ask(self) -> None:
         new, self._new = self._new, {}
         asked: dict[Voter, list[Confirmation]] = {}
-        me, until = self._replicas.me, self._clock() + PATIENCE_S
+        me, until = self._replicas.me, self._clock() + CONFIRM_TIMEOUT_S
         for replica, waits in new.items():
             voters = replica.raft.voters
             others = [voter for voter in voters if voter != me and self._presence.reached(voter)]

@@ -59,14 +59,14 @@ class Presence:
         late, self._looked = now - self._looked > LATE_BEATS * self._heartbeat, now
         self._late = late and not self._late
         if not self._late:
-            self._judge({name for name, at in self._links.heard.items() if now - at > self._timeout})
+            self._set_silent({name for name, at in self._links.heard.items() if now - at > self._timeout})
 
     def died(self, name: NodeName) -> None:
         """The process of `name` has ended."""
         self._links.heard[name] = float("-inf")
-        self._judge(self.silent | {name})
+        self._set_silent(self.silent | {name})
 
-    def _judge(self, silent: set[NodeName]) -> None:
+    def _set_silent(self, silent: set[NodeName]) -> None:
         before, self.silent = self.silent, silent
         if silent != before:
             for changed in self._watchers:

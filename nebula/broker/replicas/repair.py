@@ -90,7 +90,7 @@ class CorruptionReports:
 
     def __init__(self, name: str, records: NebulaLog, stop: Callable[[CorruptLog], None]) -> None:
         self._name, self._records, self._stop = name, records, stop
-        self._told = ""
+        self._last_error = ""
         """The latest corruption that was logged. Consumers ask for the same bytes again and again; one line is enough."""
 
     def found(self, error: Exception) -> None:
@@ -102,8 +102,8 @@ class CorruptionReports:
             return
         if not self._records.is_alone:
             self._stop(error)
-        elif str(error) != self._told:
-            self._told = str(error)
+        elif str(error) != self._last_error:
+            self._last_error = str(error)
             self.log.critical(
                 "NEB-1303 {name}: {error}. There is no other replica to fetch it from; the rest is served.",
                 name=self._name, error=error,

@@ -19,7 +19,7 @@ from nebula.storage.layout import NodeLayout, is_cut, name_file
 
 AT_ONCE = 50
 """Directories removed per reactor turn. Each takes about a millisecond, or ten on a busy disk."""
-LET_GO_S, LET_GO_AT_ONCE = 30.0, 100
+FREE_AFTER_S, MAX_FREED_AT_ONCE = 30.0, 100
 """Seconds after which nothing that a closed replica had begun is in progress any more, and how many are freed in one tick."""
 
 
@@ -55,7 +55,7 @@ class FileRemoval:
         replica, self._waiting[group] = self._waiting[group], None
         if replica is not None:
             replica.close(save=False)
-            self._closed.append((self._clock() + LET_GO_S, replica))
+            self._closed.append((self._clock() + FREE_AFTER_S, replica))
 
     def close_all(self) -> None:
         for group in list(self._waiting):
@@ -63,7 +63,7 @@ class FileRemoval:
 
     def free_memory(self, now: float) -> None:
         """Give back the memory of replicas that were closed a while ago."""
-        for _ in range(LET_GO_AT_ONCE):
+        for _ in range(MAX_FREED_AT_ONCE):
             if not self._closed or self._closed[0][0] > now:
                 return
             self._closed.popleft()[1].free_memory()

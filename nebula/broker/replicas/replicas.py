@@ -39,13 +39,13 @@ DORMANT_PAUSE = 1.5
 that. Steady groups with traffic elect sooner, so they are doubted after any pause of more than one timeout."""
 AWAKE_PAUSE = 2.0
 """Election timeouts after which every group that is awake has held an election, if the other nodes are well."""
-LATE_S, EXCUSED = 0.05, 0.8
-"""A tick later than `LATE_S` shows that the node is behind with everything. Only the fraction `EXCUSED` of the delay is
+LATE_S, DELAY_CREDIT = 0.05, 0.8
+"""A tick later than `LATE_S` shows that the node is behind with everything. Only the fraction `DELAY_CREDIT` of the delay is
 discounted: if every tick is late, a dead leader must still be detected, though five times later.
 """
-CROWD, CROWD_BEAT = 300, 4
-"""With more than `CROWD` groups awake, leaders send heartbeats `CROWD_BEAT` times less often. A thousand groups woken
-at once (they are new, or their node came back) must not load a busy machine so much that they never become dormant
+MANY_GROUPS, MANY_GROUPS_HEARTBEAT_FACTOR = 300, 4
+"""With more than `MANY_GROUPS` groups awake, leaders send heartbeats `MANY_GROUPS_HEARTBEAT_FACTOR` times less often. A thousand groups
+woken at once (they are new, or their node came back) must not load a busy machine so much that they never become dormant
 again. Four heartbeats are less than half an election timeout.
 """
 MAX_AWAKE_GROUPS = 1000
@@ -99,7 +99,7 @@ class Replicas(ReplicaListener):
         """Replicas that are ticked: all but the dormant ones."""
         self.activity = Activity(environment.clock)
         self._calm = settings
-        self._crowded = replace(settings, heartbeat=settings.heartbeat * CROWD_BEAT)
+        self._crowded = replace(settings, heartbeat=settings.heartbeat * MANY_GROUPS_HEARTBEAT_FACTOR)
         self.by_name: dict[TopicPartition, Replica] = {}
         self.leading: dict[GroupID, TopicPartition] = {}
         """The partitions that are led here."""
@@ -199,13 +199,13 @@ class Replicas(ReplicaListener):
         if self._repairs is not None and group in self._repairs:
             return None
         if self._drain.space.full and not self._files.exist(group, name):
-            self._wait_for_room(group, name)
+            self._wait_for_space(group, name)
             return None
         try:
             replica = self.open(group, name, voters, tp, segment_bytes, term)
         except (NebulaError, OSError) as error:
             if is_full(error):
-                self._wait_for_room(group, name, error)
+                self._wait_for_space(group, name, error)
             elif self._unopened.get(group) != str(error):
                 self._unopened[group] = str(error)
                 self.log.critical(
@@ -218,7 +218,7 @@ class Replicas(ReplicaListener):
         self.without_room.discard(group)
         return replica
 
-    def _wait_for_room(self, group: GroupID, name: str, error: BaseException | None = None) -> None:
+    def _wait_for_space(self, group: GroupID, name: str, error: BaseException | None = None) -> None:
         self._drain.space.ran_out(error)  # whatever it was that found none: somebody must look for it
         if not self.without_room:
             self.log.warn("{name}: no room for this replica's files. It, and others that find none, will be opened when"
@@ -343,7 +343,7 @@ class Replicas(ReplicaListener):
         if late > LATE_S:
             for replica in self.active.values():
                 if replica.raft.lead is None:
-                    replica.raft.elector.allow_for_delay(EXCUSED * late)
+                    replica.raft.elector.allow_for_delay(DELAY_CREDIT * late)
         now = self._ticked = self._clock()
         self._removal.free_memory(now)
         if self._visits:
@@ -367,7 +367,7 @@ class Replicas(ReplicaListener):
         return self._settings is self._crowded
 
     def _pace(self) -> None:
-        wanted = self._crowded if len(self.active) > CROWD else self._calm
+        wanted = self._crowded if len(self.active) > MANY_GROUPS else self._calm
         if wanted is not self._settings:
             self._settings = wanted
             for group, replica in self.active.items():

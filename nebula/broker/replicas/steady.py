@@ -51,7 +51,7 @@ CHECKS_PER_S = 80
 waits for its check, to keep to this rate. By then the next append has usually carried the commit."""
 MAX_CHECK_DELAY = 2.0
 """Election timeouts that a leader waits for its check at most."""
-LONELY = 0.45
+SILENCE_BEFORE_ASKING = 0.45
 """Election timeouts of silence after which an awake follower asks its leader: more than the longest heartbeat interval of a crowded node,
 and early enough for a reply before the election timeout."""
 AUDIT_S = 60.0
@@ -110,7 +110,7 @@ class SteadyGroups(ReplicaListener):
             self._check_followers(replica, queued_at, now)
         if now >= self._lonely_at:
             self._lonely_at = now + self._timeout / 5
-            self.ask_leaders(filter(self._is_lonely, self._replicas.active.values()), awake=True)
+            self.ask_leaders(filter(self._is_leader_silent, self._replicas.active.values()), awake=True)
         self._audit(now)
         self._send_resignations()
         self._send_announcements()
@@ -201,7 +201,7 @@ class SteadyGroups(ReplicaListener):
                     by_voter.setdefault(voter, []).append(replica)
         self._to_announce.clear()
         for voter, replicas in by_voter.items():
-            for lot in _lots(replicas):
+            for lot in _chunks(replicas):
                 self._announce(voter, lot)
 
     def _announce(self, voter: Voter, replicas: Sequence[Replica]) -> None:
@@ -251,7 +251,7 @@ class SteadyGroups(ReplicaListener):
         self._resigned.clear()
         by_voter.pop(self._replicas.me, None)
         for voter, rows in by_voter.items():
-            for lot in _lots(rows):
+            for lot in _chunks(rows):
                 # If the call is lost with its connection, the follower asks when that is back.
                 self._links.call(voter.node, "resigned", [list(self._replicas.me), lot]).addErrback(_ignore)
 
@@ -311,8 +311,8 @@ class SteadyGroups(ReplicaListener):
         elif raft.commit is not raft.applied_end:
             self._replicas.advance(replica)
 
-    def _is_lonely(self, replica: Replica) -> bool:
-        return replica.group != CONTROLLER and replica.raft.elector.silence > LONELY * self._timeout
+    def _is_leader_silent(self, replica: Replica) -> bool:
+        return replica.group != CONTROLLER and replica.raft.elector.silence > SILENCE_BEFORE_ASKING * self._timeout
 
     def ask_leaders(self, replicas: Iterable[Replica], awake: bool = False) -> None:
         """Ask the leaders of these replicas whether they still lead (rule 6). Replicas that follow nobody are skipped."""
@@ -323,7 +323,7 @@ class SteadyGroups(ReplicaListener):
                 by_leader.setdefault(leader, []).append((replica.group, replica.term))
         for leader, rows in by_leader.items():
             if self._presence.reached(leader):
-                for lot in _lots(rows):
+                for lot in _chunks(rows):
                     self._ask_leader(leader, lot, awake)
 
     def _ask_leader(self, leader: Voter, rows: Sequence[GroupTerm], awake: bool) -> None:
@@ -377,7 +377,7 @@ def _row(replica: Replica, voter: Voter) -> SteadyRow:
     return replica.group, raft.term, commit.term, commit.offset, replica.log.log_start, raft.lead.settled
 
 
-def _lots(rows: Sequence[T]) -> Iterator[Sequence[T]]:
+def _chunks(rows: Sequence[T]) -> Iterator[Sequence[T]]:
     return (rows[first : first + MAX_ROWS] for first in range(0, len(rows), MAX_ROWS))
 
 

@@ -85,14 +85,14 @@ class NodeTrust:
         self._listening.requireCertificate = False  # a node that joins has none; `believes` says who is heard
         self._dialling: dict[NodeName, Any] = {}
 
-    def _look(self) -> None:
+    def _renew_if_due(self) -> None:
         """Replace the certificate in time."""
         if is_due(self._renew_at, self._now()):
             self._renew()
 
     def serverConnectionForTLS(self, protocol: Any) -> Connection:
         """The listener's side of one connection. Whose certificate the other side shows, and whether it does, `believes` says."""
-        self._look()
+        self._renew_if_due()
         return self._listening.serverConnectionForTLS(protocol)
 
     def believes(self, connection: Connection, node: NodeName) -> bool:
@@ -105,7 +105,7 @@ class NodeTrust:
 
     def towards(self, node: NodeName) -> Any:
         """The TLS options for connecting to `node`. The handshake fails if a different node responds."""
-        self._look()
+        self._renew_if_due()
         if node not in self._dialling:
             self._dialling[node] = optionsForClientTLS(
                 host_name(node), self.roots, self._mine,

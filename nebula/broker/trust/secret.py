@@ -20,9 +20,9 @@ from nebula.model import StartRefused
 from nebula.platforms import changing_directory, permissions_of_others
 from nebula.text_files import SAVE
 
-SHORTEST = 32
+MIN_LENGTH = 32
 """Letters of a secret. Whoever connects to a node can try guesses for as long as they like, so it must be random and long."""
-FEWEST = 8
+MIN_DISTINCT_CHARACTERS = 8
 """Different letters in it: "aaaa…" is long and no secret."""
 MAKE = "`openssl rand -hex 32` makes one"
 NUMBERED = re.compile(rb"(\d{1,9})-[0-9a-f]{64}")
@@ -113,10 +113,10 @@ def read_secrets(path: str) -> tuple[Secret, ...]:
     if not lines:
         raise StartRefused(f"NEB-1209 secret_file: {path} is empty; {MAKE}")
     for number, line in enumerate(lines, 1):
-        if b"\0" in data and len(line) < SHORTEST:
+        if b"\0" in data and len(line) < MIN_LENGTH:
             raise StartRefused(f"NEB-1209 secret_file: {path} is in UTF-16, or is no text. {SAVE}")
-        if len(line) < SHORTEST or len(set(line)) < FEWEST:
+        if len(line) < MIN_LENGTH or len(set(line)) < MIN_DISTINCT_CHARACTERS:
             raise StartRefused(
-                f"NEB-1209 secret_file: secret {number} in {path} can be guessed: it needs {SHORTEST} random letters; {MAKE}"
+                f"NEB-1209 secret_file: secret {number} in {path} can be guessed: it needs {MIN_LENGTH} random letters; {MAKE}"
             )
     return tuple(map(Secret, lines))

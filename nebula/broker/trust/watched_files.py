@@ -11,7 +11,7 @@ from twisted.logger import Logger
 
 from nebula.model import StartRefused
 
-LOOKS_S = 1.0
+CHECK_INTERVAL_S = 1.0
 """Between two looks at the files. Each look is a `stat`."""
 
 
@@ -40,7 +40,7 @@ class WatchedFiles:
 
     def tick(self) -> None:
         """Read the files again if they have changed."""
-        if self._seconds() - self._looked < LOOKS_S:
+        if self._seconds() - self._looked < CHECK_INTERVAL_S:
             return
         self._looked = self._seconds()
         stamps = self._stamps_now()

@@ -132,14 +132,14 @@ def _call(what: Callable[[], object]) -> Job[None]:
     yield
 
 
-def _look_at(replica: Replica, now_ms: int, policy: CompactionConfig) -> CompactionGain:
+def _assess(replica: Replica, now_ms: int, policy: CompactionConfig) -> CompactionGain:
     if replica.log.compaction.awaits_checkpoint():  # little is written here: its turn by size may never come
         replica.save_soon(0)
     return estimate_gain(replica, now_ms, policy)
 
 
 class CompactionRounds:
-    """`look` is to be called about once a second."""
+    """`tick` must be called about once a second."""
 
     log = Logger()
 
@@ -206,7 +206,7 @@ class CompactionRounds:
         if replica is None or topic is None or self._cleaner.is_busy(replica):
             return None
         policy = CompactionConfig.of(topic.configs)
-        found = self._cleaner.call_replica(replica, _look_at, replica, now_ms, policy)
+        found = self._cleaner.call_replica(replica, _assess, replica, now_ms, policy)
         return (replica, found, policy) if isinstance(found, CompactionGain) and is_due(found, policy) else None
 
     def _backoff_s(self) -> float:

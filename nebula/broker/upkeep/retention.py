@@ -34,7 +34,7 @@ class GroupNeeds(Protocol):
 
 
 class RetentionRounds:
-    """`look` is to be called about once a second."""
+    """`tick` must be called about once a second."""
 
     log = Logger()
 

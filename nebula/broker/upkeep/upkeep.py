@@ -23,7 +23,7 @@ from nebula.storage.segment import Segment
 
 
 class Upkeep:
-    """`look` is to be called about once a second."""
+    """`tick` must be called about once a second."""
 
     def __init__(
         self,
@@ -111,7 +111,7 @@ def _level(sizes: Collection[int], room: int) -> int:
 
 BYTES_PER_TICK = 4 << 20
 """There is a look every second. So this is a few percent of what a slow disk can read, and 340 GB a day."""
-LEAST = 256 << 10
+MIN_SEGMENT_COST = 256 << 10
 """A small segment counts as so many bytes, because opening it is work, too. So 5,000 nearly empty partitions are read in five minutes."""
 BATCH_BYTES = 1 << 10
 """Each batch counts as so many bytes more, because it takes as long as reading them. Else this would be most of the work of a node
@@ -139,7 +139,7 @@ class Scrubber:
         self._jobs = jobs
         self._round_s = round_s
         self._partitions = partitions
-        self._guard = call_replica
+        self._call_replica = call_replica
         self._segments: Iterator[tuple[Replica, Segment]] = iter(())
         self._busy = False
         self._budget = 0
@@ -167,7 +167,7 @@ class Scrubber:
             return
         replica, segment = found
         self._busy = True
-        self._budget -= max(segment.size, LEAST)
+        self._budget -= max(segment.size, MIN_SEGMENT_COST)
         cuts = replica.cuts
         self._jobs.run(
             replica.log.scrub(segment), lambda found, error: self._checked(replica, segment, cuts, found, error)
@@ -187,7 +187,7 @@ class Scrubber:
         found = found or ScrubResult("", 0)
         self._budget -= found.batches * BATCH_BYTES
         if not replica.stopped and self._is_still_there(replica, segment, cuts):
-            self._judge(replica, segment, found.wrong, error)
+            self._report(replica, segment, found.wrong, error)
         self._next()
 
     def _is_still_there(self, replica: Replica, segment: Segment, cuts: int) -> bool:
@@ -195,11 +195,11 @@ class Scrubber:
         rows = replica.log.rows()
         return cuts == replica.cuts and (segment in rows or segment.base == rows[-1].base)
 
-    def _judge(self, replica: Replica, segment: Segment, what: str, error: BaseException | None) -> None:
+    def _report(self, replica: Replica, segment: Segment, what: str, error: BaseException | None) -> None:
         if error is not None:
             self.log.warn("{name}: a segment cannot be read: {error}", name=replica.name, error=error)
         elif what and not replica.log.is_alone:
-            self._guard(replica, replica.log.report_corruption, what)
+            self._call_replica(replica, replica.log.report_corruption, what)
         elif what:
             self.log.critical(
                 "NEB-1303 {name}: {what}. There is no other replica to fetch it from; the rest is served.",

@@ -25,7 +25,7 @@ SET_FOR_GROUP = 8
 """The source of a config."""
 ENDS_S = 3.0
 """Seconds that a description waits for a partition's first and last offset: a little longer than an election. Then they are unknown."""
-GLANCE = 0.3
+MISSING_TOPIC_RETRY_S = 0.3
 """Seconds before asking again for a topic that seems not to exist: the node that answered may not know yet that it was created."""
 
 
@@ -101,7 +101,7 @@ class TopicCalls:
             code = known.error if known is not None else errors.UNKNOWN_TOPIC_OR_PARTITION
             if look or code != errors.UNKNOWN_TOPIC_OR_PARTITION:
                 raise cluster.refusal(code, f"topic {name!r} on {cluster.where()}", "READ", "TOPIC", name)
-            await cluster.loop.sleep(GLANCE)
+            await cluster.loop.sleep(MISSING_TOPIC_RETRY_S)
         assert known is not None
         return (await self._described({name: known}, deadline, offsets))[0]
 

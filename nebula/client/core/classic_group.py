@@ -112,7 +112,7 @@ class ClassicGroupConsumer(GroupConsumer):
         self._take_over(joined.assignment, starts)
         # Partitions that a cooperative member gave up are assigned in one more rebalance.
         self._stable = eager or not lost
-        self._tell(fresh, [place for place in owned if place not in mine])
+        self._notify_listener(fresh, [place for place in owned if place not in mine])
 
     async def _starts_meanwhile(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
         """`_starts`, while heartbeats go on: a transaction of another member may hold the offsets back for longer than a session.

@@ -93,19 +93,19 @@ class Cluster:
 
     # Connections.
 
-    def connection(self, address: Address, lane: str = "main", member: bool = False) -> Connection:
-        """Return the connection to `address` for one purpose (`lane`), creating it if necessary.
+    def connection(self, address: Address, purpose: str = "main", member: bool = False) -> Connection:
+        """Return the connection to `address` for one purpose (`purpose`), creating it if necessary.
 
         Each purpose has its own connection, so that a long-poll fetch does not delay a produce request. A group
         `member`'s connection uses `member_name` as its client ID.
         """
         if self.closed:
             raise ClientClosed()
-        found = self._connections.get((address, lane))
+        found = self._connections.get((address, purpose))
         if found is None or found.closed is not None:
             settings = replace(self.settings, client_id=self.member_name) if member else self.settings
             found = Connection(self.loop, self._network, address, settings, self._late, lambda: self.met)
-            self._connections[address, lane] = found
+            self._connections[address, purpose] = found
             found.ready.then(lambda made: self._tried(address, made.error))
         return found
 
@@ -114,9 +114,9 @@ class Cluster:
         if self.settings.client_id == Settings().client_id:
             self.member_name = f"{self.settings.client_id}@{host}:{process}"
 
-    def drop(self, lanes: Iterable[str]) -> None:
+    def drop(self, purposes: Iterable[str]) -> None:
         """Close the connections of purposes that are no longer used."""
-        unused = set(lanes)
+        unused = set(purposes)
         for key in [key for key in self._connections if key[1] in unused]:
             self._connections.pop(key).close()
 
@@ -154,18 +154,18 @@ class Cluster:
         """The node hangs: close its connections, so that callers ask other nodes. Keep those on which something came lately."""
         self._doubted[address] = True
         lately = self.loop.now - self.settings.stall_timeout
-        for (where, _lane), each in list(self._connections.items()):
+        for (where, _purpose), each in list(self._connections.items()):
             if where == address and each.ready.done and each.heard_at <= lately:
                 each.close(NodeSilent(f"{address} has fallen silent"))
         for call in self.on_metadata:
             call()
 
-    def node(self, node_id: int, lane: str = "main") -> Connection:
+    def node(self, node_id: int, purpose: str = "main") -> Connection:
         """The connection to a node for one purpose. :raises NoNodeAvailable: no such node is known."""
         address = self.metadata.nodes.get(node_id)
         if address is None:
             raise NoNodeAvailable(f"node {node_id} is not known")
-        return self.connection(address, lane)
+        return self.connection(address, purpose)
 
     def addresses(self, first: int = -1) -> list[Address]:
         """All known addresses, best first: connected nodes, then those without a recent failure, then the rest; each in random order.

@@ -41,7 +41,7 @@ class Coordinator:
         """Look the coordinator up again at the next request: it did not answer, or is not the coordinator any more."""
         self._address = None
 
-    async def connection(self, lane: str, deadline: float) -> Connection:
+    async def connection(self, purpose: str, deadline: float) -> Connection:
         """A connection to the coordinator for one purpose. :raises NotCoordinator: the group has no coordinator right now."""
         if self._address is None:
             body = {"key": self.group, "key_type": self.kind[0]}
@@ -51,21 +51,21 @@ class Coordinator:
                 what += f": {answer['error_message']}" if answer.get("error_message") else ""
                 raise self.cluster.refusal(answer["error_code"], what, *self.kind[2:], self.group)
             self._address = Address(answer["host"], answer["port"])
-        return self.cluster.connection(self._address, self._lane(lane), member=lane == "group")
+        return self.cluster.connection(self._address, self._purpose(purpose), member=purpose == "group")
 
-    def _lane(self, lane: str) -> str:
-        return f"{lane} of {self.group} {self._user}"
+    def _purpose(self, purpose: str) -> str:
+        return f"{purpose} of {self.group} {self._user}"
 
     def close(self) -> None:
-        self.cluster.drop([self._lane(lane) for lane in ("group", "commit", "main")])
+        self.cluster.drop([self._purpose(purpose) for purpose in ("group", "commit", "main")])
 
-    async def call(self, lane: str, api_key: int, body: dict[str, Any], timeout: float) -> dict[str, Any]:
+    async def call(self, purpose: str, api_key: int, body: dict[str, Any], timeout: float) -> dict[str, Any]:
         """Send one request. If the connection fails, the coordinator is looked up again at the next request.
 
         :raises ClientError: the request failed, or the response has an error code.
         """
         try:
-            connection = await self.connection(lane, self.cluster.loop.now + timeout)
+            connection = await self.connection(purpose, self.cluster.loop.now + timeout)
             answer = (await connection.call(api_key, body, timeout)).body
             if answer.get("error_code"):
                 self.refused(answer["error_code"])
@@ -89,7 +89,7 @@ class NonMemberCoordinator(Coordinator):
     All groups share one connection to each node, so querying a thousand groups does not authenticate a thousand times.
     """
 
-    def _lane(self, lane: str) -> str:
+    def _purpose(self, purpose: str) -> str:
         return "groups"
 
     def close(self) -> None:

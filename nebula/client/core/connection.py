@@ -35,7 +35,7 @@ from nebula.wire.client import ClientConnection, NotServed
 from nebula.wire.scram import prepared
 
 TLS_ALERT = b"\x15\x03"
-LOOKS = 4
+STALL_CHECKS = 4
 """How often within `stall_timeout` the connection checks whether anything has come. One long wait would blame the node if the client's own
 process was stopped; with several, the client reads what has come between two checks."""
 
@@ -112,7 +112,7 @@ class Connection:
     @property
     def late(self) -> bool:
         """Whether a response is pending and the node has been silent for `stall_timeout`."""
-        return self._quiet >= LOOKS
+        return self._quiet >= STALL_CHECKS
 
     @property
     def in_flight(self) -> int:
@@ -267,7 +267,7 @@ class Connection:
                 self._timer.cancel()
                 self._timer = None
             if wanted(self._settings):
-                self._log_in()
+                self._authenticate()
             else:
                 self._open_to_calls = True
                 self.ready.resolve(None)
@@ -285,7 +285,7 @@ class Connection:
         for waiter in self._waiters:
             waiter.deadline += seconds
 
-    def _log_in(self) -> None:
+    def _authenticate(self) -> None:
         """Say who asks. Calls wait meanwhile; those that the node has are still answered."""
 
         async def ask(api_key: int, body: dict[str, Any]) -> dict[str, Any]:
@@ -301,20 +301,20 @@ class Connection:
             self._open_to_calls = True
             self.ready.resolve(None)
             if login.value():
-                self._login = self._loop.at(self._loop.now + login.value() * RENEWED, self._log_in_again)
+                self._login = self._loop.at(self._loop.now + login.value() * RENEWED, self._reauthenticate)
 
-        self._loop.spawn(log_in(self._settings, self._network.secure, ask)).then(done)
+        self._loop.spawn(authenticate(self._settings, self._network.secure, ask)).then(done)
 
-    def _log_in_again(self) -> None:
+    def _reauthenticate(self) -> None:
         self._open_to_calls, self.ready = False, self._loop.promise()
-        self._log_in()
+        self._authenticate()
 
     def _look_later(self, due: float, first: float = 0.0) -> None:
         """Look before `due`, but not before `first`."""
-        soon = max(first, self._loop.now + self._settings.stall_timeout / LOOKS)
-        self._timer = self._loop.at(min(due, soon), self._look)
+        soon = max(first, self._loop.now + self._settings.stall_timeout / STALL_CHECKS)
+        self._timer = self._loop.at(min(due, soon), self._check_timeouts)
 
-    def _look(self) -> None:
+    def _check_timeouts(self) -> None:
         """Check whether the oldest request has timed out, and whether the node has stalled with a response pending."""
         self._timer = None
         if self._wire.ready and not self._waiters:
@@ -331,7 +331,7 @@ class Connection:
                 self.close(NodeSilent(f"{self.address} accepts connections but does not answer"))
             return
         self._quiet += 1
-        if self._quiet >= LOOKS and not self._quiet & (self._quiet - 1):
+        if self._quiet >= STALL_CHECKS and not self._quiet & (self._quiet - 1):
             self._on_late(self)
         if self.closed is None:
             self._look_later(due)
@@ -364,7 +364,7 @@ def wanted(settings: Settings) -> bool:
     return bool(settings.user or settings.token)
 
 
-async def log_in(settings: Settings, secure: bool, ask: SaslCall) -> float:
+async def authenticate(settings: Settings, secure: bool, ask: SaslCall) -> float:
     """Authenticate. Return the seconds until reauthentication is needed; 0 for never.
 
     :raises ClientError: the broker refuses.
@@ -429,7 +429,7 @@ _MECHANISMS: dict[str, Callable[[Settings], SaslTokens]] = {
 
 # Detects whether a port uses TLS. Many TLS servers close silently on plaintext, but respond to a ClientHello.
 
-PATIENCE = 1.0
+PROBE_TIMEOUT_S = 1.0
 """Seconds. The result only decides which of two errors is reported."""
 HANDSHAKE, ALERT = 0x16, 0x15
 CIPHERS = (0xC02F, 0xC030, 0xC02B, 0xC02C, 0x009C, 0x002F)
@@ -466,8 +466,8 @@ class TLSProbe:
     def __init__(self, loop: Loop, network: Network, address: Address) -> None:
         self.answer: Promise[bool] = loop.promise()
         """Does the port speak TLS?"""
-        self._timer = loop.at(loop.now + PATIENCE, self._end, False)
-        self._link: Link = network.connect(address, self, PATIENCE)
+        self._timer = loop.at(loop.now + PROBE_TIMEOUT_S, self._end, False)
+        self._link: Link = network.connect(address, self, PROBE_TIMEOUT_S)
 
     def opened(self) -> None:
         self._link.write([client_hello()])
@@ -492,8 +492,8 @@ class AuthenticationProbe:
         self.answer: Promise[bool] = loop.promise()
         """Resolves to whether clients must authenticate."""
         self._wire = ClientConnection("nebula-client", "nebula", __version__)
-        self._timer = loop.at(loop.now + PATIENCE, self._end, False)
-        self._link: Link = network.connect(address, self, PATIENCE)
+        self._timer = loop.at(loop.now + PROBE_TIMEOUT_S, self._end, False)
+        self._link: Link = network.connect(address, self, PROBE_TIMEOUT_S)
 
     def opened(self) -> None:
         self._link.write(self._wire.hello())

@@ -145,10 +145,10 @@ class Consumer:
         if not records:
             for each in positions:
                 if each.error is not None:
-                    raise self._told(each, each.error)
+                    raise self._deliver_error(each, each.error)
         return records
 
-    def _told(self, each: ReadPosition, error: ClientError) -> ClientError:
+    def _deliver_error(self, each: ReadPosition, error: ClientError) -> ClientError:
         """The program gets an error now. If it polls again, the partition is tried again, unless only a seek can help."""
         if not isinstance(error, OffsetOutOfRange | CorruptRecords):
             each.error, each.not_before = None, self._loop.now + self._cluster.settings.retry_max
@@ -158,8 +158,8 @@ class Consumer:
     def _take(self, each: ReadPosition, records: list[Message], most: int, mark: bool) -> None:
         try:
             records += each.take(most - len(records), mark)
-        except CorruptRecords as damaged:
-            each.error = damaged
+        except CorruptRecords as corrupt:
+            each.error = corrupt
 
     def _check(self) -> None:
         if self.closed is not None:
@@ -278,7 +278,7 @@ class Consumer:
                 promise.reject(self.closed)
 
 
-LANES = 2
+FETCH_CONNECTIONS = 2
 """Fetches at one node at the same time. While one waits for new records, another partition may become ready."""
 
 
@@ -298,7 +298,7 @@ class Fetcher:
         self._settings = cluster.settings
         self._news = news
         self._outage = outage
-        self._lanes = [f"fetch {name} {number}" for number in range(LANES)]
+        self._purposes = [f"fetch {name} {number}" for number in range(FETCH_CONNECTIONS)]
         self._busy: set[tuple[int, str]] = set()
         self._asked = False
         self._alarm = Alarm(cluster.loop, self.pump_soon)
@@ -319,7 +319,7 @@ class Fetcher:
 
     def close(self) -> None:
         self.closed = True
-        self._cluster.drop(self._lanes)
+        self._cluster.drop(self._purposes)
 
     # Sending fetches.
 
@@ -359,17 +359,17 @@ class Fetcher:
         return nearby if nearby != NOBODY else self._cluster.metadata.leader(place)
 
     def _fetch(self, node: int, positions: list[ReadPosition]) -> None:
-        lane = next((lane for lane in self._lanes if (node, lane) not in self._busy), None)
-        if lane is not None:
-            self._busy.add((node, lane))
+        purpose = next((purpose for purpose in self._purposes if (node, purpose) not in self._busy), None)
+        if purpose is not None:
+            self._busy.add((node, purpose))
             for each in positions:
                 each.fetching = True
-            self._loop.background(self._one_fetch(node, lane, positions))
+            self._loop.background(self._one_fetch(node, purpose, positions))
 
-    async def _one_fetch(self, node: int, lane: str, positions: list[ReadPosition]) -> None:
+    async def _one_fetch(self, node: int, purpose: str, positions: list[ReadPosition]) -> None:
         tokens = [each.token for each in positions]
         try:
-            connection = self._cluster.node(node, lane)
+            connection = self._cluster.node(node, purpose)
             if connection.muted_until > self._loop.now:
                 await self._loop.sleep(connection.muted_until - self._loop.now)
             answer = await self._ask(connection, positions)
@@ -379,7 +379,7 @@ class Fetcher:
         else:
             self._take(answer, dict(zip(positions, tokens, strict=True)))
         finally:
-            self._busy.discard((node, lane))
+            self._busy.discard((node, purpose))
             for each in positions:
                 each.fetching = False
             self.pump_soon()

@@ -259,13 +259,13 @@ class CoordinatedGroupConsumer(GroupConsumer):
     async def _beat(self) -> None:
         owned = IdentifiedPartitions(self._reads)
         self._beat_due = float("inf")  # unless something happens that it does not tell yet
-        told = await self.membership.beat(None if owned == self._confirmed else owned)
+        assignment = await self.membership.beat(None if owned == self._confirmed else owned)
         self._confirmed, self._stable, self._refused_since = owned, True, None
         self._beat_at = self._loop.now
         self._beat_due = min(self._beat_due, self._loop.now + self.membership.interval)
         self._answers()
-        if told is not None:
-            self._goal = told
+        if assignment is not None:
+            self._goal = assignment
             self._move_soon()
 
     async def _handle_error(self, failed: ClientError) -> None:
@@ -315,7 +315,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
         await self._hand_over([self.positions[place] for place in leaving if place in self.positions])
         gone = sorted(self._reads[place] for place in self._reads.keys() - self._goal)
         self._read({each: place for each, place in self._reads.items() if each in self._goal}, {})
-        self._tell([], gone)
+        self._notify_listener([], gone)
         self._beat_soon()
 
     async def _take_new(self) -> bool:
@@ -331,7 +331,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
         if goal is not self._goal:
             return True  # look again
         self._read({**self._reads, **fresh}, starts)
-        self._tell(sorted(fresh.values()), [])
+        self._notify_listener(sorted(fresh.values()), [])
         self._beat_soon()
         return bool(fresh)
 

@@ -159,8 +159,8 @@ async def _publish(core: Core, ways: list[tuple[str, tuple[Any, ...]]], seconds:
     for topic, records in by_topic.items():
         there = len((await core.cluster.topic(topic, core.loop.now + seconds, create=True)).leaders)
         by_topic[topic] = [(*record[:4], record[4] if (record[4] or 0) < there else None) for record in records]
-    under_way = [
+    in_flight = [
         core.publisher.many(topic, core.producer.prepared_rows(records), seconds) for topic, records in by_topic.items()
     ]
-    for each in under_way:
+    for each in in_flight:
         await each

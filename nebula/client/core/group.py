@@ -218,7 +218,7 @@ class GroupConsumer(Consumer):
         if reads:
             await self._commit_done(LAST_COMMIT)
 
-    def _tell(self, assigned: list[TopicPartition], revoked: list[TopicPartition]) -> None:
+    def _notify_listener(self, assigned: list[TopicPartition], revoked: list[TopicPartition]) -> None:
         if self._listener is not None and (assigned or revoked):
             try:
                 self._listener(assigned, revoked)
@@ -246,7 +246,7 @@ class GroupConsumer(Consumer):
         gone = list(self.positions)
         self._stable = False
         self._take_over([], {})
-        self._tell([], gone)
+        self._notify_listener([], gone)
 
     # Commits.
 

@@ -19,7 +19,7 @@ from nebula.model import InvalidBatch, Offset, TopicPartition
 from nebula.records.batch import read_header
 
 T = TypeVar("T")
-GLANCE_S = 3.0
+EXISTENCE_CHECK_S = 3.0
 """Seconds before checking again whether a partition still exists: a little longer than an election."""
 ANSWER = 1 << 20
 """The maximum size of a fetch response."""
@@ -138,7 +138,7 @@ async def ends(cluster: Cluster, places: Iterable[TopicPartition], deadline: flo
             await cluster.retried("asking for topics", lambda: cluster.refresh({p.topic for p in wanted}), deadline)
         there = {place: LATEST for place in wanted if place.partition < cluster.metadata.partitions(place.topic)}
         try:
-            await list_offsets(cluster, there, min(deadline, cluster.loop.now + GLANCE_S), 0, found)
+            await list_offsets(cluster, there, min(deadline, cluster.loop.now + EXISTENCE_CHECK_S), 0, found)
             return {place: found[place][0] for place in there}
         except ClientError as failed:  # one may have been deleted just now: then it is not asked about again
             if not failed.retriable or cluster.loop.now >= deadline:

@@ -141,8 +141,8 @@ async def _coordinated(
         if listed["error_code"]:
             raise from_kafka(listed["error_code"], f"listing transactions of node {node}")
         names = {"transactional_ids": [row["transactional_id"] for row in listed["transaction_states"]]}
-        told = await connection.call(apis.DESCRIBE_TRANSACTIONS, names, cluster.timeout(deadline))
-        for row in told.body["transaction_states"]:
+        response = await connection.call(apis.DESCRIBE_TRANSACTIONS, names, cluster.timeout(deadline))
+        for row in response.body["transaction_states"]:
             if row["error_code"] or row["transaction_state"] not in OPEN:
                 continue  # it is over by now
             first = {each.place: each.first for each in began.get(row["producer_id"], ())}

@@ -153,7 +153,7 @@ class Producer:
     @property
     def left(self) -> int:
         """How many records are not acknowledged yet."""
-        batches = (batch for lane in self._routes.lanes for batch in (*lane.sent, *lane.again, *lane.waiting))
+        batches = (batch for queue in self._routes.queues for batch in (*queue.sent, *queue.again, *queue.waiting))
         return sum(len(batch.targets) for batch in batches) + sum(map(len, list(self._unrouted.values())))
 
     def room(self, size: int = 1) -> Promise[None]:
@@ -181,16 +181,16 @@ class Producer:
     def close(self, error: ClientError | None = None) -> None:
         """Close at once. Records that are not acknowledged yet fail with `error`."""
         error = self.closed = error or ClientClosed("the client was closed before the record was acknowledged")
-        for lane in self._routes.lanes:
-            sent, lane.sent = lane.sent, []
+        for queue in self._routes.queues:
+            sent, queue.sent = queue.sent, []
             for batch in sent:
                 self.settle(batch, error)
         self.drop(error)
 
     def drop(self, error: ClientError) -> None:
         """Fail all records that are not in flight."""
-        for lane in self._routes.lanes:
-            queued, lane.again, lane.waiting = [*lane.again, *lane.waiting], [], []
+        for queue in self._routes.queues:
+            queued, queue.again, queue.waiting = [*queue.again, *queue.waiting], [], []
             for batch in queued:
                 batch.closed = True
                 self.settle(batch, error)
@@ -222,20 +222,20 @@ class Producer:
             self._find_home(topic, UnroutedRecord(row, target, index))
             return
         try:
-            lane = self._routes.topic(topic).lane(known, row[0][0], partition, self._settings.batch_bytes)
+            queue = self._routes.topic(topic).queue_for(known, row[0][0], partition, self._settings.batch_bytes)
         except ClientError:
             self._release(row[1])
             raise
-        self._put(lane, row[0], row[1], target, index)
+        self._put(queue, row[0], row[1], target, index)
 
-    def _put(self, lane: PartitionQueue, row: Any, size: int, target: Target, index: int) -> None:
-        waiting = lane.waiting
+    def _put(self, queue: PartitionQueue, row: Any, size: int, target: Target, index: int) -> None:
+        waiting = queue.waiting
         if not waiting or waiting[-1].closed or waiting[-1].size + size > self._settings.batch_bytes:
             if waiting:
                 waiting[-1].closed = True
             now = self._loop.now
-            waiting.append(OutgoingBatch(lane.next_serial(), now, now + self._settings.delivery_timeout))
-            self._busy[lane] = None
+            waiting.append(OutgoingBatch(queue.next_serial(), now, now + self._settings.delivery_timeout))
+            self._busy[queue] = None
         batch = waiting[-1]
         batch.add(row, size, target, index)
         if len(batch.rows) == 1 or batch.size >= self._settings.batch_bytes:
@@ -270,12 +270,12 @@ class Producer:
     def withdraw(self, topic: str, target: Target) -> list[int]:
         """Remove the target's records that were not sent yet, and return which of its records they are. Those that were sent go on."""
         found: list[int] = []
-        for lane in self._routes.lanes:
-            if lane.place.topic == topic:
-                for batch in list(lane.waiting):
+        for queue in self._routes.queues:
+            if queue.place.topic == topic:
+                for batch in list(queue.waiting):
                     found += batch.remove(target)
                     if not batch.rows:
-                        lane.waiting.remove(batch)
+                        queue.waiting.remove(batch)
                         self._release(batch.size)
         unrouted = self._unrouted.get(topic, [])
         for pending in [each for each in unrouted if each.target is target]:
@@ -309,14 +309,14 @@ class Producer:
 
     def refuse_unnumbered(self, error: ClientError) -> None:
         """The cluster gives this client no producer id, and no retry helps. Batches that would need a new one have failed."""
-        for lane in self._busy:
-            if lane.identity is None or lane.broken:
-                topic = lane.place.topic
-                code, what = error.kafka_code, f"publishing to {lane.place}"
+        for queue in self._busy:
+            if queue.identity is None or queue.broken:
+                topic = queue.place.topic
+                code, what = error.kafka_code, f"publishing to {queue.place}"
                 refused = error if code is None else self._cluster.refusal(code, what, "WRITE", "TOPIC", topic)
-                for queue in (lane.again, lane.waiting):
-                    for batch in [each for each in queue if each.producer[0] < 0]:
-                        queue.remove(batch)
+                for batches in (queue.again, queue.waiting):
+                    for batch in [each for each in batches if each.producer[0] < 0]:
+                        batches.remove(batch)
                         batch.closed = True
                         self.settle(batch, refused)
 
@@ -343,32 +343,32 @@ class Producer:
     def _pump(self) -> None:
         self._asked = False
         now, flushing = self._loop.now, bool(self._flushes)
-        self._busy = {lane: None for lane in self._busy if not lane.idle}
+        self._busy = {queue: None for queue in self._busy if not queue.idle}
         busy = list(self._busy)
-        for lane in busy:
-            self._expire(lane, now)
-        wake = min((self._sender.consider(lane, now, flushing) for lane in busy), default=float("inf"))
+        for queue in busy:
+            self._expire(queue, now)
+        wake = min((self._sender.consider(queue, now, flushing) for queue in busy), default=float("inf"))
         while self._sender.send():
-            wake = min((self._sender.consider(lane, now, flushing) for lane in busy), default=float("inf"))
+            wake = min((self._sender.consider(queue, now, flushing) for queue in busy), default=float("inf"))
         self._alarm.at(wake)
 
-    def _expire(self, lane: PartitionQueue, now: float) -> None:
-        for queue in (lane.again, lane.waiting):
-            while queue and queue[0].deadline <= now:
-                batch = queue.pop(0)
+    def _expire(self, queue: PartitionQueue, now: float) -> None:
+        for batches in (queue.again, queue.waiting):
+            while batches and batches[0].deadline <= now:
+                batch = batches.pop(0)
                 batch.closed = True
                 if batch.producer[0] >= 0:
-                    lane.break_chain()
-                self.settle(batch, self._too_late(lane, batch))
-        for batch in lane.sent:
+                    queue.break_chain()
+                self.settle(batch, self._too_late(queue, batch))
+        for batch in queue.sent:
             if batch.deadline <= now and batch.targets:
                 batch.doubt = True
-                self.settle(batch, self._too_late(lane, batch))
+                self.settle(batch, self._too_late(queue, batch))
                 batch.size = 0
 
-    def _too_late(self, lane: PartitionQueue, batch: OutgoingBatch) -> ClientError:
+    def _too_late(self, queue: PartitionQueue, batch: OutgoingBatch) -> ClientError:
         error = batch.error or self._sender.last_error
-        text = f"{counted(len(batch.rows), 'record')} for {lane.place} waited {self._settings.delivery_timeout:g} s"
+        text = f"{counted(len(batch.rows), 'record')} for {queue.place} waited {self._settings.delivery_timeout:g} s"
         if error is not None:
             text += f"; last error: {brief(error)}"
         return DeliveryUnknown(text) if batch.doubt else DeliveryTimeout(text)
@@ -380,17 +380,19 @@ class Producer:
 class Route:
     """The partition queues of one topic."""
 
-    __slots__ = ("_every", "_lanes", "_sticky", "_topic", "current")
+    __slots__ = ("_every", "_queues", "_sticky", "_topic", "current")
 
     def __init__(self, topic: str, environment: Environment, every: list[PartitionQueue]) -> None:
         self._topic = topic
-        self._lanes: list[PartitionQueue | None] = []
+        self._queues: list[PartitionQueue | None] = []
         self._sticky = StickyPartitioner(environment)
         self._every = every
         self.current: PartitionQueue | None = None
         """The queue for records without a key, until its batch is full."""
 
-    def lane(self, known: KnownTopic, key: bytes | None, partition: int | None, batch_bytes: int) -> PartitionQueue:
+    def queue_for(
+        self, known: KnownTopic, key: bytes | None, partition: int | None, batch_bytes: int
+    ) -> PartitionQueue:
         """The partition queue that a record goes to. :raises NoSuchTopic: the given partition does not exist."""
         count = len(known.leaders)
         if partition is None:
@@ -402,31 +404,31 @@ class Route:
         return self._at(partition)
 
     def _at(self, partition: int) -> PartitionQueue:
-        lanes = self._lanes
-        while partition >= len(lanes):
-            lanes.append(None)
-        lane = lanes[partition]
-        if lane is None:
-            lane = lanes[partition] = PartitionQueue(TopicPartition(self._topic, partition))
-            self._every.append(lane)
-        return lane
+        queues = self._queues
+        while partition >= len(queues):
+            queues.append(None)
+        queue = queues[partition]
+        if queue is None:
+            queue = queues[partition] = PartitionQueue(TopicPartition(self._topic, partition))
+            self._every.append(queue)
+        return queue
 
     def _keyless(self, known: KnownTopic, batch_bytes: int) -> PartitionQueue:
-        lane = self.current
-        if lane is not None and lane.waiting:
-            last = lane.waiting[-1]
+        queue = self.current
+        if queue is not None and queue.waiting:
+            last = queue.waiting[-1]
             if not last.closed and last.size < batch_bytes:
-                return lane
+                return queue
         led = [index for index, leader in enumerate(known.leaders) if leader >= 0]
-        self.current = lane = self._at(self._sticky.move(led or list(range(len(known.leaders)))))
-        return lane
+        self.current = queue = self._at(self._sticky.move(led or list(range(len(known.leaders)))))
+        return queue
 
 
 class Routes:
     """The routes of all topics that were published to."""
 
     def __init__(self, environment: Environment) -> None:
-        self.lanes: list[PartitionQueue] = []
+        self.queues: list[PartitionQueue] = []
         """All partition queues: at most one for each partition of these topics."""
         self._environment = environment
         self._topics: dict[str, Route] = {}
@@ -434,7 +436,7 @@ class Routes:
     def topic(self, name: str) -> Route:
         route = self._topics.get(name)
         if route is None:
-            route = self._topics[name] = Route(name, self._environment, self.lanes)
+            route = self._topics[name] = Route(name, self._environment, self.queues)
         return route
 
 

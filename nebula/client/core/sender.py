@@ -76,27 +76,27 @@ class Sender:
 
     # Which batch may go now.
 
-    def consider(self, lane: PartitionQueue, now: float, flushing: bool) -> float:
+    def consider(self, queue: PartitionQueue, now: float, flushing: bool) -> float:
         """Plan the queue's next batch if it may be sent now. Returns when to call this again."""
-        if lane.sent and lane.node.late:
-            self._leave(lane)
-        queues = (lane.again, lane.waiting, lane.sent)
+        if queue.sent and queue.node.late:
+            self._leave(queue)
+        lists = (queue.again, queue.waiting, queue.sent)
         # An overdue in-flight batch needs no timer: its response, or the close of its connection, wakes the sender.
-        wake = min((queue[0].deadline for queue in queues if queue and queue[0].deadline > now), default=FOREVER)
-        if lane.sent and (lane.again or self._transactions is not None):
+        wake = min((batches[0].deadline for batches in lists if batches and batches[0].deadline > now), default=FOREVER)
+        if queue.sent and (queue.again or self._transactions is not None):
             return (
                 # In a transaction only one batch is in flight, so that a rejected one's sequence numbers can be reused.
                 wake
             )
         if self._transactions is not None and not self._transactions.sends:
             return wake
-        if lane.pause_until > now:
-            return min(wake, lane.pause_until)
-        batch, ready_at = self._next(lane, now, flushing)
+        if queue.pause_until > now:
+            return min(wake, queue.pause_until)
+        batch, ready_at = self._next(queue, now, flushing)
         if batch is None:
             return min(wake, ready_at)
-        connection = self._leader(lane)
-        if connection is None or (lane.sent and lane.node is not connection):
+        connection = self._leader(queue)
+        if connection is None or (queue.sent and queue.node is not connection):
             return wake
         if connection.muted_until > now:
             return min(wake, connection.muted_until)
@@ -104,43 +104,43 @@ class Sender:
         if plan is None:
             if connection.in_flight >= self._window:
                 return wake
-        elif sum(each.size for _lane, each in plan) + batch.size > self._settings.max_request_bytes:
+        elif sum(each.size for _queue, each in plan) + batch.size > self._settings.max_request_bytes:
             return wake
-        if self._number(lane, batch):
-            self._plans.setdefault(connection, []).append((lane, batch))
+        if self._number(queue, batch):
+            self._plans.setdefault(connection, []).append((queue, batch))
         return wake
 
-    def _next(self, lane: PartitionQueue, now: float, flushing: bool) -> tuple[OutgoingBatch | None, float]:
+    def _next(self, queue: PartitionQueue, now: float, flushing: bool) -> tuple[OutgoingBatch | None, float]:
         """The next batch to send; or None, and when the first waiting one has lingered long enough."""
-        if lane.again:
+        if queue.again:
             # If the chain is broken, batches with old numbers are sent first, to learn whether they are in the log.
-            probes = [batch for batch in lane.again if batch.producer[0] >= 0] if lane.broken else []
-            return (probes or lane.again)[0], FOREVER
-        if not lane.waiting:
+            probes = [batch for batch in queue.again if batch.producer[0] >= 0] if queue.broken else []
+            return (probes or queue.again)[0], FOREVER
+        if not queue.waiting:
             return None, FOREVER
-        batch = lane.waiting[0]
+        batch = queue.waiting[0]
         full = batch.closed or batch.size >= self._settings.batch_bytes
-        if full or flushing or not lane.sent or batch.created + self._settings.linger <= now:
+        if full or flushing or not queue.sent or batch.created + self._settings.linger <= now:
             return batch, FOREVER
         return None, batch.created + self._settings.linger
 
-    def _number(self, lane: PartitionQueue, batch: OutgoingBatch) -> bool:
+    def _number(self, queue: PartitionQueue, batch: OutgoingBatch) -> bool:
         """Give the batch its sequence number. False: not possible yet; the producer is pumped when it is."""
         if self._transactions is not None:
-            return self._transactions.number(lane, batch)
+            return self._transactions.number(queue, batch)
         if not self._numbered or batch.producer[0] >= 0:
             return True
-        if lane.broken:
-            if any(other.producer[0] >= 0 for other in (*lane.sent, *lane.again)):
+        if queue.broken:
+            if any(other.producer[0] >= 0 for other in (*queue.sent, *queue.again)):
                 return False
-            lane.identity, lane.broken = None, False
-        if lane.identity is None:
-            if self._identity.given is None or self._identity.given == lane.used:
+            queue.identity, queue.broken = None, False
+        if queue.identity is None:
+            if self._identity.given is None or self._identity.given == queue.used:
                 self._identity.ask()
                 return False
-            lane.identity, lane.sequence = self._identity.given, 0
-        batch.producer = (*lane.identity, lane.sequence)
-        lane.sequence = (lane.sequence + len(batch.rows)) % SEQUENCES
+            queue.identity, queue.sequence = self._identity.given, 0
+        batch.producer = (*queue.identity, queue.sequence)
+        queue.sequence = (queue.sequence + len(batch.rows)) % SEQUENCES
         return True
 
     def _no_identity(self, error: ClientError) -> None:
@@ -151,12 +151,12 @@ class Sender:
 
     # Where it goes.
 
-    def _leader(self, lane: PartitionQueue) -> Connection | None:
+    def _leader(self, queue: PartitionQueue) -> Connection | None:
         """A usable connection to the leader. None while there is none; the producer is pumped when there is one."""
-        if not self._reachable(lane):
-            self._look_for(lane)
+        if not self._reachable(queue):
+            self._find_leader_soon(queue)
             return None
-        connection = self._cluster.node(self._cluster.metadata.leader(lane.place), "produce")
+        connection = self._cluster.node(self._cluster.metadata.leader(queue.place), "produce")
         if connection.usable:
             return connection
         if connection not in self._watched:
@@ -164,17 +164,17 @@ class Sender:
             connection.ready.then(lambda ready: self._connected(connection, ready.error))
         return None
 
-    def _leave(self, lane: PartitionQueue) -> None:
+    def _leave(self, queue: PartitionQueue) -> None:
         """Handle a stalled node. If another node leads the partition now, close the connection, so that the batches go
         to the new leader.
         """
-        address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(lane.place))
-        if address not in (None, lane.node.address):
-            lane.node.close(NodeSilent(f"{lane.node.address} was silent, and {address} leads {lane.place} now"))
+        address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(queue.place))
+        if address not in (None, queue.node.address):
+            queue.node.close(NodeSilent(f"{queue.node.address} was silent, and {address} leads {queue.place} now"))
 
-    def _reachable(self, lane: PartitionQueue) -> bool:
+    def _reachable(self, queue: PartitionQueue) -> bool:
         """Is the leader known, and has it neither hung nor just refused a connection?"""
-        address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(lane.place))
+        address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(queue.place))
         if address is None or self._cluster.hangs(address):
             return False
         return self._avoided.get(address, (0.0, 0))[0] <= self._loop.now
@@ -190,25 +190,25 @@ class Sender:
             self.last_error = error if isinstance(error, ClientError) else None
         self._owner.pump_soon()
 
-    def _look_for(self, lane: PartitionQueue) -> None:
+    def _find_leader_soon(self, queue: PartitionQueue) -> None:
         """Refresh the topic's metadata, with pauses, until the partition has a leader or its queue is empty."""
-        topic = lane.place.topic
+        topic = queue.place.topic
         if topic not in self._looking:
             self._looking.add(topic)
-            self._loop.background(self._look(topic, lane))
+            self._loop.background(self._find_leader(topic, queue))
 
-    async def _look(self, topic: str, lane: PartitionQueue) -> None:
+    async def _find_leader(self, topic: str, queue: PartitionQueue) -> None:
         failures = 0
         try:
-            while not lane.idle and not self._cluster.closed:
+            while not queue.idle and not self._cluster.closed:
                 try:
                     await self._cluster.refresh([topic])
                 except ClientError as failed:
                     self.last_error = failed
-                if self._reachable(lane):
+                if self._reachable(queue):
                     break
-                if self._cluster.metadata.leader(lane.place) < 0:
-                    self.last_error = from_kafka(errors.LEADER_NOT_AVAILABLE, f"{lane.place} has no leader")
+                if self._cluster.metadata.leader(queue.place) < 0:
+                    self.last_error = from_kafka(errors.LEADER_NOT_AVAILABLE, f"{queue.place} has no leader")
                 await self._loop.sleep(pause(self._settings, self._cluster.environment, failures))
                 failures += 1
                 self._owner.pump_soon()  # so that overdue batches expire
@@ -224,26 +224,28 @@ class Sender:
         for connection, plan in plans.items():
             going: Planned = []
             topics: dict[str, list[dict[str, Any]]] = {}
-            for lane, batch in plan:
-                records = self._take(lane, batch)
+            for queue, batch in plan:
+                records = self._take(queue, batch)
                 if records is not None:
-                    lane.node = connection
-                    topics.setdefault(lane.place.topic, []).append({"index": lane.place.partition, "records": records})
-                    going.append((lane, batch))
+                    queue.node = connection
+                    topics.setdefault(queue.place.topic, []).append(
+                        {"index": queue.place.partition, "records": records}
+                    )
+                    going.append((queue, batch))
             if going:
                 self._request(connection, going, topics)
         return bool(plans)
 
-    def _take(self, lane: PartitionQueue, batch: OutgoingBatch) -> bytearray | None:
+    def _take(self, queue: PartitionQueue, batch: OutgoingBatch) -> bytearray | None:
         """Encode the batch and move it to those sent. None: it cannot be built, and has failed."""
-        (lane.again if batch in lane.again else lane.waiting).remove(batch)
-        lane.sent.append(batch)
+        (queue.again if batch in queue.again else queue.waiting).remove(batch)
+        queue.sent.append(batch)
         batch.closed = True
         batch.attempts += 1
         try:
             return batch.bytes(self._codec, self._transactions is not None)
         except (TypeError, ValueError, OverflowError, struct.error, NebulaError) as bad:
-            self._give_up(lane, batch, InvalidRecord(f"a batch for {lane.place} cannot be built: {bad}"))
+            self._give_up(queue, batch, InvalidRecord(f"a batch for {queue.place} cannot be built: {bad}"))
             return None
 
     def _request(self, connection: Connection, plan: Planned, topics: dict[str, list[dict[str, Any]]]) -> None:
@@ -266,130 +268,132 @@ class Sender:
             connection.send_unanswered(PRODUCE, body)
         except ClientError as failed:
             error = failed
-        for lane, batch in plan:
-            lane.sent.remove(batch)
-            self._owner.settle(batch, error, lane.place.partition)
+        for queue, batch in plan:
+            queue.sent.remove(batch)
+            self._owner.settle(batch, error, queue.place.partition)
 
     def _answered(self, plan: Planned, promise: Promise[NodeResponse]) -> None:
         error = promise.error
         if self._owner.closed is not None:  # all records have failed already, and nothing is sent any more
             return
         if error is not None:
-            for lane, batch in plan:
+            for queue, batch in plan:
                 known = error if isinstance(error, ClientError) else ConnectionLost(str(error))
                 if known.retriable:
                     batch.doubt = True
-                    self._retry(lane, batch, known)
+                    self._retry(queue, batch, known)
                 else:
-                    self._give_up(lane, batch, known)
+                    self._give_up(queue, batch, known)
         else:
             rows = {
                 (topic["name"], row["index"]): row
                 for topic in promise.value().body["responses"]
                 for row in topic["partition_responses"]
             }
-            for lane, batch in plan:
-                self._one_answer(lane, batch, rows.get(lane.place))
+            for queue, batch in plan:
+                self._on_partition_response(queue, batch, rows.get(queue.place))
         self._owner.pump_soon()
 
-    def _one_answer(self, lane: PartitionQueue, batch: OutgoingBatch, row: dict[str, Any] | None) -> None:
+    def _on_partition_response(self, queue: PartitionQueue, batch: OutgoingBatch, row: dict[str, Any] | None) -> None:
         code = row["error_code"] if row is not None else errors.UNKNOWN_SERVER_ERROR
         if row is not None and code in (errors.NONE, DUPLICATE_SEQUENCE):
-            lane.sent.remove(batch)
-            lane.pause_until = 0.0
-            self._owner.settle(batch, None, lane.place.partition, row["base_offset"] if not code else -1)
+            queue.sent.remove(batch)
+            queue.pause_until = 0.0
+            self._owner.settle(batch, None, queue.place.partition, row["base_offset"] if not code else -1)
             return
         message = (row or {}).get("error_message")
-        error = from_kafka(code, f"publishing to {lane.place}" + (f": {message}" if message else ""))
+        error = from_kafka(code, f"publishing to {queue.place}" + (f": {message}" if message else ""))
         if self._transactions is not None and code in OVER and self._transactions.lost():
-            lane.sent.remove(batch)
-            lane.put_back(batch)  # it fails when the reason is known
+            queue.sent.remove(batch)
+            queue.put_back(batch)  # it fails when the reason is known
         elif code in CHAIN and self._transactions is None:
-            self._out_of_chain(lane, batch, error)
+            self._out_of_chain(queue, batch, error)
         elif code == errors.MESSAGE_TOO_LARGE and len(batch.rows) > 1:
-            self._split(lane, batch)
+            self._split(queue, batch)
         elif code in OF_SOME_RECORDS and len(batch.rows) > 1 and not batch.doubt:
-            self._without_bad(lane, batch, error, row or {})
+            self._without_bad(queue, batch, error, row or {})
         elif error.retriable:
             # If the response has an offset, the batch was in the leader's log, and the next leader may have it.
             batch.doubt = batch.doubt or code in UNCLEAR or (row is not None and row.get("base_offset", -1) >= 0)
-            hinted = row is not None and self._cluster.metadata.hint(lane.place, row)
-            self._retry(lane, batch, error, hinted)
+            hinted = row is not None and self._cluster.metadata.hint(queue.place, row)
+            self._retry(queue, batch, error, hinted)
         else:
-            self._give_up(lane, batch, error)
+            self._give_up(queue, batch, error)
 
-    def _retry(self, lane: PartitionQueue, batch: OutgoingBatch, error: ClientError, at_once: bool = False) -> None:
+    def _retry(self, queue: PartitionQueue, batch: OutgoingBatch, error: ClientError, at_once: bool = False) -> None:
         if self._transactions is not None and self._transactions.aborts:
-            self._give_up(lane, batch, error)
+            self._give_up(queue, batch, error)
             return
-        lane.sent.remove(batch)
+        queue.sent.remove(batch)
         batch.error = error
         if not batch.targets:  # its callers have already got a timeout
-            lane.break_chain()
+            queue.break_chain()
         else:
-            lane.put_back(batch)
+            queue.put_back(batch)
         if not at_once:
-            self._cluster.metadata.lost(lane.place)
-            lane.pause_until = self._loop.now + pause(self._settings, self._cluster.environment, batch.attempts - 1)
+            self._cluster.metadata.lost(queue.place)
+            queue.pause_until = self._loop.now + pause(self._settings, self._cluster.environment, batch.attempts - 1)
 
-    def _give_up(self, lane: PartitionQueue, batch: OutgoingBatch, error: ClientError) -> None:
-        lane.sent.remove(batch)
-        lane.break_chain()
+    def _give_up(self, queue: PartitionQueue, batch: OutgoingBatch, error: ClientError) -> None:
+        queue.sent.remove(batch)
+        queue.break_chain()
         if batch.doubt:  # this attempt was refused, but an earlier one may have been stored
             error = DeliveryUnknown(
-                f"{counted(len(batch.rows), 'record')} for {lane.place}: a try had no clear answer, the next was refused: {error}",
+                f"{counted(len(batch.rows), 'record')} for {queue.place}: a try had no clear answer, the next was refused: {error}",
                 kafka_code=error.kafka_code,
             )
         self._owner.settle(batch, error)
 
-    def _out_of_chain(self, lane: PartitionQueue, batch: OutgoingBatch, error: ClientError) -> None:
+    def _out_of_chain(self, queue: PartitionQueue, batch: OutgoingBatch, error: ClientError) -> None:
         """The broker says that an earlier batch of the chain is missing, so this one is not in the log."""
-        older = any(other.serial < batch.serial and other.producer[0] >= 0 for other in lane.again)
-        lane.sent.remove(batch)
+        older = any(other.serial < batch.serial and other.producer[0] >= 0 for other in queue.again)
+        queue.sent.remove(batch)
         batch.error = error
         if not batch.targets:
-            lane.break_chain()
+            queue.break_chain()
             return
         if not older:  # the missing batch will not come any more: give this one a new number under a new identity
             batch.producer = NO_NUMBERS
             batch.doubt = False
-            lane.break_chain()
-        lane.put_back(batch)
+            queue.break_chain()
+        queue.put_back(batch)
 
-    def _without_bad(self, lane: PartitionQueue, batch: OutgoingBatch, error: ClientError, row: dict[str, Any]) -> None:
+    def _without_bad(
+        self, queue: PartitionQueue, batch: OutgoingBatch, error: ClientError, row: dict[str, Any]
+    ) -> None:
         """Handle a batch that was rejected because of some records: fail those that the response names, and resend the rest."""
         named = {each["batch_index"]: each["batch_index_error_message"] for each in row.get("record_errors") or ()}
         bad = sorted(index for index in named if 0 <= index < len(batch.rows))
         if not bad:  # older brokers name none: then it is found by halves
-            self._split(lane, batch)
+            self._split(queue, batch)
             return
-        lane.sent.remove(batch)
-        self._free_numbers(lane, batch)
+        queue.sent.remove(batch)
+        self._free_numbers(queue, batch)
         for index in reversed(bad):
             target, which = batch.take_out(index)
-            text = f"publishing to {lane.place}: {named[index]}" if named[index] else error.text
+            text = f"publishing to {queue.place}: {named[index]}" if named[index] else error.text
             target.failed(which, from_kafka(error.kafka_code or 0, text))
         if batch.targets:
-            lane.put_back(batch)
+            queue.put_back(batch)
         else:
             self._owner.settle(batch, None)
 
-    def _free_numbers(self, lane: PartitionQueue, batch: OutgoingBatch) -> None:
+    def _free_numbers(self, queue: PartitionQueue, batch: OutgoingBatch) -> None:
         """A batch was refused as it is: what becomes of it gets other numbers or, in a transaction, the same again."""
         if self._transactions is None:
-            lane.break_chain()
+            queue.break_chain()
         else:
-            lane.sequence = batch.producer[2]
+            queue.sequence = batch.producer[2]
         batch.producer = NO_NUMBERS
 
-    def _split(self, lane: PartitionQueue, batch: OutgoingBatch) -> None:
+    def _split(self, queue: PartitionQueue, batch: OutgoingBatch) -> None:
         """The batch is too large: send it as two halves, with new numbers."""
-        lane.sent.remove(batch)
-        self._free_numbers(lane, batch)
+        queue.sent.remove(batch)
+        self._free_numbers(queue, batch)
         if not batch.targets:
             return
         for half in batch.halves():
-            lane.put_back(half)
+            queue.put_back(half)
 
 
 NOT_TRANSACTIONAL = {"transactional_id": None, "transaction_timeout_ms": 60_000}
@@ -401,13 +405,13 @@ class ProducerIdentity:
     Asks for an id when one is wanted, and again when the last one cannot be used any more.
     """
 
-    def __init__(self, cluster: Cluster, news: Callable[[], object], trouble: Callable[[ClientError], object]) -> None:
-        """`news` is called after each attempt. After a failed one, `trouble` is first called with the error."""
+    def __init__(self, cluster: Cluster, news: Callable[[], object], on_error: Callable[[ClientError], object]) -> None:
+        """`news` is called after each attempt. After a failed one, `on_error` is first called with the error."""
         self.given: tuple[int, int] | None = None
         """Producer id and epoch."""
         self._cluster = cluster
         self._news = news
-        self._trouble = trouble
+        self._on_error = on_error
         self._asking = False
 
     def ask(self) -> None:
@@ -431,7 +435,7 @@ class ProducerIdentity:
         except ClientClosed:
             return
         except ClientError as failed:
-            self._trouble(failed)
+            self._on_error(failed)
             if failed.retriable:
                 await cluster.loop.sleep(settings.retry_max)
         finally:

@@ -28,7 +28,7 @@ from nebula.errors.client import CancelledByCaller, ClientError, CommitFailed, U
 from nebula.errors.words import counted
 from nebula.model import TopicPartition
 
-LOOK_S = 0.1
+POLL_INTERVAL_S = 0.1
 """Seconds after which it is looked again whether the program has finished."""
 BACKLOG_TIMEOUT_S = 2.0
 """How long a new member waits for the lag of its group, which it needs only for the log."""
@@ -116,7 +116,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         while self.closed is None and any(
             (each.fetching or not each.finished) and each is self.positions.get(each.place) for each in leaving
         ):
-            await self._loop.sleep(LOOK_S)
+            await self._loop.sleep(POLL_INTERVAL_S)
         await self._shares.answer()
 
     def _take_over(self, places: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:

@@ -131,7 +131,7 @@ class ShareFetcher:
     ) -> None:
         self._cluster = cluster
         self._loop = cluster.loop
-        self._lane = f"share {name}"
+        self._purpose = f"share {name}"
         self._group = group
         self._member = member
         self._news = news
@@ -170,7 +170,7 @@ class ShareFetcher:
         """With their connections, the sessions end. Others get what the program has not processed."""
         for session in self._sessions.values():
             session.reset()
-        self._cluster.drop([self._lane])
+        self._cluster.drop([self._purpose])
 
     def _pump(self) -> None:
         self._asked = False
@@ -225,7 +225,7 @@ class ShareFetcher:
                 await self.answer(but=leader)
             here = {each.identity: each for each in positions}
             answers = {each.identity: _batches(each.processed(), ACCEPT) for each in positions if session.epoch}
-            told = {
+            acknowledgements = {
                 identity: answers.get(identity, [])
                 for identity in here
                 if identity not in session.known or answers.get(identity)
@@ -234,7 +234,7 @@ class ShareFetcher:
                 "max_wait_ms": 0 if alone else int(settings.fetch_max_wait * 1000), "min_bytes": 1,
                 "max_bytes": settings.fetch_max_bytes, "last_tries": ALONE if alone else WITH_OTHERS,
                 "max_records": records, "batch_size": records, "share_acquire_mode": STRICT, "is_renew_ack": False,
-                "topics": _rows(told), "forgotten_topics_data": _forgotten(session.known - here.keys()),
+                "topics": _rows(acknowledgements), "forgotten_topics_data": _forgotten(session.known - here.keys()),
             }  # fmt: skip
             answer = await self._ask(leader, session, SHARE_FETCH, body, settings.fetch_max_wait)
             session.known, session.last_try = set(here), answer.get("last_try", False)
@@ -284,7 +284,7 @@ class ShareFetcher:
         who = {"group_id": self._group, "member_id": self._member.member, "share_session_epoch": session.epoch}
         connection = None
         try:
-            connection = self._cluster.node(leader, self._lane)
+            connection = self._cluster.node(leader, self._purpose)
             timeout = self._cluster.settings.request_timeout + wait_s
             answer = (await connection.call(key, {**who, **body}, timeout)).body
             if answer["error_code"]:
@@ -313,13 +313,13 @@ class ShareFetcher:
         for leader, session in list(self._sessions.items()):
             if not session.epoch or leader == but:
                 continue
-            told: dict[IdentifiedPartition, list[dict[str, Any]]] = {}
+            acknowledgements: dict[IdentifiedPartition, list[dict[str, Any]]] = {}
             for each in self.positions.values():
                 if self._cluster.metadata.leader(each.place) == leader and each.out:
                     batches = _batches(each.processed(), ACCEPT) + (_batches(each.out, RENEW) if renew else [])
-                    told |= {each.identity: batches} if batches else {}
-            if told:
-                refused += await self._tell(leader, session, told, renew)
+                    acknowledgements |= {each.identity: batches} if batches else {}
+            if acknowledgements:
+                refused += await self._send_acknowledgements(leader, session, acknowledgements, renew)
         return refused
 
     async def answer_one(self, each: SharePosition, offset: Offset, kind: int, delay_ms: int) -> list[ClientError]:
@@ -329,14 +329,20 @@ class ShareFetcher:
         if session is None or not session.epoch:
             return [from_kafka(errors.NOT_LEADER_OR_FOLLOWER, f"the leader of {each.place} has changed")]
         (batch,) = _batches([(offset, offset + 1)], kind)
-        return await self._tell(leader, session, {each.identity: [{**batch, "delay_ms": delay_ms}]}, False)
+        return await self._send_acknowledgements(
+            leader, session, {each.identity: [{**batch, "delay_ms": delay_ms}]}, False
+        )
 
-    async def _tell(
-        self, leader: int, session: LeaderSession, told: dict[IdentifiedPartition, list[dict[str, Any]]], renew: bool
+    async def _send_acknowledgements(
+        self,
+        leader: int,
+        session: LeaderSession,
+        acknowledgements: dict[IdentifiedPartition, list[dict[str, Any]]],
+        renew: bool,
     ) -> list[ClientError]:
         try:
             answer = await self._ask(
-                leader, session, SHARE_ACKNOWLEDGE, {"is_renew_ack": renew, "topics": _rows(told)}, 0.0
+                leader, session, SHARE_ACKNOWLEDGE, {"is_renew_ack": renew, "topics": _rows(acknowledgements)}, 0.0
             )
         except ClientError as failed:
             return [failed]
@@ -350,7 +356,7 @@ class ShareFetcher:
 
     async def _renew(self) -> None:
         leaders = {self._cluster.metadata.leader(each.place) for each in self.positions.values() if each.out} - {-1}
-        connections = [self._cluster.node(leader, self._lane) for leader in leaders]
+        connections = [self._cluster.node(leader, self._purpose) for leader in leaders]
         renews = all(each.usable and each.version(SHARE_ACKNOWLEDGE) >= WITH_RENEWALS for each in connections)
         await self.answer()  # by itself, for a group that forbids renewals refuses all that comes with one
         if renews:
@@ -361,9 +367,9 @@ def _batches(ranges: Iterable[tuple[Offset, Offset]], kind: int) -> list[dict[st
     return [{"first_offset": low, "last_offset": high - 1, "acknowledge_types": [kind]} for low, high in ranges]
 
 
-def _rows(told: dict[IdentifiedPartition, list[dict[str, Any]]]) -> list[dict[str, Any]]:
+def _rows(acknowledgements: dict[IdentifiedPartition, list[dict[str, Any]]]) -> list[dict[str, Any]]:
     topics: dict[bytes, list[dict[str, Any]]] = {}
-    for (topic_id, number), batches in told.items():
+    for (topic_id, number), batches in acknowledgements.items():
         topics.setdefault(topic_id, []).append({"partition_index": number, "acknowledgement_batches": batches})
     return [{"topic_id": topic_id, "partitions": rows} for topic_id, rows in topics.items()]
 

@@ -146,19 +146,19 @@ class ClientTransactions:
         """Is it useless to send a batch again?"""
         return self.phase is not TransactionPhase.OPEN or self._error is not None
 
-    def number(self, lane: PartitionQueue, batch: OutgoingBatch) -> bool:
+    def number(self, queue: PartitionQueue, batch: OutgoingBatch) -> bool:
         """Give a batch its sequence number. False: its partition has to be added first; the producer is pumped when it is."""
-        if lane.place not in self._places:
-            self._wanted.add(lane.place)
+        if queue.place not in self._places:
+            self._wanted.add(queue.place)
             if not self._adding:
                 self._adding = True
                 self._loop.background(self._add())
             return False
         if batch.producer[0] < 0:
-            if lane.identity != self._identity:
-                lane.identity, lane.sequence = self._identity, 0
-            batch.producer = (*self._identity, lane.sequence)
-            lane.sequence = (lane.sequence + len(batch.rows)) % SEQUENCES
+            if queue.identity != self._identity:
+                queue.identity, queue.sequence = self._identity, 0
+            batch.producer = (*self._identity, queue.sequence)
+            queue.sequence = (queue.sequence + len(batch.rows)) % SEQUENCES
         return True
 
     async def _add(self) -> None:

@@ -184,7 +184,7 @@ def describe_rule(rule: Rule) -> str:
     """A rule as a sentence."""
     name = rule.name + "…" * (rule.pattern is Pattern.PREFIXED)
     place = "" if rule.host == ANYWHERE else f", from {rule.host}"
-    what = _deed(rule.operation, rule.resource, name, rule.allow)
+    what = _describe_action(rule.operation, rule.resource, name, rule.allow)
     if rule.principal != ANYBODY:
         who = user(rule.principal)
     elif rule.allow:
@@ -194,7 +194,7 @@ def describe_rule(rule: Rule) -> str:
     return f"{who} may {what}{place}"
 
 
-def _deed(operation: Operation, resource: Resource, name: str, allow: bool) -> str:
+def _describe_action(operation: Operation, resource: Resource, name: str, allow: bool) -> str:
     """Describe what a rule allows or denies. Denying ALL is worded as "do nothing"."""
     if operation is Operation.ALL and not allow:
         text = f"do nothing with {describe_resource(resource.name, name)}"
@@ -206,8 +206,8 @@ def _deed(operation: Operation, resource: Resource, name: str, allow: bool) -> s
 def answered(who: str, operation: Operation, resource: Resource, name: str, decision: AccessDecision) -> str:
     """Describe an access decision as a sentence without the final period."""
     if decision.rule is None and not decision.allowed:  # they may still do a part of it
-        return f"{who} may not {_deed(operation, resource, name, True)}"
-    return f"{who} may {_deed(operation, resource, name, decision.allowed)}"
+        return f"{who} may not {_describe_action(operation, resource, name, True)}"
+    return f"{who} may {_describe_action(operation, resource, name, decision.allowed)}"
 
 
 RulePlace = tuple[Resource, Pattern, str]
@@ -321,7 +321,7 @@ class Acls:
     def verdict(self, who: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
         """Evaluate the rules. The caller handles super users."""
         mine = (rules.get(each, ()) for rules in self._fitting(resource, name) for each in (who.principal, ANYBODY))
-        return _judged(rule for rule in chain.from_iterable(mine) if rule.is_for(who) and rule.is_about(operation))
+        return _decide(rule for rule in chain.from_iterable(mine) if rule.is_for(who) and rule.is_about(operation))
 
     def _fitting(self, resource: Resource, name: str) -> Iterator[dict[str, set[Rule]]]:
         """The rules whose name fits, by principal."""
@@ -370,7 +370,7 @@ def _take_out(index: dict[K, dict[L, set[Rule]]], first: K, second: L, rule: Rul
         del index[first]
 
 
-def _judged(fitting: Iterable[Rule]) -> AccessDecision:
+def _decide(fitting: Iterable[Rule]) -> AccessDecision:
     """Any rule that denies beats all that allow. Of several the same one is named every time."""
     rules = sorted(fitting, key=lambda rule: (rule.allow, rule))
     return AccessDecision(rules[0].allow, rules[0]) if rules else AccessDecision(False)

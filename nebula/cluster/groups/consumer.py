@@ -106,7 +106,7 @@ class ConsumerHeartbeat(MemberHeartbeat[ConsumerMember, TopicIdPartition]):
     def nbytes(self) -> int:
         return len(self.pattern or "") + sum(map(len, self.topics or ()))
 
-    def _tell_wants(self, member: ConsumerMember) -> None:
+    def _apply_subscription(self, member: ConsumerMember) -> None:
         member.classic = self.classic
         member.topics = self.topics if self.topics is not None else member.topics
         member.pattern = self.pattern if self.pattern is not None else member.pattern
@@ -383,7 +383,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         elif kind == RecordKind.MEMBER_GOAL:
             self.restore_goal(detail, frozenset(_places(body["places"])))
         elif kind in KINDS.of_member:
-            self.restore_member(detail, _said(body) if kind == RecordKind.MEMBER else _reached(body), now)
+            self.restore_member(detail, _member_fields(body) if kind == RecordKind.MEMBER else _reached(body), now)
 
 
 # The coordinator's interface to a consumer-protocol group.
@@ -430,7 +430,7 @@ def _places(rows: Iterable[Mapping[str, Any]], epoch: int = -1) -> dict[TopicIdP
     return found
 
 
-def _said(body: Mapping[str, Any]) -> dict[str, Any]:
+def _member_fields(body: Mapping[str, Any]) -> dict[str, Any]:
     """A member's fields, by its record `MEMBER`."""
     classic = body.get("classic")
     if classic is not None:

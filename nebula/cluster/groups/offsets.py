@@ -239,11 +239,11 @@ class Floor(NamedTuple):
 
 
 Floors = dict[PartitionKey, Floor]
-HANDFUL = 5_000
+ROWS_AT_ONCE = 5_000
 """How many groups and offsets are read in one reactor turn. They take some 10 ms."""
 
 
-def handfuls(groups: Iterable[OffsetsOwner], most: int = HANDFUL) -> Iterator[list[OffsetsOwner]]:
+def group_chunks(groups: Iterable[OffsetsOwner], most: int = ROWS_AT_ONCE) -> Iterator[list[OffsetsOwner]]:
     """The groups in portions, each small enough for one reactor turn."""
     some: list[OffsetsOwner] = []
     size = 0

@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 from nebula.cluster.groups.assigned.group import AssignedGroup
 from nebula.cluster.groups.assigned.member import AssignedMember
 
-REMEMBERED = 2_000
+MAX_REBALANCES = 2_000
 """Rebalances kept of all groups together. They take about 1 MB, and cover some hours of a cluster with a thousand groups."""
 OF_ONE_GROUP = 50
 """Rebalances kept of one group, so that a group that rebalances all the time leaves room for the others."""
@@ -78,7 +78,7 @@ class RebalanceLog:
         """Log the begin of a rebalance. The caller fills in the returned entry as the rebalance goes on."""
         if self._counts[group] >= OF_ONE_GROUP:
             self._drop(next(row for row in self._rows if row.group == group))
-        elif len(self._rows) >= REMEMBERED:
+        elif len(self._rows) >= MAX_REBALANCES:
             self._drop(self._rows[0])
         row = Rebalance(group, now, generation, members, cause, text[:TEXT_MAX])
         self._rows.append(row)

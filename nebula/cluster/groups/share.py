@@ -77,7 +77,7 @@ class ShareHeartbeat(MemberHeartbeat[ShareMember, TopicIdPartition]):
     def nbytes(self) -> int:
         return sum(map(len, self.topics or ()))
 
-    def _tell_wants(self, member: ShareMember) -> None:
+    def _apply_subscription(self, member: ShareMember) -> None:
         member.topics = self.topics if self.topics is not None else member.topics
 
 

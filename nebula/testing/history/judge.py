@@ -17,7 +17,7 @@ def lost(case: Case) -> Iterator[Found]:
     """An acknowledged record is still there, unless its deletion was asked for or a newer one has its key."""
     for record in case.acknowledged():
         if record.name not in case.places and not case.replaceable(record):
-            yield Found(record.offset, f"{_told(record)} and is not there")
+            yield Found(record.offset, f"{_acknowledged_text(record)} and is not there")
 
 
 def renumbered(case: Case) -> Iterator[Found]:
@@ -25,7 +25,7 @@ def renumbered(case: Case) -> Iterator[Found]:
     for record in case.history.acknowledged:
         places = case.places.get(record.name)
         if places and record.offset not in places and not case.replaceable(record):
-            yield Found(record.offset, f"{_told(record)} and lies at {places}")
+            yield Found(record.offset, f"{_acknowledged_text(record)} and lies at {places}")
 
 
 def doubled(case: Case) -> Iterator[Found]:
@@ -84,7 +84,7 @@ def deleted_unasked(case: Case) -> Iterator[Found]:
         yield Found(trimmed, f"the log begins at offset {start}, and deletion was asked for up to {trimmed}")
 
 
-def _told(record: KnownRecord) -> str:
+def _acknowledged_text(record: KnownRecord) -> str:
     return f"{record} was acknowledged at offset {record.offset}{when(record)}"
 
 
@@ -135,8 +135,8 @@ def unseen(case: Case) -> Iterator[Found]:
 def changed(case: Case) -> Iterator[Found]:
     """An offset has the same record for everybody and for ever."""
     known = {record.offset: record for record in case.log}
-    told = (record for record in case.history.acknowledged if case.deleted(record.offset))
-    for records, verb in ((told, "acknowledged"), (case.history.seen(), "read")):
+    acknowledged = (record for record in case.history.acknowledged if case.deleted(record.offset))
+    for records, verb in ((acknowledged, "acknowledged"), (case.history.seen(), "read")):
         for record in {(record.offset, record.name): record for record in records}.values():
             found = known.get(record.offset)
             if found is not None and found.name != record.name:

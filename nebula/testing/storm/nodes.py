@@ -104,8 +104,10 @@ def _compare(name: str, copies: Mapping[str, PartitionFiles]) -> Iterator[Violat
     start = max(files.start.log_start for files in copies.values())
     contents = {node: _batches(files, start) for node, files in copies.items()}
     for node, files in copies.items():
-        for damage in files.corruptions:
-            yield Violation("damaged", f"{name} on {node}", f"{damage.segment} at byte {damage.at}: {damage.why}")
+        for corruption in files.corruptions:
+            yield Violation(
+                "damaged", f"{name} on {node}", f"{corruption.segment} at byte {corruption.at}: {corruption.why}"
+            )
     if any(os.path.exists(LogLayout(files.directory).cleaning) for files in copies.values()):
         contents = {node: _newest(files, start) for node, files in copies.items()}
     first, *others = contents

@@ -11,7 +11,7 @@ from typing import Any
 from twisted.logger import Logger, LogLevel
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.assigned_replicas import OPENED_A_TURN, TURN_S, AssignedReplicas, WantedVoters
+from nebula.broker.control.assigned_replicas import MAX_OPENS_AT_ONCE, TURN_S, AssignedReplicas, WantedVoters
 from nebula.broker.disk.space import Space
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.commands import (
@@ -84,11 +84,11 @@ class AssignmentTests(Beside):
 
     def test_many_are_opened_in_several_turns(self) -> None:
         """If this failed, a topic of thousands of partitions would stop its nodes for longer than an election timeout."""
-        self.create("t", 2 * OPENED_A_TURN + 1)
-        self.assertEqual(len(self.opened), OPENED_A_TURN)
+        self.create("t", 2 * MAX_OPENS_AT_ONCE + 1)
+        self.assertEqual(len(self.opened), MAX_OPENS_AT_ONCE)
         for _ in range(2):
             self.turns.pop()()
-        self.assertEqual((len(self.opened), self.turns), (2 * OPENED_A_TURN + 1, []))
+        self.assertEqual((len(self.opened), self.turns), (2 * MAX_OPENS_AT_ONCE + 1, []))
 
     def test_a_busy_disk_gets_shorter_turns(self) -> None:
         """If this failed, new files on a slow disk would cost a node its leaderships."""
@@ -98,21 +98,21 @@ class AssignmentTests(Beside):
 
     def test_a_start_with_many_replicas(self) -> None:
         """If this failed, those that are missing would wait for thousands that are open, with a pause after every fifty."""
-        self.create("t", 3 * OPENED_A_TURN)
+        self.create("t", 3 * MAX_OPENS_AT_ONCE)
         while self.turns:
             self.turns.pop()()
         self.opened.clear()
         self.waited.clear()
         self.create("u", 1)
         self.assignment.restored(self.state)
-        self.assertEqual((len(self.opened), self.turns), (3 * OPENED_A_TURN + 2, []))
+        self.assertEqual((len(self.opened), self.turns), (3 * MAX_OPENS_AT_ONCE + 2, []))
         self.step_s = 0.4 * TURN_S
         self.assignment.restored(self.state)
         self.assertEqual(self.waited, [False])
 
     def test_a_start_that_is_current_before_all_are_open(self) -> None:
         """If this failed, replicas on the disk would be taken for new ones: fifty, then up to five seconds until those are led."""
-        self.create("t", 3 * OPENED_A_TURN)
+        self.create("t", 3 * MAX_OPENS_AT_ONCE)
         while self.turns:
             self.turns.pop()()
         self.node.replicas.close()
@@ -120,7 +120,7 @@ class AssignmentTests(Beside):
         self.start()
         self.assignment.caught_up()
         self.assignment.restored(self.state)
-        self.assertEqual((len(self.opened), self.waited), (3 * OPENED_A_TURN, []))
+        self.assertEqual((len(self.opened), self.waited), (3 * MAX_OPENS_AT_ONCE, []))
 
     def test_who_is_wanted(self) -> None:
         """If this failed, a group would be moved to where it does not belong, or all would be gathered anew after each command."""
@@ -181,7 +181,7 @@ class AssignmentTests(Beside):
 
     def test_deleted_before_its_turn(self) -> None:
         """If this failed, replicas of a topic that is gone would be made and stay."""
-        self.create("t", OPENED_A_TURN + 1)
+        self.create("t", MAX_OPENS_AT_ONCE + 1)
         self.apply(DeleteTopic("t"))
         self.turns.pop()()
         self.assertEqual(list(self.node.replicas.groups), [0])
@@ -305,7 +305,7 @@ class AssignmentTests(Beside):
         """If this failed, a node whose disk failed under new replicas would go on with them: in a turn of its own nobody hears it."""
         ended: list[BaseException] = []
         self.node.drain._failed = ended.append
-        self.create("t", OPENED_A_TURN + 1)
+        self.create("t", MAX_OPENS_AT_ONCE + 1)
         self.disk.failing = True
         self.turns.pop()()
         self.assertEqual([type(error) for error in ended], [OSError])

@@ -125,7 +125,7 @@ class ManyCommandsTests(SynchronousTestCase):
         for command in (create("a", 25), create("b"), create("c", 14), SetConfigs("a", {"retention.ms": "5"})):
             state.carry_out(command)
         (whole,) = state.encoded_parts()
-        self.patch(cluster_state, "PARTITIONS_A_PART", 10)
+        self.patch(cluster_state, "PARTITIONS_PER_PART", 10)
         parts = list(state.encoded_parts())
         self.assertEqual((len(parts), b"".join(parts)), (8, whole))
 
@@ -223,7 +223,7 @@ class SnapshotTests(SynchronousTestCase):
             RegisterNode("n1", "disk-1", "h", 1, founded=NEWEST), *(create(f"topic-{number}") for number in range(9))
         )
         before, calls = node.state.encode(), 1
-        self.patch(cluster_state, "PARTITIONS_A_PART", 2)
+        self.patch(cluster_state, "PARTITIONS_PER_PART", 2)
         while not node.controller.compact(1):
             node.do(DeleteTopic(f"topic-{9 - calls}"), create(f"new-{calls}"))
             calls += 1

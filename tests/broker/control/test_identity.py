@@ -7,7 +7,7 @@ import random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.identity import Identity, wished_id
+from nebula.broker.control.identity import Identity, preferred_id
 from nebula.levels import NEWEST, THIRD
 from nebula.model import StartRefused
 from tests.simulator.disk import SimulatedDisk
@@ -57,4 +57,4 @@ class NameTests(SynchronousTestCase):
             "east.w3": 0,
             "": 0,
         }
-        self.assertEqual({name: wished_id(name) for name in names}, names)
+        self.assertEqual({name: preferred_id(name) for name in names}, names)

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.membership import CROWD_PAUSE_S, LED_WITHIN_S, REOPENED_A_TURN, UNLED, ClusterMembership
+from nebula.broker.control.membership import BUSY_PAUSE_S, LED_WITHIN_S, MAX_REOPENS_AT_ONCE, UNLED, ClusterMembership
 from nebula.cluster.commands import CreateTopic
 from tests.simulator.broker import BrokerInHand
 from tests.simulator.disk import SimulatedDisk
@@ -19,7 +19,7 @@ class StartTests(SynchronousTestCase):
 
     def test_other_work_goes_on(self) -> None:
         """If this failed, a node with thousands of partitions would not answer `/healthz` for minutes after its start, and be killed."""
-        disk, count = SimulatedDisk(), 2 * REOPENED_A_TURN + 1
+        disk, count = SimulatedDisk(), 2 * MAX_REOPENS_AT_ONCE + 1
         node = BrokerInHand(disk)
         node.submit(CreateTopic("t", "t", ((0, ("n1",)),) * count))
         while len(node.replicas.by_name) < count:
@@ -35,7 +35,7 @@ class StartTests(SynchronousTestCase):
         again = BrokerInHand(disk)
         while len(again.replicas.by_name) < count:
             again.step_on()
-        self.assertEqual(turns[:2], [1 + REOPENED_A_TURN, 1 + 2 * REOPENED_A_TURN])
+        self.assertEqual(turns[:2], [1 + MAX_REOPENS_AT_ONCE, 1 + 2 * MAX_REOPENS_AT_ONCE])
         again.step_on()
         self.assertEqual({replica.leads for replica in again.replicas.groups.values()}, {True})
 
@@ -61,17 +61,17 @@ class NewPartitionsTests(SynchronousTestCase):
         """If this failed, busy nodes would make so many partitions that none of them gets a leader."""
         self.awake(UNLED + 1, None)
         self.member._later(self.lot, True)
-        self.clock.pump([CROWD_PAUSE_S] * 5)
+        self.clock.pump([BUSY_PAUSE_S] * 5)
         self.assertEqual(self.lots, 0)
         self.awake(1000, "n1")
-        self.clock.advance(CROWD_PAUSE_S)
+        self.clock.advance(BUSY_PAUSE_S)
         self.assertEqual(self.lots, 1)
 
     def test_groups_that_cannot_be_led(self) -> None:
         """If this failed, partitions whose nodes are down would keep new ones from being made."""
         self.awake(UNLED + 1, None)
         self.member._later(self.lot, True)
-        self.clock.pump([CROWD_PAUSE_S] * (int(LED_WITHIN_S / CROWD_PAUSE_S) + 2))
+        self.clock.pump([BUSY_PAUSE_S] * (int(LED_WITHIN_S / BUSY_PAUSE_S) + 2))
         self.assertEqual(self.lots, 1)
 
     def test_what_is_open_already(self) -> None:

@@ -40,7 +40,7 @@ class StartTests(TestCase):
         """If this failed, each step of a start would wait for the next regular look: most of the time until a node is ready."""
         from twisted.internet import reactor
 
-        self.patch(NebulaNode, "_look", lambda _node, _late: None)  # once, and then no more
+        self.patch(NebulaNode, "_housekeeping", lambda _node, _late: None)  # once, and then no more
         cluster = EmbeddedCluster(reactor)
         self.addCleanup(cluster.stop)
         await cluster.start()

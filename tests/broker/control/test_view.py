@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.control.controller import ControllerUnreachable
-from nebula.broker.control.view import ABREAST_S, AGAIN_S, CHANGE_S, CURRENT_S, ClusterView
+from nebula.broker.control.view import AGAIN_S, CATCH_UP_WAIT_S, CHANGE_S, CURRENT_S, ClusterView
 from nebula.broker.replicas.environment import Hello
 from nebula.cluster.commands import CreateTopic, DeleteTopic, RegisterNode, encode
 from nebula.cluster.state import ClusterState
@@ -102,7 +102,7 @@ class AbreastTests(ViewTestCase):
         """If this failed, a node that hears no controller would answer no client at all."""
         done = self.view.wait_for_seen_topics()
         self.links.answer.callback(5)
-        self.clock.advance(ABREAST_S)
+        self.clock.advance(CATCH_UP_WAIT_S)
         self.successResultOf(done)
 
 

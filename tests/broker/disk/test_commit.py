@@ -11,7 +11,7 @@ from typing import cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.commit import LATEST, LONG_S, QUICK_S, WARY_S, GroupCommit
+from nebula.broker.disk.commit import LATEST, LONG_S, QUICK_S, SLOW_DISK_PENALTY_S, GroupCommit
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.jobs import Worker
 from nebula.model import DiskFailed
@@ -121,7 +121,7 @@ class CommitTests(SynchronousTestCase):
         self.assertNotEqual(hiccup.syncs, ["nebula-commit"])
         commit.request([file], 1, self.results.append)
         self.reactor.turn()
-        now[0] += WARY_S
+        now[0] += SLOW_DISK_PENALTY_S
         commit.request([file], 1, self.results.append)
         self.assertEqual([name == "nebula-commit" for name in file.syncs], [True, False])
 

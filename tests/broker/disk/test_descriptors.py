@@ -12,20 +12,20 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk import files as disk
 from nebula.broker.disk.commit import GroupCommit
-from nebula.broker.disk.descriptors import LEAST, Descriptors, chosen, derived
+from nebula.broker.disk.descriptors import MIN_OPEN_FILES, Descriptors, chosen, derived
 from nebula.broker.disk.files import RealDisk, RealFile
 from nebula.model import StartRefused
 from nebula.storage.disk import PARKED, Directory
 from tests.broker.disk.test_commit import CalledReactor, CountingFile
 
-MANY = 3 * LEAST
+MANY = 3 * MIN_OPEN_FILES
 
 
 class DescriptorTests(SynchronousTestCase):
     """A disk whose logs may have sixteen descriptors."""
 
     def setUp(self) -> None:
-        self.disk = RealDisk(Descriptors(LEAST))
+        self.disk = RealDisk(Descriptors(MIN_OPEN_FILES))
         self.root = self.mktemp()
         self.disk.makedirs(self.root)
         self.synced: list[int] = []
@@ -56,9 +56,9 @@ class DescriptorTests(SynchronousTestCase):
         for turn in range(3):
             for number, file in enumerate(files):
                 file.pwritev([b"%04d" % number], 4 * turn)
-                self.assertLessEqual(len(self.disk.descriptors), LEAST)
+                self.assertLessEqual(len(self.disk.descriptors), MIN_OPEN_FILES)
             self.settle(files)
-        self.assertEqual(len(self.parked(files)), MANY - LEAST)
+        self.assertEqual(len(self.parked(files)), MANY - MIN_OPEN_FILES)
         self.assertEqual([file.pread(99, 0) for file in files], [b"%04d" % number * 3 for number in range(MANY)])
         self.assertEqual([file.size() for file in files], [12] * MANY)
         self.assertGreater(self.disk.descriptors.reopened, MANY)
@@ -78,8 +78,8 @@ class DescriptorTests(SynchronousTestCase):
         files = [self.open(number) for number in range(MANY)]
         for file in files:
             file.pwritev([b"x"], 0)
-        self.assertEqual(len(self.synced), MANY - LEAST)
-        self.assertEqual([file.clean for file in self.parked(files)], [True] * (MANY - LEAST))
+        self.assertEqual(len(self.synced), MANY - MIN_OPEN_FILES)
+        self.assertEqual([file.clean for file in self.parked(files)], [True] * (MANY - MIN_OPEN_FILES))
 
     def test_writes_of_the_fast_path(self) -> None:
         """If this failed, a file would lose its descriptor unsynced, because its writes were reported only when it was detached."""
@@ -96,10 +96,10 @@ class DescriptorTests(SynchronousTestCase):
             raise OSError(errno.EIO, "bad block")
 
         self.patch(os, "fdatasync", fails)
-        files = [self.open(number) for number in range(LEAST)]
+        files = [self.open(number) for number in range(MIN_OPEN_FILES)]
         for file in files:
             file.pwritev([b"x"], 0)
-        self.assertRaises(OSError, self.open, LEAST)
+        self.assertRaises(OSError, self.open, MIN_OPEN_FILES)
         self.assertEqual(self.parked(files), [])
 
     def test_under_a_sync_round(self) -> None:
@@ -276,6 +276,6 @@ class DescriptorTests(SynchronousTestCase):
 
     def test_what_may_be_asked_for(self) -> None:
         """Broken: a node starts with more files than it may open, and ends at some moment under load."""
-        self.assertEqual((chosen(0, 512), chosen(300, 512), derived(8)), (256, 300, LEAST))
-        for asked in (LEAST - 1, 400):
+        self.assertEqual((chosen(0, 512), chosen(300, 512), derived(8)), (256, 300, MIN_OPEN_FILES))
+        for asked in (MIN_OPEN_FILES - 1, 400):
             self.assertIn("ulimit", str(self.assertRaises(StartRefused, chosen, asked, 512)))

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.disk.space import Unlimited
-from nebula.broker.kafka.connection import LOOKED_BACK
+from nebula.broker.kafka.connection import REFUSAL_WINDOW
 from nebula.model import START, DiskFull, NotLeading, Position
 from nebula.raft import messages as m
 from nebula.records import control
@@ -182,7 +182,7 @@ class ConnectionTests(SynchronousTestCase):
     def test_refusals_are_forgotten(self) -> None:
         """If this failed, one refusal would send every later publish of the connection the long way."""
         self.refused(0)
-        for _ in range(LOOKED_BACK + 1):
+        for _ in range(REFUSAL_WINDOW + 1):
             self.publish(-1, producer=-1)
         generic = self.leader.generic
         self.assertEqual(self.publish(0), [0])

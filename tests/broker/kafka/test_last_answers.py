@@ -10,7 +10,7 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.kafka.connection_limits import DONE_S, LOOKS_S, PAUSE_S, TAKEN_S, finish
+from nebula.broker.kafka.connection_limits import DONE_S, KEEP_SERVING_S, PAUSE_S, TAKEN_S, finish
 from nebula.broker.kafka.server import ClientProtocol, NodeServer
 from tests.simulator.broker import TurnClock
 
@@ -70,7 +70,7 @@ class LastAnswersTests(SynchronousTestCase):
         connection, transport = self.connect()
         self.ask(connection, "Heartbeat", HEARTBEAT)
         done = Deferred.fromCoroutine(finish(self.server.connections, self.clock))
-        self.pass_time(LOOKS_S + 0.1)
+        self.pass_time(KEEP_SERVING_S + 0.1)
         self.ask(connection, "Heartbeat", HEARTBEAT)
         self.assertEqual(len(self.asked), 1, "the second one is not looked at")
         self.asked[0].callback({"error_code": 0})

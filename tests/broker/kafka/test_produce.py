@@ -56,7 +56,7 @@ class WorkTests(Base):
 
     def test_many_batches_that_are_looked_at(self) -> None:
         """If this failed, one request with a batch for each of many compacted partitions would stop the node for many seconds."""
-        self.patch(produce, "LOOKED_AT", 1)
+        self.patch(produce, "MAX_INSPECTED_RECORDS", 1)
         leader = self.leader(**{"cleanup.policy": "compact"})
         keyed = bytes(build_batch([(b"k", b"v", (), 1000)]))
         parts = [{"index": 0, "records": keyed}] * 3

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.lag import PartitionLag
-from nebula.broker.monitoring.health_checks import HANGS_S, LOOK_S, HealthChecks, unread
+from nebula.broker.monitoring.health_checks import CHECK_INTERVAL_S, HANGS_S, HealthChecks, unread
 from nebula.cluster.producers import PartitionTransactions
 from nebula.model import TopicPartition
 
@@ -33,10 +33,10 @@ class TroubleTests(SynchronousTestCase):
         )
 
     def after(self, seconds: float, taken_each_hour: float = 0) -> list[str]:
-        for _ in range(int(seconds / LOOK_S)):
+        for _ in range(int(seconds / CHECK_INTERVAL_S)):
             self.troubles.tick()
-            self.now += LOOK_S
-            self.free -= taken_each_hour * LOOK_S / HOUR
+            self.now += CHECK_INTERVAL_S
+            self.free -= taken_each_hour * CHECK_INTERVAL_S / HOUR
         return [each["text"] for each in self.troubles.all()]
 
     def test_the_pace_of_a_disk(self) -> None:

@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.network.duplicate_names import ALIVE_S, PATIENCE_S, PAUSE_S, DuplicateNames
+from nebula.broker.network.duplicate_names import ALIVE_S, EXIT_AFTER_S, PAUSE_S, DuplicateNames
 from nebula.broker.network.peers import PeerProtocol, Peers
 from nebula.broker.replicas.environment import Hello
 from nebula.model import StartRefused
@@ -90,7 +90,7 @@ class RefusalsTests(SynchronousTestCase):
 
     def test_it_ends(self) -> None:
         """If this failed, a copy of a node would try for ever to take that node's place."""
-        self.refuse(PATIENCE_S + 1, 0.5)
+        self.refuse(EXIT_AFTER_S + 1, 0.5)
         (why,) = self.ended
         for said in ("NEB-1210", "n2", "n3", "10.0.0.7:6001", "./data_n2", "--id"):
             self.assertIn(said, str(why))
@@ -98,6 +98,6 @@ class RefusalsTests(SynchronousTestCase):
     def test_an_earlier_run_that_still_stops(self) -> None:
         """If this failed, a node that is restarted again and again would end because of refusals of long ago."""
         for _ in range(10):
-            self.refuse(PATIENCE_S - 1, 0.5)
+            self.refuse(EXIT_AFTER_S - 1, 0.5)
             self.clock.advance(PAUSE_S)
         self.assertEqual(self.ended, [])

@@ -18,11 +18,11 @@ from nebula.broker.network.foreign_peers import MAX_REPORTED_PEERS, START_S, For
 from nebula.broker.network.peers import (
     CALL_BYTES,
     CALL_S,
-    GUEST_TRIES,
     HELLO_S,
     MAX_CALLS,
-    MAX_GUESTS,
+    MAX_JOINING_NODES,
     MAX_NAMELESS,
+    MAX_NON_MEMBER_DIALS,
     PeerGone,
     PeerProtocol,
     Peers,
@@ -99,11 +99,11 @@ class PeersTests(SynchronousTestCase):
         protocol = PeerProtocol(self.peers, None)
         protocol.makeConnection(StringTransport(peerAddress=IPv4Address("TCP", "10.0.0.3", 40000)))
         self.peers.know("n2", "10.0.0.2", 6002)
-        for number in range(10 * MAX_GUESTS):
+        for number in range(10 * MAX_JOINING_NODES):
             protocol._hello(self.hello(f"x{number}", "10.0.0.9"))
-        self.assertEqual(len(self.peers._links), 1 + MAX_GUESTS)
+        self.assertEqual(len(self.peers._links), 1 + MAX_JOINING_NODES)
         self.members.add(f"x{number}")  # this one was registered meanwhile
-        for _ in range(2 * GUEST_TRIES):
+        for _ in range(2 * MAX_NON_MEMBER_DIALS):
             for links in list(self.peers._links.values()):
                 for link in links:
                     link.clientConnectionFailed(None, Failure(TimeoutError()))

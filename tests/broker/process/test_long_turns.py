@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.process.stalls import LATELY_S, StallProfiler, doing
+from nebula.broker.process.stalls import RECENT_S, StallProfiler, doing
 from nebula.errors.words import counted
 from nebula.testing.storm.nodes import from_logs
 from tests.simulator.cluster.scene import Scene
@@ -46,11 +46,11 @@ class LongTurnTests(SynchronousTestCase):
     def test_a_long_one(self) -> None:
         """If this failed, nobody would learn why a node stood still."""
         self.turn(self.compute_seen, 0.25)
-        (turn,) = self.turns.lately()
+        (turn,) = self.turns.recent()
         self.assertGreater(turn.seconds, 0.2)
         self.assertEqual(turn.doing, "words.counted")
-        self.now += LATELY_S + 1
-        self.assertEqual((self.turns.lately(), self.turns.count), ([], 1))
+        self.now += RECENT_S + 1
+        self.assertEqual((self.turns.recent(), self.turns.count), ([], 1))
 
     def test_in_a_storm(self) -> None:
         """If this failed, a storm would pass over a long turn in a node's log, or fail because its machine stood still."""
@@ -73,7 +73,7 @@ class LongTurnTests(SynchronousTestCase):
         for _ in range(30):
             self.turn(compute, 0.004)
         self.turn(lambda seconds: (compute(0.015), time.sleep(seconds)), 0.1)
-        self.assertEqual(self.turns.lately(), [])
+        self.assertEqual(self.turns.recent(), [])
 
     def test_two_interruptions_at_once(self) -> None:
         """If this failed, a turn would be said to have taken all the time since the node's start."""
@@ -82,7 +82,7 @@ class LongTurnTests(SynchronousTestCase):
         self.turns._interrupted(0, None)
         self.calls *= 2
         self.turn(time.sleep, 0)
-        self.assertEqual(self.turns.lately(), [])
+        self.assertEqual(self.turns.recent(), [])
 
     def test_names(self) -> None:
         """If this failed, a turn would be named by where it happened to be once."""

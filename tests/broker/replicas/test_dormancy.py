@@ -13,9 +13,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.replicas import dormancy, replicas
 from nebula.broker.replicas.appends import ReplicasLost
-from nebula.broker.replicas.host import PATIENCE_S
+from nebula.broker.replicas.host import CONFIRM_TIMEOUT_S
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import CROWD, CROWD_BEAT
+from nebula.broker.replicas.replicas import MANY_GROUPS, MANY_GROUPS_HEARTBEAT_FACTOR
 from nebula.levels import FOURTH, NEWEST, STEADY_GROUPS, Level
 from nebula.model import DecodeError, InvariantBroken, NebulaError, NotLeading, Voter
 from nebula.raft.messages import PreVote
@@ -240,7 +240,7 @@ class DormancyTests(SynchronousTestCase):
         read = leader.confirmed()
         self.world.run(TICK)
         self.assertNoResult(read)
-        self.world.run(2 * PATIENCE_S)
+        self.world.run(2 * CONFIRM_TIMEOUT_S)
         self.successResultOf(read)
 
     def test_followers_that_wake_alone(self) -> None:
@@ -420,13 +420,13 @@ class DormancyTests(SynchronousTestCase):
     def test_a_crowd_beats_less_often(self) -> None:
         """If this failed, a thousand groups woken at once on a busy machine would never get to sleep again."""
         node = next(iter(self.world.nodes.values()))
-        for group in range(3, CROWD + 10):
+        for group in range(3, MANY_GROUPS + 10):
             node.replicas.open(group, f"t-{group}", VOTERS, None, 1 << 20)
         node.replicas.tick()
         self.assertTrue(node.replicas.crowded)
-        self.assertEqual(node.replicas.groups[5].raft.settings.heartbeat, CROWD_BEAT * HEARTBEAT)
+        self.assertEqual(node.replicas.groups[5].raft.settings.heartbeat, MANY_GROUPS_HEARTBEAT_FACTOR * HEARTBEAT)
         self.assertEqual(node.replicas.groups[0].raft.settings.heartbeat, HEARTBEAT)
-        for group in range(3, CROWD + 10):
+        for group in range(3, MANY_GROUPS + 10):
             node.replicas.groups[group].rest()
         node.replicas.tick()
         self.assertFalse(node.replicas.crowded)

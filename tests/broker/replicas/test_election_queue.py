@@ -18,7 +18,7 @@ class ElectionQueueTests(SynchronousTestCase):
     """Three nodes; every third group is led by each of them."""
 
     def setUp(self) -> None:
-        self.patch(dormancy, "ABREAST", 15)
+        self.patch(dormancy, "MAX_ELECTIONS", 15)
         self.world = World(GROUPS)
         for number, name in enumerate(self.world.nodes):
             for group in range(number, GROUPS, 3):

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas import replicas
 from nebula.broker.replicas.replica import ReplicaListener
-from nebula.broker.replicas.replica_files import AT_ONCE, LET_GO_S
+from nebula.broker.replicas.replica_files import AT_ONCE, FREE_AFTER_S
 from nebula.model import NotLeading, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -98,7 +98,7 @@ class FileRemovalTests(SynchronousTestCase):
         ]
         self.node.replicas.delete(*self.groups)
         for _ in range(5):
-            self.node.now += LET_GO_S
+            self.node.now += FREE_AFTER_S
             self.node.tick()
         self.assertEqual([part() for part in parts if part()], [kept, kept.raft, kept.log, kept.log.chain])
         self.assertEqual((kept.leads, kept.members.voters), (False, kept.raft.voters))

@@ -354,8 +354,8 @@ class ManyGroupsTests(SynchronousTestCase):
 
     def test_elections_in_the_order_of_the_latest_append(self) -> None:
         """If this failed, partitions with producers would wait for the elections of thousands of idle ones."""
-        self.patch(dormancy, "ABREAST", 1)
-        self.patch(dormancy, "TRICKLE", 1)
+        self.patch(dormancy, "MAX_ELECTIONS", 1)
+        self.patch(dormancy, "MIN_ELECTIONS", 1)
         world = led_by_n1(12)
         self.successResultOf(world.publish(10))
         world.run(RECENT_S)

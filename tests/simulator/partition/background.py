@@ -32,7 +32,7 @@ class SimulatedBackground:
         """`guarded` wraps a call, so that it does nothing once the node has crashed."""
         self._clock = clock
         self._rng = random.Random(seed)
-        self._guarded = guarded
+        self._call_safely = guarded
         self._queue: list[SimulatedJob] = []
 
     def submit(self, work: Work, done: ErrorCallback) -> SimulatedJob:
@@ -44,7 +44,7 @@ class SimulatedBackground:
         return job
 
     def _later(self, call: Callable[[], None]) -> None:
-        self._clock.later(self._rng.expovariate(1 / 0.005), self._guarded(call))
+        self._clock.later(self._rng.expovariate(1 / 0.005), self._call_safely(call))
 
     def _work(self) -> None:
         job = self._queue[0]

@@ -22,7 +22,7 @@ from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequ
 from nebula.model import NodeName
 from nebula.platforms import short_path
 
-PATIENCE_S = 10.0
+TIMEOUT_S = 10.0
 LASTS_S, MAX_FAULT_S = 60, 3600
 """Seconds after which a fault ends by itself."""
 PROCESS = ("kill", "freeze", "thaw", "start")
@@ -45,25 +45,25 @@ class Chaos:
         """Is this a cluster for coding?"""
         return bool(self._path())
 
-    def _deeds(self) -> list[str]:
+    def _actions(self) -> list[str]:
         path = self._path()
         return [*(PROCESS if path and os.path.exists(path) else ()), *(FAULTS if path else ()), "heal"]
 
     def status(self) -> ChaosResponse:
         """The available faults, and the active ones."""
         rows: list[FaultRow] = [
-            {"do": each.do, "node": each.node, "other": each.other, "until": each.until, "text": _said(each)}
+            {"do": each.do, "node": each.node, "other": each.other, "until": each.until, "text": _describe_fault(each)}
             for each in (current(self._path()) if self.there else ())
         ]
-        return {"deeds": self._deeds() if self.there else [], "mishaps": rows}
+        return {"deeds": self._actions() if self.there else [], "mishaps": rows}
 
     async def act(self, body: ActionBody, nodes: list[NodeName], doing: bool) -> ActionOutcome:
         """Do to a node what somebody asks for. :raises BadRequest: this is no cluster for coding, or it cannot be done."""
         if not self.there:
             raise BadRequest("These nodes are not broken on purpose.", "`nebula demo --keep` has nodes for that.", 403)
         do = text(body, "do")
-        if do not in self._deeds():
-            raise BadRequest(f"Nodes cannot be told to {do!r} here.", near(do, self._deeds()), 404)
+        if do not in self._actions():
+            raise BadRequest(f"Nodes cannot be told to {do!r} here.", near(do, self._actions()), 404)
         if do == "heal":
             return await self._heal(doing)
         node, other = (str(body.get(name) or "") for name in ("node", "other"))
@@ -84,27 +84,27 @@ class Chaos:
         if doing:
             others = [each for each in current(self._path()) if each[:3] != fault[:3]]
             note(self._path(), [*others, fault])
-        return ActionOutcome(f"For {fault.until - time.time():.0f} s, {_said(fault)}.")
+        return ActionOutcome(f"For {fault.until - time.time():.0f} s, {_describe_fault(fault)}.")
 
     async def _heal(self, doing: bool) -> ActionOutcome:
         """All that was broken on purpose works again."""
         if doing:
             note(self._path(), [])
-            if "start" in self._deeds():
+            if "start" in self._actions():
                 await self._order("", "heal")
         return ActionOutcome("All links, disks and nodes work again." if doing else "All would work again.")
 
     async def _order(self, node: str, do: str) -> ActionOutcome:
-        told = await self._aside(self._tell, node, do)
-        if "error" in told:
-            raise BadRequest(told["error"], "", 409)
-        return ActionOutcome(told["text"], told["command"])
+        response = await self._aside(self._request_fault, node, do)
+        if "error" in response:
+            raise BadRequest(response["error"], "", 409)
+        return ActionOutcome(response["text"], response["command"])
 
-    def _tell(self, node: str, do: str) -> dict[str, Any]:
+    def _request_fault(self, node: str, do: str) -> dict[str, Any]:
         """On a thread, for the other side may take a moment."""
         try:
             with socket.socket(socket.AF_UNIX) as line, short_path(self._path()) as short:
-                line.settimeout(PATIENCE_S)
+                line.settimeout(TIMEOUT_S)
                 line.connect(short)
                 line.sendall(json.dumps({"node": node, "do": do}).encode() + b"\n")
                 return json.loads(line.makefile("rb").readline())
@@ -112,5 +112,5 @@ class Chaos:
             return {"error": f"The demo does not answer: {error}"}
 
 
-def _said(fault: InjectedFault) -> str:
+def _describe_fault(fault: InjectedFault) -> str:
     return FAULTS[fault.do].format(node=fault.node, other=fault.other or "any other node")

@@ -130,7 +130,7 @@ class ClusterHandlers:
         """May these nodes be stopped?"""
         return may_stop(names, self.seen(), self._snapshot.health.values())
 
-    def _troubles(self) -> list[HealthProblem]:
+    def _problems(self) -> list[HealthProblem]:
         """The nodes' health problems, without duplicates, the most urgent first. Earlier releases report only their disk usage."""
         found: dict[tuple[str, str, str], HealthProblem] = {}
         for name in sorted(self._snapshot.heard):
@@ -139,7 +139,7 @@ class ClusterHandlers:
                 if each["kind"] == "disk" and now["disk_full"]:
                     continue  # the verdict says that it is full already
                 found.setdefault((each["kind"], each["about"], "" if each["kind"] == "clock" else each["text"]), each)
-        return sorted(found.values(), key=lambda each: (each["status"] != "bad", each["kind"] in ASIDE))
+        return sorted(found.values(), key=lambda each: (each["status"] != "bad", each["kind"] in MINOR_PROBLEMS))
 
     def _lost(self) -> list[LostPartition]:
         """Find the leaderless partitions whose voters have no majority even when all nodes run."""
@@ -168,20 +168,20 @@ class ClusterHandlers:
         older = sorted(name for name, level in levels.items() if level < max(levels.values()))
         if not older or said["status"] != "ok":
             return said
-        return _said("ok", f"{said['text']} {upgrade_in_progress(older)}", NEXT_UPGRADE_STEP)
+        return _verdict("ok", f"{said['text']} {upgrade_in_progress(older)}", NEXT_UPGRADE_STEP)
 
     def cluster(self) -> ClusterHealth:
         """The overview."""
         seen, snapshot = self.seen(), self._snapshot
         totals = snapshot.totals
-        states, troubles = totals.states, self._troubles()
+        states, problems = totals.states, self._problems()
         lost = self._lost()
-        said = verdict(seen, [*totals.dead.values()], [*totals.tight.values()], [*totals.few.values()], troubles, lost)
+        said = verdict(seen, [*totals.dead.values()], [*totals.tight.values()], [*totals.few.values()], problems, lost)
         rate = snapshot.rate()
         acks = [news.histograms["ack"] for news in snapshot.news.values() if "ack" in news.histograms]
         return {
             "verdict": self._with_upgrade(said),
-            "troubles": troubles,
+            "troubles": problems,
             "lost": lost,
             "nodes": [self._node(node) for node in seen],
             "partitions": {
@@ -207,7 +207,7 @@ def _used(now: NodeGauges) -> float:
 # it.
 
 SHOWN = 3
-ASIDE = ("group", "turn")
+MINOR_PROBLEMS = ("group", "turn")
 """Problems that are shown but do not affect the verdict: the cluster works, and nothing gets worse by waiting."""
 
 
@@ -258,27 +258,27 @@ def verdict(
     dead: Sequence[PartitionHealth],
     tight: Sequence[PartitionHealth],
     few: Sequence[PartitionHealth] = (),
-    troubles: Sequence[HealthProblem] = (),
+    problems: Sequence[HealthProblem] = (),
     lost: Sequence[LostPartition] = (),
 ) -> Verdict:
     """The most urgent cause.
 
     :param dead: partitions that nobody leads. :param tight: those that one more failure stops.
-    :param few: those that stop with a node, for they have fewer than three replicas. :param troubles: the most urgent first.
+    :param few: those that stop with a node, for they have fewer than three replicas. :param problems: the most urgent first.
     :param lost: those of `dead` that no election can help.
     """
     older = [node.name for node in nodes if node.is_older]
     if older:
-        return _said("warn", upgrade_in_progress(older), NEXT_UPGRADE_STEP)
+        return _verdict("warn", upgrade_in_progress(older), NEXT_UPGRADE_STEP)
     missing = [node for node in nodes if node.state != "up"]
     gone = ", ".join(_absent(node) for node in missing)
     start = remedy(missing)
     full = [node.name for node in nodes if node.disk_full]
     if lost and (not missing or len(lost) == len(dead)):
-        return _said("bad", *lost_advice(**min(lost, key=lambda each: each["empty"]), more=len(lost) - 1))
+        return _verdict("bad", *lost_advice(**min(lost, key=lambda each: each["empty"]), more=len(lost) - 1))
     if dead:
         text = f"Nobody leads {some(dead)}: {'they take' if len(dead) > 1 else 'it takes'} no records."
-        return _said(
+        return _verdict(
             "bad", f"{text} {gone}." if gone else text, start or "Wait some seconds: a leader is being elected."
         )
     if full:
@@ -292,27 +292,27 @@ def verdict(
             if len(full) > 1
             else f"The disk of {full[0]} is full: {rest}."
         )
-        return _said("bad", text, "Free space there, or let retention delete more. No restart is needed.")
-    trouble = next((each for each in troubles if each["kind"] not in ASIDE), None)
-    if trouble is not None and (trouble["status"] == "bad" or not missing):
-        works = "Everything works. " if trouble["kind"] == "disk" else ""
-        return _said(trouble["status"], works + trouble["text"], trouble["todo"])
+        return _verdict("bad", text, "Free space there, or let retention delete more. No restart is needed.")
+    problem = next((each for each in problems if each["kind"] not in MINOR_PROBLEMS), None)
+    if problem is not None and (problem["status"] == "bad" or not missing):
+        works = "Everything works. " if problem["kind"] == "disk" else ""
+        return _verdict(problem["status"], works + problem["text"], problem["todo"])
     if missing and not tight and all(node.drained and node.empty for node in missing):
         text = f"Everything works. {listed([node.name for node in missing])} {'are' if len(missing) > 1 else 'is'} drained and stopped."
-        return _said("warn", text, start)
+        return _verdict("warn", text, start)
     if missing:
         what = "publishing" if any(each.place.topic for each in tight) else "the controller"
         harm = f"stops {what}" if tight else _stops(few) or "does no harm"
         text = f"Everything works. One more failure {harm}: {gone}."
-        return _said("warn", text, f"{start} Stop no other node." if tight else start)
+        return _verdict("warn", text, f"{start} Stop no other node." if tight else start)
     if tight:
         text = f"Everything works. Replicas of {some(tight)} are catching up: one more failure stops them."
-        return _said("warn", text, "Wait until they have. Stop no node.")
+        return _verdict("warn", text, "Wait until they have. Stop no node.")
     if len(nodes) < 3:
-        return _said("ok", f"Everything works. With {counted(len(nodes), 'node')}, none may fail.", None)
+        return _verdict("ok", f"Everything works. With {counted(len(nodes), 'node')}, none may fail.", None)
     if few:
-        return _said("ok", f"Everything works. A node that fails {_stops(few)}.", None)
-    return _said("ok", "Everything works. Any one node may fail.", None)
+        return _verdict("ok", f"Everything works. A node that fails {_stops(few)}.", None)
+    return _verdict("ok", "Everything works. Any one node may fail.", None)
 
 
 def _stops(few: Sequence[PartitionHealth]) -> str:
@@ -329,7 +329,7 @@ def _stops(few: Sequence[PartitionHealth]) -> str:
     return f"may stop {topics}, which {has} {'a single replica' if most == 1 else 'fewer than three replicas'}"
 
 
-def _said(status: VerdictStatus, text: str, todo: str | None) -> Verdict:
+def _verdict(status: VerdictStatus, text: str, todo: str | None) -> Verdict:
     return {"status": status, "text": text, "todo": todo, "command": "nebula doctor"}
 
 

@@ -87,7 +87,7 @@ class ClusterSnapshot:
             if before is not None:
                 self.totals.count(before, -1)
             if place is not None:
-                health = self.health[group] = self._judged(place)
+                health = self.health[group] = self._assess(place)
                 self.totals.count(health, 1)
             if pace.spend(UNITS):
                 await pace.rest()
@@ -120,7 +120,7 @@ class ClusterSnapshot:
         info = self.state.topics.topics[name].partitions[index]
         return ExpectedPartition(f"{name}-{index}", name, index, group, info.hosts, info.settled)
 
-    def _judged(self, place: ExpectedPartition) -> PartitionHealth:
+    def _assess(self, place: ExpectedPartition) -> PartitionHealth:
         rows, before = {}, {}
         for name in self.heard:
             news = self.news[name]

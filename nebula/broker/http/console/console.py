@@ -31,8 +31,8 @@ from nebula.broker.http.console.event_archive import ArchivedPeriod
 from nebula.broker.http.console.group_reports import GroupReports
 from nebula.broker.http.console.groups import GroupDetails, GroupHandlers, transactions
 from nebula.broker.http.console.internal_calls import FORM as ERRAND
-from nebula.broker.http.console.internal_calls import InternalCalls, patiently
-from nebula.broker.http.console.merged_events import Bundle, MergedEvents, bundled, lately
+from nebula.broker.http.console.internal_calls import InternalCalls, with_retries
+from nebula.broker.http.console.merged_events import Bundle, MergedEvents, bundled, recent_changes
 from nebula.broker.http.console.node_report import FORM, NodeReporter
 from nebula.broker.http.console.partition_health import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, partitions_in_words
 from nebula.broker.http.console.partition_search import LOOK, RAW, SPAN, PartitionSearcher, RecordFilter, SearchedPiece
@@ -72,7 +72,7 @@ from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import counted
 from nebula.model import NebulaError, NodeName, Offset
 
-PATIENCE_S = 2.0
+PEER_TIMEOUT_S = 2.0
 """Seconds that one question to another node may take."""
 LONG_S = 5.0
 """Seconds that a question about the past may take: a node reads its files for it."""
@@ -129,7 +129,7 @@ class Console:
         )
         group_details = GroupDetails(cluster, settings, self._ask_briefly)
         self._answers = PathHandlers(
-            self._snapshot, events, links, self._ask_briefly, self._rights, self._me, readers,
+            self._snapshot, events, links, self._ask_briefly, self._permissions_of, self._me, readers,
             lambda node, since, until: within(self._clock, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
             identity, turns, wall_ms, permissions, chaos, group_details,
         )  # fmt: skip
@@ -157,7 +157,7 @@ class Console:
                     await calls.leader(topic, partition), "look", [topic, partition, low, high, wanted, True]
                 )
 
-            return patiently(self._clock, attempt)
+            return with_retries(self._clock, attempt)
 
         return Actions(
             snapshot,
@@ -173,7 +173,7 @@ class Console:
         )
 
     def _hand_over(self, name: NodeName) -> Awaitable[object]:
-        return patiently(self._clock, lambda: self._ask(name, "yield", None))
+        return with_retries(self._clock, lambda: self._ask(name, "yield", None))
 
     def _span(self, topic: str, index: int, from_ms: int, to_ms: int) -> Awaitable[tuple[Offset, Offset, int]]:
         """Where the records of a time range are, as the leader of their partition has it."""
@@ -184,7 +184,7 @@ class Console:
             leader = cluster.live_leader(known.partitions[index].group)[0] if known is not None else None
             return self._ask(leader or cluster.me.node, "span", [topic, index, from_ms, to_ms])
 
-        return patiently(self._clock, ask)
+        return with_retries(self._clock, ask)
 
     def _ask(self, name: NodeName, call: str, params: object) -> Deferred[Any]:
         """Ask a node, which may be this one."""
@@ -193,9 +193,9 @@ class Console:
         return self._links.call(name, call, params)
 
     def _ask_briefly(self, name: NodeName, call: str, params: object) -> Deferred[Any]:
-        return within(self._clock, PATIENCE_S, self._ask(name, call, params))
+        return within(self._clock, PEER_TIMEOUT_S, self._ask(name, call, params))
 
-    def _rights(self, reader: Caller) -> ConsolePermissions:
+    def _permissions_of(self, reader: Caller) -> ConsolePermissions:
         """The reader's permissions in the console."""
         settings, user = self._settings, reader.principal.removeprefix("User:")
         return {
@@ -209,7 +209,7 @@ class Console:
         own = settings.listen_clients[0].startswith(("ssl:", "tls:")) if settings.listen_clients else False
         topics, groups = (self._readers.sees_any(reader, kind) for kind in (Resource.TOPIC, Resource.GROUP))
         return {
-            **self._rights(reader), "sees_topics": topics, "sees_groups": groups,
+            **self._permissions_of(reader), "sees_topics": topics, "sees_groups": groups,
             "tls": own or (self._identity.auth_required and settings.client_tls == "auto"),
             "addresses": [address for node in nodes if node.about for address in node.about["client_addresses"][:1]],
         }  # fmt: skip
@@ -253,11 +253,11 @@ class Console:
         follower = LiveStream(reader, after or one(query, "after"), query.get("kind", []), query.get("watch", []))
 
         def begin(tell: Tell) -> Callable[[], None]:
-            def told(name: str, place: str, data: Mapping[str, object]) -> None:
+            def send_if_permitted(name: str, place: str, data: Mapping[str, object]) -> None:
                 if name == "answer" or self._readers.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
                     tell(name, place, data)  # events tell of all topics and groups
 
-            follower.tell = told
+            follower.tell = send_if_permitted
             self._rounds.fresh().addCallback(lambda _none: self._followers.add(follower))
             return lambda: self._followers.remove(follower)
 
@@ -312,7 +312,7 @@ class Console:
         with self._readers.without_suggestions(reader):
             answer = await self._actions.act(name, body, reader)
         if answer["done"]:
-            self._rounds.look_again()
+            self._rounds.invalidate()
             who = "" if reader.principal == ANONYMOUS else f"{reader.principal.removeprefix('User:')}: "
             self._tell(name, f"{who}{answer['text']}")
         return answer
@@ -335,7 +335,7 @@ class PathHandlers:
         events: MergedEvents,
         links: Links,
         ask: AskNode,
-        rights: Callable[[Caller], ConsolePermissions],
+        permissions_of: Callable[[Caller], ConsolePermissions],
         me: Callable[[Caller], ReaderResponse],
         readers: ConsoleUsers,
         past: ReadArchive,
@@ -346,12 +346,12 @@ class PathHandlers:
         chaos: Chaos,
         group_details: GroupDetails,
     ) -> None:
-        """:param rights: returns a reader's permissions. :param me: returns these and the connection details.
+        """:param permissions_of: returns a reader's permissions. :param me: returns these and the connection details.
         :param past: fetches a node's history.
         """
         self._snapshot = snapshot
         self._events = events
-        self._rights = rights
+        self._permissions_of = permissions_of
         self._readers = readers
         self._identity, self._wall_ms = identity, wall_ms
         self._groups = GroupHandlers(snapshot, lambda node, group: ask(node, "group", group), group_details)
@@ -409,7 +409,7 @@ class PathHandlers:
         """A topic, with those of its groups that the reader may know of."""
         answer = await self._topics.one(name)
         answer["groups"] = [row for row in answer["groups"] if self._readers.sees(reader, Resource.GROUP, row["group"])]
-        answer["may_publish"] = self._rights(reader)["writes"] and self._readers.writes(reader, name)
+        answer["may_publish"] = self._permissions_of(reader)["writes"] and self._readers.writes(reader, name)
         return answer
 
     def _overview(self, reader: Caller) -> ClusterResponse:
@@ -418,7 +418,7 @@ class PathHandlers:
             "cluster": self._identity.cluster, "seen_from": snapshot.me, "version": __version__, **self._cluster.cluster(),
             "history": joined(news.beats for news in snapshot.news.values()), "worst_lag": self._groups.worst(),
             "groups_incomplete": self._groups.incomplete() or self._groups.unmeasured(),
-            "lately": lately(self._events.events()), "console": self._rights(reader),
+            "lately": recent_changes(self._events.events()), "console": self._permissions_of(reader),
         }  # fmt: skip
 
     def _nodes(self, query: Query) -> list[NodeName]:

@@ -21,14 +21,14 @@ from nebula.cluster.groups.share import ShareGroup
 POINTS = 360
 """Of a group's lag: an hour, one every ten seconds while somebody looks."""
 KEPT_S = 3600.0
-FINE_S, SHORT_S = 15, 900.0
+SHORT_STEP_S, SHORT_S = 15, 900.0
 """A short history has a value for each quarter of a minute: the lag is measured a little less often than each ten seconds."""
 TREND_S = 180.0
 """The trend is that of the last minutes."""
-LEAST_TREND_S = 20.0
+MIN_TREND_S = 20.0
 QUIET_S = 10.0
 """Seconds of silence after which a member is reported. Clients send a heartbeat every three."""
-PATIENCE_S = 0.2
+LAG_TIMEOUT_S = 0.2
 """Seconds to wait for the lag of now. A leader that hangs must not hold up what else this node has to tell."""
 OLD_S = 2 * ROUND_S
 """Seconds after which a lag is not of now any more."""
@@ -52,7 +52,7 @@ class GroupReports:
         """The rows of groups without members, and what they were made of. Of thousands of groups most are such, and stay as they are."""
 
     async def rows(self, pace: Pace) -> dict[str, GroupReport]:
-        await self._lag.settled(PATIENCE_S)
+        await self._lag.settled(LAG_TIMEOUT_S)
         self.tick()
         found: dict[str, GroupReport] = {}
         idle: dict[str, tuple[object, GroupReport]] = {}
@@ -113,10 +113,10 @@ class GroupReports:
         return {
             "group": group.name, "state": group.state, "topics": lags, "lag": lag, "seconds": seconds,
             "protocol": group.protocol_type if isinstance(group, AssignedGroup) else "classic",
-            "generation": group.generation, **trend(history), "trouble": self._trouble(group, parts),
+            "generation": group.generation, **trend(history), "trouble": self._problem(group, parts),
         }  # fmt: skip
 
-    def _trouble(self, group: AnyGroup, parts: list[PartitionLag]) -> str | None:
+    def _problem(self, group: AnyGroup, parts: list[PartitionLag]) -> str | None:
         """Describe the group's problem in a sentence; None if it has none."""
         if not group.members and any(part.seconds for part in parts):
             return unread(group, parts, self._wall_ms())
@@ -153,13 +153,13 @@ class GroupReports:
         if isinstance(group, ShareGroup):  # its members share each partition, and nobody is behind alone
             committed, readers, own = {place: lag.committed for place, lag in lags.items()}, {}, {}
         places = sorted({*committed, *readers})
-        told = self._coordinators.portrait(name) or {}
+        description = self._coordinators.portrait(name) or {}
         return {
-            **self._numbers(group), "members": [_member(row, reads[row["member"]], own) for row in told["members"]],
+            **self._numbers(group), "members": [_member(row, reads[row["member"]], own) for row in description["members"]],
             "partitions": [
                 _partition(place, committed.get(place), lags.get(place), readers.get(place)) for place in places
             ],
-            "rebalances": told["rebalances"], "waits_for": told["waits_for"], "waits_s": told["waits_s"],
+            "rebalances": description["rebalances"], "waits_for": description["waits_for"], "waits_s": description["waits_s"],
             "history": series(self._history.get(name, ())),
         }  # fmt: skip
 
@@ -200,16 +200,16 @@ def _newer(lag: PartitionLag, committed: int) -> PartitionLag:
 
 
 def _member(
-    told: dict[str, Any], mine: dict[str, list[int]], lags: Mapping[tuple[str, int], PartitionLag]
+    member: dict[str, Any], mine: dict[str, list[int]], lags: Mapping[tuple[str, int], PartitionLag]
 ) -> MemberRow:
-    """The row of a member with its partitions. `told` is the group's description of the member."""
+    """The row of a member with its partitions. `member` is its entry in the group's description."""
     parts = [lags.get((topic, index)) for topic, indices in mine.items() for index in indices]
     known = [part.records for part in parts if part is not None]
     reads: list[MemberReads] = [{"topic": topic, "partitions": indices} for topic, indices in sorted(mine.items())]
     return {
-        "member": told["member"], "client": told["client"], "host": told["host"], "instance": told["instance"], "reads": reads,
-        "lag": sum(known) if len(known) == len(parts) else None, "heard_s": told["heard_s"], "connected": told["connected"],
-        "given_up_in_s": told["given_up_in_s"], "joining": told["joining"], "epoch": told["epoch"],
+        "member": member["member"], "client": member["client"], "host": member["host"], "instance": member["instance"], "reads": reads,
+        "lag": sum(known) if len(known) == len(parts) else None, "heard_s": member["heard_s"], "connected": member["connected"],
+        "given_up_in_s": member["given_up_in_s"], "joining": member["joining"], "epoch": member["epoch"],
     }  # fmt: skip
 
 
@@ -228,7 +228,7 @@ def trend(points: Iterable[Point]) -> LagForecast:
     unknown: LagForecast = {"trend": None, "caught_up_in_s": None}
     rows = list(points)
     recent = [row for row in rows if rows[-1][0] - row[0] <= TREND_S]
-    if len(recent) < 2 or recent[-1][0] - recent[0][0] < LEAST_TREND_S:
+    if len(recent) < 2 or recent[-1][0] - recent[0][0] < MIN_TREND_S:
         return unknown
     (began, before), (now, lag) = recent[0], recent[-1]
     per_s = (lag - before) / (now - began)
@@ -242,7 +242,7 @@ def trend(points: Iterable[Point]) -> LagForecast:
 def series(points: Iterable[Point]) -> LagSeries:
     """The last hour, one value a minute, or finer while there is less than a quarter of it; None where nobody measured it."""
     known = list(points)
-    step = 60 if known and known[-1][0] - known[0][0] >= SHORT_S else FINE_S
+    step = 60 if known and known[-1][0] - known[0][0] >= SHORT_S else SHORT_STEP_S
     rows = {int(at // step): lag for at, lag in known}
     last = max(rows, default=0)
     first = max(min(rows, default=1), last - int(KEPT_S // step) + 1)

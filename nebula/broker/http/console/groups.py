@@ -172,9 +172,9 @@ class LocalTransactions(TypedDict):
     """The producer's number, a topic and a partition."""
 
 
-async def open_here(coordinators: TransactionCoordinators, troubles: HealthChecks) -> LocalTransactions:
+async def open_here(coordinators: TransactionCoordinators, health_checks: HealthChecks) -> LocalTransactions:
     """Handle the peer call "transactions"."""
-    await troubles.note_open()
+    await health_checks.note_open()
     coordinated = (
         (max(0, now_ms - row.started_ms) / 1000, row.producer_id, name, row.status.label, row.timeout_ms / 1000)
         for shard in coordinators.shards()
@@ -182,7 +182,7 @@ async def open_here(coordinators: TransactionCoordinators, troubles: HealthCheck
         for name in (*shard.ongoing, *shard.ending)
         for row in [shard.rows[name]]
     )
-    held = ((seconds, each.producer_id, *each.place) for each, seconds in troubles.held())
+    held = ((seconds, each.producer_id, *each.place) for each, seconds in health_checks.held())
     return {"coordinated": nlargest(MAX_REPORTED_ROWS, coordinated), "held": nlargest(MAX_REPORTED_ROWS, held)}
 
 
@@ -212,11 +212,11 @@ async def transactions(
 ) -> TransactionsResponse:
     """The list. `all_readers`: the groups of each topic. `seen`: may whoever asks know of this transactional id?"""
     readers = await all_readers
-    told = await open_everywhere(snapshot, ask)
+    reports = await open_everywhere(snapshot, ask)
     rows: dict[int, TransactionRow] = {}
-    for seconds, producer, name, state, timeout in (row for each in told.values() for row in each["coordinated"]):
+    for seconds, producer, name, state, timeout in (row for each in reports.values() for row in each["coordinated"]):
         rows[producer] = _transaction(name, producer, state, seconds, timeout)
-    for seconds, producer, topic, index in (row for each in told.values() for row in each["held"]):
+    for seconds, producer, topic, index in (row for each in reports.values() for row in each["held"]):
         state = "Hanging" if seconds >= HANGS_S else "Unknown"
         row = rows.setdefault(producer, _transaction(str(producer), producer, state, seconds, None))
         if topic not in INTERNAL and len(row["holds_up"]) < NAMED:
@@ -225,9 +225,9 @@ async def transactions(
                 :NAMED
             ]
     numbers, page = table((row for row in rows.values() if seen(row["transaction"])), "transaction", query, "-open_s")
-    silent = [name for name in snapshot.news if name not in told]
+    silent = [name for name in snapshot.news if name not in reports]
     incomplete = f"{' and '.join(silent)} did not tell of transactions." if silent else None
-    if any(MAX_REPORTED_ROWS in (len(each["coordinated"]), len(each["held"])) for each in told.values()):
+    if any(MAX_REPORTED_ROWS in (len(each["coordinated"]), len(each["held"])) for each in reports.values()):
         incomplete = f"Each node tells of its oldest {MAX_REPORTED_ROWS:,}."
     return {**numbers, "rows": page, "incomplete": incomplete}
 

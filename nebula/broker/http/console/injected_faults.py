@@ -21,7 +21,7 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.process.repeated import Repeated
 from nebula.model import NodeName
 
-LOOK_S = 0.25
+CHECK_INTERVAL_S = 0.25
 SLOW_S = 0.3
 """Seconds that each sync takes longer on a slow disk."""
 
@@ -84,18 +84,18 @@ class InjectedFaults:
 
     def __init__(self, node: FaultyNode) -> None:
         self._node = node
-        self._looks = Repeated(node.clock, self.tick, lambda: LOOK_S)
+        self._timer = Repeated(node.clock, self.tick, lambda: CHECK_INTERVAL_S)
 
     def begin(self) -> None:
         """The parts that are to suffer are there."""
-        self._looks.start()
+        self._timer.start()
 
     def ready(self) -> None:
         """Nothing waits for this."""
 
     def stopping(self) -> None:
         """A node should be able to stop in order."""
-        self._looks.stop()
+        self._timer.stop()
 
     def end(self) -> None:
         """Nothing is held."""

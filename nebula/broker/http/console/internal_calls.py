@@ -82,7 +82,7 @@ class InternalCalls:
             check(row for row in found if not (doubt and row["error_code"] == DONE_ALREADY.get(call)))
             return answer
 
-        return await patiently(self._reactor, attempt)
+        return await with_retries(self._reactor, attempt)
 
     async def leader(self, topic: str, partition: int) -> NodeName:
         """The leader of a partition. One that was just created is given a moment. :raises LeaderMoving: there is none."""
@@ -129,7 +129,7 @@ class InternalCalls:
         async def attempt() -> GroupPortrait | None:
             return await self._ask(await self.coordinator(name), "group", name)
 
-        return await patiently(self._reactor, attempt)
+        return await with_retries(self._reactor, attempt)
 
 
 def offsets_of(group: GroupPortrait | None, topic: str) -> dict[int, Offset]:
@@ -177,7 +177,7 @@ DONE_ALREADY = {
 # Patience: an action of the console waits for a new controller, coordinator or leader, as a client does.
 
 T = TypeVar("T")
-PATIENCE_S, PAUSE_S = 30.0, 0.1
+RETRY_TIMEOUT_S, PAUSE_S = 30.0, 0.1
 """Seconds after which no further attempt begins, as in the Python client, and seconds between attempts."""
 
 
@@ -188,12 +188,12 @@ class LeaderMoving(BadRequest):
         super().__init__(text, "Try again in some seconds.", 503)
 
 
-async def patiently(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
+async def with_retries(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
     """Return the result of `attempt`, retrying while leaders move.
 
     :raises LeaderMoving: they are still moving at the timeout.
     """
-    until = clock.seconds() + PATIENCE_S
+    until = clock.seconds() + RETRY_TIMEOUT_S
     while True:
         try:
             return await attempt()

@@ -175,7 +175,7 @@ class Bundles:
             bundle.tellers.add(event["node"])
             bundle.add(event)
         else:
-            text = _said(event)
+            text = _describe_event(event)
             if text:
                 self.rows.append(Bundle(event, event["node"], text))
                 self.rows[-1].add(event)
@@ -188,7 +188,7 @@ class Bundles:
         return bundle
 
 
-def _said(event: Event) -> str:
+def _describe_event(event: Event) -> str:
     """An event that stands for itself, in words; empty if nobody needs to know."""
     what, cause = event["type"], event["cause"]
     if event["kind"] == "node" and what == "ready":
@@ -206,7 +206,7 @@ def bundled(events: Iterable[Event]) -> Bundles:
     return bundles
 
 
-def lately(events: Iterable[Event]) -> list[RecentChange]:
+def recent_changes(events: Iterable[Event]) -> list[RecentChange]:
     """The recent changes, newest first."""
     newest = bundled(events).rows[-5 * SHOWN :]
     rows = [row for row in newest if not _mistaken(row, newest)]

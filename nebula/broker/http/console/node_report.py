@@ -129,8 +129,8 @@ class NodeReporter:
     async def account(self, life: str, replicas: int, groups: int, event: int, beat: int) -> NodeReport:
         """The news since these serial numbers of `life`."""
         left = self._replica_sheet.serial - replicas + self._group_sheet.serial - groups
-        under_way = life == self.life and left > ROWS
-        if self._reactor.seconds() - self._gathered >= (PARTS_S if under_way else FRESH_S):
+        in_progress = life == self.life and left > ROWS
+        if self._reactor.seconds() - self._gathered >= (PARTS_S if in_progress else FRESH_S):
             await self._gather()
         if life != self.life:
             replicas = groups = 0
@@ -378,7 +378,7 @@ class Gauges:
         stalls: Stalls,
         peers: Peers,
         gossip: GossipProtocol,
-        troubles: HealthChecks,
+        health_checks: HealthChecks,
     ) -> None:
         self._cluster = cluster
         self._data = data
@@ -386,10 +386,10 @@ class Gauges:
         self._stalls = stalls
         self._peers = peers
         self._gossip = gossip
-        self._troubles = troubles
+        self._health_checks = health_checks
 
     def read(self) -> NodeGauges:
-        disk, turns = os.statvfs(self._data.path), self._troubles.turns.lately()
+        disk, turns = os.statvfs(self._data.path), self._health_checks.turns.recent()
         longest = max(turns, key=lambda turn: turn.seconds, default=None)
         return {
             "at": round(time.time(), 3), "ready": self._cluster.caught_up, "clients": len(self._server.connections),
@@ -398,7 +398,7 @@ class Gauges:
             "histograms": {
                 "sync": list(self._data.log_syncs.timing.counts), "ack": list(self._server.timings[PRODUCE].counts),
             },
-            "links": self._links(), "troubles": self._troubles.all(),
+            "links": self._links(), "troubles": self._health_checks.all(),
             "long_turns": (len(turns), f"{longest.seconds * 1000:.0f} ms in {longest.doing}" if longest else None),
         }  # fmt: skip
 

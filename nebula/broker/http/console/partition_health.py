@@ -118,9 +118,9 @@ def assess_health(
         sorted(((name, row.term) for name, row in rows.items() if row.role == "leader"), key=lambda c: -c[1])
     )
     if not claims:
-        told = _by_hearsay(place, rows, before, beyond)
-        if told is not None:
-            return told
+        indirect = _from_followers(place, rows, before, beyond)
+        if indirect is not None:
+            return indirect
         voters = max((row.voters for row in rows.values()), key=len, default=place.hosts)
         state: PartitionState = "leaderless" if rows else "silent"
         return PartitionHealth(place, state, None, None, (), None, None, None, frozenset(), len(voters))
@@ -135,7 +135,7 @@ def assess_health(
     )
 
 
-def _by_hearsay(
+def _from_followers(
     place: ExpectedPartition,
     rows: Mapping[NodeName, ReplicaRow],
     before: Mapping[NodeName, Offset],

@@ -98,9 +98,9 @@ def needed(authorizer: Authorizer) -> list[Rule] | None:
 class AclHandlers:
     """Answers about who may do what, from this node's copy of the rules."""
 
-    def __init__(self, snapshot: ClusterSnapshot, rights: Authorizer, reactor: Clock, used: AskUsedRules) -> None:
+    def __init__(self, snapshot: ClusterSnapshot, authorizer: Authorizer, reactor: Clock, used: AskUsedRules) -> None:
         self._snapshot = snapshot
-        self._authorizer, self._reactor = rights, reactor
+        self._authorizer, self._reactor = authorizer, reactor
         self._used = used
         self._known: tuple[set[Rule], float | None] = set(), None
         self._asked_at = float("-inf")
@@ -146,11 +146,11 @@ class AclHandlers:
         """Everybody who has a password, a right of their own, or every right."""
         access = self._snapshot.state.access
         quotas = self._authorizer.may(reader, Operation.DESCRIBE_CONFIGS, Resource.CLUSTER, CLUSTER_NAME)
-        rights: dict[str, int] = dict.fromkeys((f"User:{name}" for name in access.users.credentials), 0)
-        rights |= dict.fromkeys(self._authorizer.super_users, 0)
+        acl_counts: dict[str, int] = dict.fromkeys((f"User:{name}" for name in access.users.credentials), 0)
+        acl_counts |= dict.fromkeys(self._authorizer.super_users, 0)
         for rule in access.acls.rules:
-            rights[rule.principal] = rights.get(rule.principal, 0) + 1
-        rights.pop(ANYBODY, None)
+            acl_counts[rule.principal] = acl_counts.get(rule.principal, 0) + 1
+        acl_counts.pop(ANYBODY, None)
         limits = access.quotas.rows if quotas else {}
         rows: list[UserRow] = [
             {
@@ -158,7 +158,7 @@ class AclHandlers:
                 "super": principal in self._authorizer.super_users, "rights": count,
                 "quotas": limits.get(((USER, user(principal)),), {}) if quotas else None,
             }
-            async for principal, count in pace.through(rights.items(), 4)
+            async for principal, count in pace.through(acl_counts.items(), 4)
         ]  # fmt: skip
         named = {((USER, row["user"]),) for row in rows}
         others: list[OtherQuotaRow] = [

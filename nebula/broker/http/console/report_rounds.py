@@ -16,7 +16,7 @@ from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.model import NebulaError, NodeName
 
 EVERY_S = 1.0
-PATIENCE_S = 0.5
+ROUND_TIMEOUT_S = 0.5
 """Seconds that a round waits for answers. A node that hangs is not waited for again until it has answered."""
 IDLE_S = 5.0
 """Seconds without a question after which the rounds end."""
@@ -35,10 +35,10 @@ class ReportRounds:
         ask: AskReport,
         clock: Clock,
         turns: Turns,
-        told: Callable[[NodeReport], object],
+        on_report: Callable[[NodeReport], object],
         after: Callable[[], Awaitable[bool]],
     ) -> None:
-        """:param told: called with each report as it arrives.
+        """:param on_report: called with each report as it arrives.
         :param after: called after each round. Returns True if there are still subscribers.
         """
         self.snapshot = snapshot
@@ -54,18 +54,18 @@ class ReportRounds:
         self._wanted_until = self._ended = float("-inf")
         self._going = self._stopped = self._outdated = False
         self._timer: Timer | None = None
-        self._told = told
+        self._on_report = on_report
         self._after = after
 
     def fresh(self) -> Deferred[None]:
         """Fires when the snapshot is of now: at once if a round ended within the last second."""
         now = self._clock.seconds()
         self._wanted_until = now + IDLE_S
-        done = succeed(None) if now - self._ended < EVERY_S + PATIENCE_S else self._waiting.add()
+        done = succeed(None) if now - self._ended < EVERY_S + ROUND_TIMEOUT_S else self._waiting.add()
         self._start()
         return done
 
-    def look_again(self) -> None:
+    def invalidate(self) -> None:
         """Something was changed: the snapshot of before is not of now any more."""
         self._ended = float("-inf")
         if self._timer is not None and self._timer.active():
@@ -87,7 +87,7 @@ class ReportRounds:
     def _failed(self, failure: Failure) -> None:
         self.log.failure("the console's look at the cluster failed", failure)
         self._timer = self._clock.callLater(IDLE_S, self._again)
-        self._tell()
+        self._end_round()
 
     async def _go_on(self) -> None:
         began = self._clock.seconds()
@@ -96,7 +96,7 @@ class ReportRounds:
         if self._outdated and not self._stopped:
             self._timer = self._clock.callLater(FRESH_S, self._again)
             return
-        self._tell()
+        self._end_round()
         followed = await self._after()
         now = self._clock.seconds()
         if (followed or now < self._wanted_until) and not self._stopped:
@@ -107,7 +107,7 @@ class ReportRounds:
     def _again(self) -> None:
         Deferred.fromCoroutine(self._go_on()).addErrback(self._failed)
 
-    def _tell(self) -> None:
+    def _end_round(self) -> None:
         self._ended = self._clock.seconds()
         self._waiting.fire(None)
 
@@ -117,10 +117,10 @@ class ReportRounds:
         self._asked.update(names)
         self._awaited = set(names)
         self._enough = Deferred()
-        timer = self._clock.callLater(PATIENCE_S, self._end)
+        timer = self._clock.callLater(ROUND_TIMEOUT_S, self._end)
         for name in names:
-            told = Deferred.fromCoroutine(self._account(name))
-            told.addErrback(self._refused, name).addBoth(self._heard, name)
+            asked = Deferred.fromCoroutine(self._account(name))
+            asked.addErrback(self._refused, name).addBoth(self._heard, name)
         await self._enough
         if timer.active():
             timer.cancel()
@@ -135,7 +135,7 @@ class ReportRounds:
                 return  # it was taken out of the cluster meanwhile
             account = await self._ask(name, news.ask())
             news.take(account, self._clock.seconds())
-            self._told(account)
+            self._on_report(account)
             if more := account["more"]:
                 await self._turns.next()  # this node's own parts come without a pause
 

@@ -23,7 +23,7 @@ from nebula.model import NebulaError, Offset
 
 BYTES_PER_S = 16 << 20
 """One search reads no more, and so leaves the disk and most of a processor to clients."""
-TELL_S = 0.25
+PROGRESS_INTERVAL_S = 0.25
 """Seconds between two lines about how far the search is."""
 LIVE_S = 0.5
 """Seconds between two looks for new records."""
@@ -130,7 +130,7 @@ class Search:
         """Matches that are held until no partition can have an earlier one."""
         self._open: dict[int, set[Offset]] = {}
         """For each partition: records that a live search has passed over, because their transactions were open."""
-        self._told = self._count = self._bytes = self._all = 0
+        self._sent = self._count = self._bytes = self._all = 0
 
     async def lines(self) -> AsyncIterator[SearchLine]:
         """Records and how far the search is, until it is over."""
@@ -138,7 +138,7 @@ class Search:
         try:
             async for line in self._lines():
                 yield line
-            if self._told >= self._limit:
+            if self._sent >= self._limit:
                 why = "limit"
         except NebulaError as error:
             why = str(error)
@@ -148,7 +148,7 @@ class Search:
         done = why is not None
         return {
             "searched": {
-                "records": self._count, "bytes": self._bytes, "of_records": self._all, "found": self._told, "done": done, "why": why,
+                "records": self._count, "bytes": self._bytes, "of_records": self._all, "found": self._sent, "done": done, "why": why,
             }
         }  # fmt: skip
 
@@ -156,9 +156,9 @@ class Search:
         parts = [await self._part(index) for index in self._wish.partitions]
         ends = {part.index: part.end for part in parts}
         self._all = sum(part.high - part.low for part in parts)
-        began = told = self._clock.seconds()
+        began = reported_at = self._clock.seconds()
         left = [(self._order(part), part.index, part) for part in parts if not part.done]  # a heap
-        while left and self._told < self._limit:
+        while left and self._sent < self._limit:
             part = heappop(left)[2]
             await self._piece(part)
             if not part.done:
@@ -166,16 +166,16 @@ class Search:
             for line in self._ready(left[0][0] if left else math.inf):
                 yield line
             now = self._clock.seconds()
-            if now - told >= TELL_S:
-                told = now
+            if now - reported_at >= PROGRESS_INTERVAL_S:
+                reported_at = now
                 yield self._state()
             await pause(self._clock, max(0.0, began + self._bytes / BYTES_PER_S - now))
         self._newest = False  # new records are sent as they arrive
-        while self._wish.live and self._told < self._limit:
+        while self._wish.live and self._sent < self._limit:
             yield self._state()
             for index, end in ends.items():
                 if index in self._open:
-                    await self._look_again(index)
+                    await self._recheck_uncommitted(index)
                 part = await self._part(index, end)
                 while not part.done:
                     await self._piece(part)
@@ -197,21 +197,21 @@ class Search:
             index, (low if first is None else max(low, first), high, each), self._newest and since is None
         )
 
-    def _look(self, index: int, low: Offset, high: Offset) -> Awaitable[SearchedPiece]:
+    def _search_range(self, index: int, low: Offset, high: Offset) -> Awaitable[SearchedPiece]:
         return self._ask(index, "look", [low, high, {**self._wanted.said, "marked": True}, self._wish.whole])
 
     async def _piece(self, part: SearchedPartition) -> None:
-        rows, count, nbytes = await part.piece(partial(self._look, part.index))
+        rows, count, nbytes = await part.piece(partial(self._search_range, part.index))
         self._take(rows)
         self._count += count
         self._bytes += nbytes
 
-    async def _look_again(self, index: int) -> None:
+    async def _recheck_uncommitted(self, index: int) -> None:
         """Take those records whose transactions have been committed since they were passed over."""
         waiting = self._open.pop(index)
         low, high = min(waiting), max(waiting) + 1
         while low < high:
-            found = SearchedPiece(*await self._look(index, low, high))
+            found = SearchedPiece(*await self._search_range(index, low, high))
             self._take([row for row in found.records if row["offset"] in waiting])
             low = max(found.until, low + 1)
             if index in self._open:  # readers wait here, too
@@ -230,11 +230,11 @@ class Search:
         """Remove and return the matches that can be sent now. `edge`: how far the last of the partitions is, in the
         order of the search.
         """
-        sign, room = -1 if self._newest else 1, self._limit - self._told
+        sign, room = -1 if self._newest else 1, self._limit - self._sent
         if edge == -math.inf and len(self._found) < 2 * room:  # a partition is still to be begun
             return []
         self._found.sort(key=lambda row: sign * row["ts"])  # stable: within a partition the order of offsets stays
         count = min(room, bisect_right(self._found, edge, key=lambda row: sign * row["ts"]))
         ready, self._found = self._found[:count], self._found[count:room]
-        self._told += count
+        self._sent += count
         return [{"record": row} for row in ready]

@@ -56,7 +56,7 @@ from nebula.wire import errors
 VERSIONS = {"InitProducerId": 1, "Produce": 9, "ListOffsets": 5, "Fetch": 11}
 CLIENT_ID = "http"
 """The client ID of HTTP requests in quotas and the audit log."""
-PATIENCE_S, CALL_S, AGAIN_S = 20.0, 5.0, 0.05
+RETRY_TIMEOUT_S, CALL_S, AGAIN_S = 20.0, 5.0, 0.05
 """How long a partition may be without a leader that answers, how long one call may take, and the pause between two."""
 WAIT_MS, QUIET_S = 2000, 10.0
 """How long a stream's fetch waits for records, and after how many quiet seconds a comment tells proxies that it lives."""
@@ -155,12 +155,12 @@ class RelayedLookup:
     """The `OffsetLookup` of one HTTP request."""
 
     def __init__(
-        self, topic: Topic, call_leader: Callable[..., Coroutine[Any, Any, dict[str, Any]]], aside: Aside
+        self, topic: Topic, call_leader: Callable[..., Coroutine[Any, Any, dict[str, Any]]], in_thread: Aside
     ) -> None:
         """:param call_leader: takes a partition, an API's name, a request body, and the path to the partition's row in the response."""
         self.topic = topic
         self._call_leader = call_leader
-        self.compute: Any = aside
+        self.compute: Any = in_thread
 
     async def list_offsets(self, wanted: Mapping[TopicPartition, int], found: dict[TopicPartition, int]) -> None:
         async def ask(place: TopicPartition) -> None:
@@ -244,16 +244,16 @@ class HttpRecords:
         clock: DatedClock,
         serve: ServeCall,
         caller: Callable[[str, str], Caller],
-        aside: Aside,
+        in_thread: Aside,
         waiting: Aside,
         schemas: SchemaRegistry,
         topics: TopicCreation,
     ) -> None:
-        """:param aside: computes on another thread. :param waiting: waits there for another process."""
+        """:param in_thread: computes on another thread. :param waiting: waits there for another process."""
         self._waiting, self._topics = waiting, topics
         self.tables: set[TaskProcess] = set()
         self._cluster, self._authorizer, self._dispatch, self._peers = cluster, authorizer, dispatch, peers
-        self._clock, self._caller, self._aside, self._schemas = clock, caller, aside, schemas
+        self._clock, self._caller, self._in_thread, self._schemas = clock, caller, in_thread, schemas
         self._producers: list[PooledProducer] = []
         self._throttled: dict[tuple[str, str], float] = {}
         """Until when a principal has had enough of a call, by its quota."""
@@ -323,23 +323,23 @@ class HttpRecords:
             raise RecordRequestRefused(404, f"The topic {topic.name} was deleted.")
         return self._cluster.live_leader(now.partitions[index].group)[0]
 
-    async def _insist(
+    async def _call_with_retries(
         self, node: Callable[[], NodeName | None], name: str, body: dict[str, Any], caller: Caller, *rows: str
     ) -> dict[str, Any]:
         """Make a call until it succeeds. Returns the first row of the first row, as `rows` name them."""
-        until = self._clock.seconds() + PATIENCE_S
+        until = self._clock.seconds() + RETRY_TIMEOUT_S
         while True:
             row = await self._call(node(), name, body, caller)
             for each in rows:
                 row = row[each][0] if row and row[each] else None  # a throttled fetch has no rows
             if row is not None and not row["error_code"]:
                 return row
-            _bear(row, self._clock.seconds() > until)
+            _raise_unless_retriable(row, self._clock.seconds() > until)
             await pause(self._clock, AGAIN_S)
 
     async def _topic(self, name: str, create: bool) -> Topic:
         """:param create: it is made if it is not there."""
-        cluster, until = self._cluster, self._clock.seconds() + PATIENCE_S
+        cluster, until = self._cluster, self._clock.seconds() + RETRY_TIMEOUT_S
         try:
             validate_name(name)
         except BadTopicName as wrong:
@@ -368,18 +368,20 @@ class HttpRecords:
         many = has_lines(call)
         reading = partial(posted_records, call, self._clock.wall_ms())
         is_slow = many or "content-encoding" in call.headers
-        records: list[PostedRecord] = await self._aside(reading) if is_slow else reading()
+        records: list[PostedRecord] = await self._in_thread(reading) if is_slow else reading()
         topic = await self._topic(name, self._may_create(name, caller))
         if self._producers:
             producer = self._producers.pop()
         else:
             body = {"transactional_id": None, "transaction_timeout_ms": 0}
             producer = PooledProducer(
-                (await self._insist(lambda: self._cluster.me.node, "InitProducerId", body, caller))["producer_id"]
+                (await self._call_with_retries(lambda: self._cluster.me.node, "InitProducerId", body, caller))[
+                    "producer_id"
+                ]
             )
         self._turn += 1
         packing = partial(batches_of, records, topic, self._turn, producer)
-        batches = await self._aside(packing) if many else packing()
+        batches = await self._in_thread(packing) if many else packing()
         places: list[dict[str, int] | None] = [None] * len(records)
 
         async def send(index: int) -> None:
@@ -387,7 +389,7 @@ class HttpRecords:
                 data = [{"name": name, "partition_data": [{"index": index, "records": batch}]}]
                 body = {"transactional_id": None, "acks": -1, "timeout_ms": 4000, "topic_data": data}
                 leader = partial(self._leader, topic, index)
-                row = await self._insist(leader, "Produce", body, caller, "responses", "partition_responses")
+                row = await self._call_with_retries(leader, "Produce", body, caller, "responses", "partition_responses")
                 for at, number in enumerate(numbers):
                     places[number] = {"partition": index, "offset": row["base_offset"] + at}
 
@@ -403,9 +405,9 @@ class HttpRecords:
 
     def _lookup(self, topic: Topic, caller: Caller) -> RelayedLookup:
         async def call_leader(index: int, name: str, body: dict[str, Any], *rows: str) -> dict[str, Any]:
-            return await self._insist(partial(self._leader, topic, index), name, body, caller, *rows)
+            return await self._call_with_retries(partial(self._leader, topic, index), name, body, caller, *rows)
 
-        return RelayedLookup(topic, call_leader, self._aside)
+        return RelayedLookup(topic, call_leader, self._in_thread)
 
     async def _read(self, call: HttpCall, name: str, caller: Caller, still: Callable[[], object]) -> HttpReply:
         asked = {key: values[-1] for key, values in call.query.items()}
@@ -519,7 +521,7 @@ class HttpRecords:
                 still()
                 for row in rows:
                     pieces = reading.lines(row["partition_index"], row)
-                    while (piece := await self._aside(partial(next, pieces, None))) is not None:
+                    while (piece := await self._in_thread(partial(next, pieces, None))) is not None:
                         sent = self._clock.seconds()
                         yield piece
                 quiet = reading.ends is None and self._clock.seconds() - sent > QUIET_S
@@ -563,7 +565,9 @@ class HttpRecords:
             for index in flying.pop(node):
                 row = rows.get(index)
                 if row is None or row["error_code"]:
-                    _bear(row, self._clock.seconds() - failing.setdefault(index, self._clock.seconds()) > PATIENCE_S)
+                    _raise_unless_retriable(
+                        row, self._clock.seconds() - failing.setdefault(index, self._clock.seconds()) > RETRY_TIMEOUT_S
+                    )
                     continue
                 failing.pop(index, None)
                 if row["records"] and ends is None:  # the others have their turn first next time
@@ -609,7 +613,7 @@ def _table_options(call: HttpCall, asked: Mapping[str, str]) -> dict[str, Any]:
         raise RecordRequestRefused(400, "type takes FIELD=TYPE, such as type=at=timestamp.")
     return {
         "values": asked.get("values", "auto"),
-        "odd": asked.get("on_invalid", asked.get("odd", "error")),
+        "on_invalid": asked.get("on_invalid", asked.get("odd", "error")),
         "types": dict(each.rpartition("=")[::2] for each in call.query.get("type", ())) or None,
         "escape_formulas": _flag(asked, "escape_formulas", True),
     }
@@ -626,7 +630,7 @@ async def _some_at_once(tasks: Sequence[Callable[[], Any]]) -> list[tuple[bool, 
     return outcomes
 
 
-def _bear(row: dict[str, Any] | None, late: bool) -> None:
+def _raise_unless_retriable(row: dict[str, Any] | None, late: bool) -> None:
     """Handle a Kafka request that failed with `row`, or without a response. :raises RecordRequestRefused: it must not be retried."""
     code = row["error_code"] if row is not None else errors.LEADER_NOT_AVAILABLE
     known = BY_KAFKA.get(code)

@@ -42,13 +42,13 @@ from nebula.schemas.api import RegistryCall, RegistryRequest
 from nebula.schemas.store import SCHEMAS_TOPIC, context_of
 from nebula.schemas.values import framing, may_describe
 
-CHANGE_S, LOOK_S = 8.0, 0.2
+CHANGE_S, LEADER_CHECK_INTERVAL_S = 8.0, 0.2
 """Seconds for which a change looks for a leader, and between two looks at whether the one that was asked still leads."""
 MAX_PENDING_REQUESTS = 200
 """The maximum number of concurrent requests. Further ones get 503, which clients retry."""
 MAX_CACHE_BYTES = 16 << 20
 """Bytes of the worker's answers that are kept: each producer that starts sends its schemas again."""
-SHUNNED_S = 60.0
+AVOID_LEADER_S = 60.0
 NO_LEADER = f"The topic {SCHEMAS_TOPIC} has no leader right now, or it cannot take a change"
 NOT_ON_DISK = "but no majority has it on disk yet; a disk may be full"
 Aside = Callable[[Callable[[], Any]], Awaitable[Any]]
@@ -171,10 +171,10 @@ class SchemaRegistry:
         clock: DatedClock,
         serve: ServeCall,
         caller: Callable[[str, str], Caller],
-        aside: Aside,
+        in_thread: Aside,
     ) -> None:
         self._schemas, self._cluster, self._topics, self._authorizer = schemas, cluster, topics, authorizer
-        self._peers, self._clock, self._caller, self._aside = peers, clock, caller, aside
+        self._peers, self._clock, self._caller, self._in_thread = peers, clock, caller, in_thread
         self.workers = self._parser, self._decoder = TaskProcess(remembers=True), TaskProcess()
         """Separate processes, so that a search through invalid records cannot keep a producer from starting."""
         self._deciding = DeferredLock()
@@ -202,7 +202,7 @@ class SchemaRegistry:
         return RegistryCall(self._schemas.store, self._parse, CallerPermissions(self._authorizer, caller), request)
 
     def _parse(self, *task: Any) -> Awaitable[Any]:
-        return self._aside(partial(self._parser.do, *task))
+        return self._in_thread(partial(self._parser.do, *task))
 
     async def _question(self, request: RegistryRequest, caller: Caller) -> Any:
         name = request.route()[0]
@@ -245,16 +245,16 @@ class SchemaRegistry:
             if leader is not None:
                 try:
                     here = leader == self._cluster.me.node
-                    told = await (self._change_here(*said) if here else self._pass_on(leader, said))
+                    result = await (self._change_here(*said) if here else self._pass_on(leader, said))
                 except NebulaError as error:
                     if request.method == "DELETE":  # done twice, it might delete two latest versions
                         raise RegistryRefusal(50002, f"It is not known whether it was deleted: {error}") from error
-                    told = {"again": str(error)}
-                if "number" in told:
-                    raise RegistryRefusal(told["number"], told["text"])
-                if "answer" in told:
-                    return told["answer"]
-                why = f"{NO_LEADER}: {told['again']}"
+                    result = {"again": str(error)}
+                if "number" in result:
+                    raise RegistryRefusal(result["number"], result["text"])
+                if "answer" in result:
+                    return result["answer"]
+                why = f"{NO_LEADER}: {result['again']}"
             await pause(self._clock, AGAIN_S)
         raise RegistryRefusal(50301, why)
 
@@ -263,14 +263,14 @@ class SchemaRegistry:
         asked = self._peers.call(leader, "schemas_change", said)
         timer: Timer
 
-        def look() -> None:
+        def check_leader() -> None:
             nonlocal timer
             if self._schemas.leader in (leader, None):
-                timer = self._clock.callLater(LOOK_S, look)
+                timer = self._clock.callLater(LEADER_CHECK_INTERVAL_S, check_leader)
             else:
                 asked.cancel()
 
-        timer = self._clock.callLater(LOOK_S, look)
+        timer = self._clock.callLater(LEADER_CHECK_INTERVAL_S, check_leader)
         try:
             return await asked
         except CancelledError:
@@ -313,7 +313,7 @@ class SchemaRegistry:
         finally:
             self._deciding.release()
         self._authorizer.audit.changed(caller, f"{method} in the schema registry", ["/".join(path)])
-        await schemas.tell_all()
+        await schemas.announce_write()
         return {"answer": answer}
 
     def _configs(self) -> Any:
@@ -377,6 +377,6 @@ class SchemaRegistry:
             )
         except RegistryRefusal as refused:
             if refused.number == 42209:
-                self._shunned[topic] = self._clock.seconds() + SHUNNED_S
+                self._shunned[topic] = self._clock.seconds() + AVOID_LEADER_S
             return None
         return None if text is None else (found[0].kind.lower(), text)

@@ -54,11 +54,11 @@ class RestService:
         self._cluster, self._authorizer, self._settings, self._reader = cluster, authorizer, settings, reader
         self._cluster_id = cluster_id
         self.registry = SchemaRegistry(
-            schemas, cluster, topics, authorizer, peers, clock, serve, caller, partial(_aside, jobs(), False)
+            schemas, cluster, topics, authorizer, peers, clock, serve, caller, partial(_run_in_thread, jobs(), False)
         )  # fmt: skip
         self._records = HttpRecords(
-            cluster, authorizer, calls.dispatch, peers, clock, serve, caller, partial(_aside, jobs(), True),
-            partial(_aside, jobs(), False), self.registry, topics,
+            cluster, authorizer, calls.dispatch, peers, clock, serve, caller, partial(_run_in_thread, jobs(), True),
+            partial(_run_in_thread, jobs(), False), self.registry, topics,
         )  # fmt: skip
 
     async def answer(self, call: HttpCall) -> HttpReply:
@@ -155,7 +155,7 @@ def _allowed_methods(call: HttpCall) -> str:
     return ", ".join(allowed)
 
 
-def _aside(jobs: JobRunner, rest: bool, function: Callable[[], Any]) -> Deferred[Any]:
+def _run_in_thread(jobs: JobRunner, rest: bool, function: Callable[[], Any]) -> Deferred[Any]:
     """Run a function on another thread. With `rest`, for CPU-bound work, the thread then pauses for as long as it ran."""
     outcome: Deferred[Any] = Deferred()
 

@@ -364,16 +364,16 @@ def known_group(shard: GroupShard, name: str) -> ShareGroup:
 
 def _owned(body: bodies.StreamsGroupHeartbeatRequest) -> frozenset[StreamsTask] | None:
     """The tasks that the member owns. :raises GroupError: the request lists them for only some roles."""
-    told: dict[TaskRole, Sequence[Any] | None] = {
+    reported: dict[TaskRole, Sequence[Any] | None] = {
         TaskRole.ACTIVE: body["active_tasks"], TaskRole.STANDBY: body["standby_tasks"], TaskRole.WARMUP: body["warmup_tasks"],
     }  # fmt: skip
-    if all(rows is None for rows in told.values()):
+    if all(rows is None for rows in reported.values()):
         return None
-    if any(rows is None for rows in told.values()):
+    if any(rows is None for rows in reported.values()):
         raise GroupError(errors.INVALID_REQUEST, "If one task-type is non-null, all must be non-null.")
     return frozenset(
         StreamsTask(role, row["subtopology_id"], number)
-        for role, rows in told.items()
+        for role, rows in reported.items()
         for row in rows or ()
         for number in row["partitions"]
     )

@@ -210,11 +210,11 @@ class QuorumApi:
         members: set[int] = set()
 
         async def describe(name: str, part: bodies.DescribeQuorumRequestPartitions) -> dict[str, Any]:
-            told = await self._ask_leader(self._group(name, part["partition_index"]))
-            for row in (*told.get("current_voters", ()), *told.get("observers", ())):
+            quorum = await self._ask_leader(self._group(name, part["partition_index"]))
+            for row in (*quorum.get("current_voters", ()), *quorum.get("observers", ())):
                 row["replica_directory_id"] = bytes.fromhex(row["replica_directory_id"])  # it is text between nodes
                 members.add(row["replica_id"])
-            return told
+            return quorum
 
         answer = await self.DESCRIBED.each_partition(body, describe)
         return {"error_code": 0, "error_message": None, "nodes": self._nodes(members), **answer}

@@ -226,9 +226,9 @@ class ConfigApi:
 
     def _portrait(self, name: str) -> list[bodies.DescribeConfigsResponseConfigs]:
         """The coordinator's description of a group, as a config row. :raises GroupError: another node coordinates the group."""
-        told = self.groups.portrait(name)
-        link = _link(PORTRAIT.name, json.dumps(told), SOURCE_DEFAULT)
-        return [_row(PORTRAIT, [link], read_only=True)] if told else []
+        description = self.groups.portrait(name)
+        link = _link(PORTRAIT.name, json.dumps(description), SOURCE_DEFAULT)
+        return [_row(PORTRAIT, [link], read_only=True)] if description else []
 
     def _broker_configs(self, name: str) -> Iterable[bodies.DescribeConfigsResponseConfigs]:
         """A broker's dynamic configs (cluster-wide or its own), then its static ones. With an empty name, only the
@@ -254,10 +254,10 @@ class ConfigApi:
         for key in keys:
             try:
                 path = key.removeprefix(PREFIX)
-                told = self._credentials(caller) if path == CREDENTIALS else await self.report(path, caller)
+                report = self._credentials(caller) if path == CREDENTIALS else await self.report(path, caller)
             except NebulaError as wrong:
-                told = {"error": {"code": wrong.code, "text": str(wrong)}}
-            text = json.dumps(told)  # all of it ASCII
+                report = {"error": {"code": wrong.code, "text": str(wrong)}}
+            text = json.dumps(report)  # all of it ASCII
             rows += [
                 {
                     "name": key, "value": text[at : at + MAX_STRING_BYTES], "read_only": True, "is_sensitive": False, "is_default": False,

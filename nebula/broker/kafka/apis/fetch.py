@@ -172,7 +172,7 @@ class FetchAttempts:
                 row, size = (_refusal(part), 0) if is_refused else self._examine(topic, part, left - total, total == 0)
                 total += size
                 work += EXAMINE_US + READ_US if size else EXAMINE_US
-                if not self._incremental or _is_news(part, row):
+                if not self._incremental or _has_changed(part, row):
                     rows.append(row)
                     reported.append((part, row))
             if rows or not self._incremental:
@@ -205,7 +205,7 @@ class FetchAttempts:
             return row, size
         part.watch(replica)
         part.next_offset = replica.log.read_to if size else part.asked["fetch_offset"]
-        if not self._session.id or not _is_news(part, row):
+        if not self._session.id or not _has_changed(part, row):
             _set_quiet_if_idle(part, row)
         return row, size
 
@@ -394,6 +394,6 @@ def _set_quiet_if_idle(part: FetchedPartition, row: bodies.FetchResponsePartitio
             part.set_quiet(row)
 
 
-def _is_news(part: FetchedPartition, row: bodies.FetchResponsePartitions) -> bool:
+def _has_changed(part: FetchedPartition, row: bodies.FetchResponsePartitions) -> bool:
     """Return whether the row has anything that the session has not reported."""
     return _has_content(row) or (row["high_watermark"], row["log_start_offset"]) != part.sent

@@ -173,9 +173,9 @@ class OffsetApi:
                 # From version 2, Kafka sets the error only on the group. aiokafka (version 3) checks only the
                 # partitions, and would reset its position. It also retries only one of the two codes for a moved
                 # coordinator.
-                code, told = refused.kafka_code, asked if asked is not None and version < 8 else ()
+                code, failed_topics = refused.kafka_code, asked if asked is not None and version < 8 else ()
                 why = errors.NOT_COORDINATOR if code == errors.COORDINATOR_NOT_AVAILABLE else code
-                topics = [_fetched(topic["name"], topic["partition_indexes"], {}, why) for topic in told]
+                topics = [_fetched(topic["name"], topic["partition_indexes"], {}, why) for topic in failed_topics]
                 return {"group_id": name, "error_code": code, "topics": topics}
             if (
                 asked is None

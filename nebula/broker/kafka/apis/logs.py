@@ -106,7 +106,7 @@ class LogApi:
             if not replica.serving:  # gotcha 17: never let a client see offsets go backwards
                 raise CallRefused(errors.OFFSET_NOT_AVAILABLE)
             await replica.confirmed()
-            _tell_offset(replica, part["timestamp"], row, committed)
+            _set_offset(replica, part["timestamp"], row, committed)
         except (CallRefused, NotLeading) as refused:
             row["error_code"] = code_of(refused)
         row["error_code"] = known_code("ListOffsets", version, row["error_code"])
@@ -251,7 +251,7 @@ class LogApi:
         return 0 if TopicPartition(name, index) in self.replicas.by_name else errors.NOT_LEADER_OR_FOLLOWER
 
 
-def _tell_offset(replica: Replica, timestamp: int, row: bodies.ListOffsetsResponsePartitions, committed: bool) -> None:
+def _set_offset(replica: Replica, timestamp: int, row: bodies.ListOffsetsResponsePartitions, committed: bool) -> None:
     """Write the offset into `row`. Log corruption fails only this row."""
     try:
         _find(replica, timestamp, row, committed)

@@ -37,14 +37,15 @@ CREATE_S = 1.0
 START_S = 1.0
 """How long a response waits for a newly started node to load the cluster's metadata."""
 NOTHING: bodies.MetadataResponse = {"brokers": [], "controller_id": -1, "topics": []}
-"""A response without brokers. librdkafka would never ask again after it, so a starting node sends it only to `ASKS_WHY` clients."""
-ASKS_WHY = ("nebula",)
+"""A response without brokers. librdkafka never asks again after it, so a starting node sends it only to
+`CLIENTS_THAT_FAIL_OVER`."""
+CLIENTS_THAT_FAIL_OVER = ("nebula",)
 """Clients that ignore an empty response, ask the node why it is waiting (DescribeCluster), and try another node."""
 WantedTopic = tuple[str | None, bytes | None]
 """A topic's name or ID."""
 
 
-class _Answer:
+class _MetadataResponse:
     """Builds the response to one Metadata request."""
 
     def __init__(self, api: MetadataApi, body: bodies.MetadataRequest, version: int, caller: Caller) -> None:
@@ -167,7 +168,7 @@ class _Answer:
 
     @property
     def _asks_why(self) -> bool:
-        return self._caller.connection.software in ASKS_WHY
+        return self._caller.connection.software in CLIENTS_THAT_FAIL_OVER
 
     def _whole(self) -> bodies.MetadataResponse | None:
         nodes = self._api.partitions.brokers(self._caller)
@@ -268,10 +269,10 @@ class MetadataApi:
         """
         wanted = body["topics"]
         if wanted is None or (version == 0 and not wanted):
-            return Deferred.fromCoroutine(_Answer(self, body, version, caller).all_topics())
+            return Deferred.fromCoroutine(_MetadataResponse(self, body, version, caller).all_topics())
         if version < IDS and any(w.get("name") is None or w.get("topic_id", NO_ID) != NO_ID for w in wanted):
             return _refused(wanted)
-        return Deferred.fromCoroutine(_Answer(self, body, version, caller).named(wanted))
+        return Deferred.fromCoroutine(_MetadataResponse(self, body, version, caller).named(wanted))
 
     def controller_among(self, nodes: list[bodies.MetadataResponseBrokers]) -> int:
         """The node to report as controller. While there is none, this node names itself and waits for a leader, because

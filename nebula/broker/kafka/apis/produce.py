@@ -32,7 +32,7 @@ from nebula.broker.process.turns import Once, at_turn_end
 from nebula.broker.replicas.appends import CommitCallback
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.cluster.admission import Admission, RecordsRefused, looks_at_records
+from nebula.cluster.admission import Admission, RecordsRefused, inspects_records
 from nebula.cluster.producers import ProducerError
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.cluster.transactions import ProducerEpoch, TransactionRefused
@@ -62,9 +62,9 @@ ZSTD, ZSTD_SINCE = 4, 7
 ENDPOINTS, IDS = 10, 13
 """The first versions that return the new leaders' endpoints, and that identify topics by ID."""
 ACKS = (-1, 0, 1)
-LOOKED_AT = MAX_RECORDS
+MAX_INSPECTED_RECORDS = MAX_RECORDS
 """The maximum records inspected per request, which takes a third of a second. Clients retry the remaining batches."""
-LEAST_WAIT_S = 1.0
+MIN_WAIT_S = 1.0
 """A batch waits under back-pressure for the request's timeout, but at least this long."""
 
 
@@ -88,11 +88,11 @@ class _Produce:
         self.done: Deferred[bodies.ProduceResponse] | None = None
         """The request's only Deferred, created only if there is something to wait for."""
 
-    def look_at(self, count: int) -> None:
+    def count_inspected(self, count: int) -> None:
         """Account for inspecting `count` records. :raises Overloaded: the request's limit is exceeded, and this is not
         its first batch.
         """
-        if self.looked_at and self.looked_at + count > LOOKED_AT:
+        if self.looked_at and self.looked_at + count > MAX_INSPECTED_RECORDS:
             raise Overloaded("the request has more records than are looked at in one turn")
         self.looked_at += count
 
@@ -128,7 +128,7 @@ class _Produce:
             else:
                 connection.abort()
 
-        seconds = max(LEAST_WAIT_S, body["timeout_ms"] / 1000) if body["acks"] else math.inf
+        seconds = max(MIN_WAIT_S, body["timeout_ms"] / 1000) if body["acks"] else math.inf
         return QueuedPublish(batch, header, done, refused, connection, api.reactor.seconds() + seconds)
 
 
@@ -227,8 +227,8 @@ class ProduceApi:
                 return
             header = checked(admission, records, version, call.body["transactional_id"])
             now = self.wall_ms()
-            if admission.schema_parts or looks_at_records(admission, header, now):
-                call.look_at(header.count)
+            if admission.schema_parts or inspects_records(admission, header, now):
+                call.count_inspected(header.count)
             if admission.schema_parts:
                 self.schemas.check(topic.name, admission.schema_parts, records)
             batch, header = admission.take(replica.name, records, header, now)
@@ -340,9 +340,9 @@ def restore(replica: Replica, records: memoryview, waiter: Callable[[Header], Co
     for at, header in batches:
         for base in range(end, header.base_offset, WIDEST):
             gap = bytearray(filler(base, min(base + WIDEST, header.base_offset), 0))
-            replica.append_then(gap, read_header(gap), _unheard)
+            replica.append_then(gap, read_header(gap), _ignore_commit)
         last = header is batches[-1][1]
-        replica.append_then(records[at : at + header.size], header, done if last else _unheard)
+        replica.append_then(records[at : at + header.size], header, done if last else _ignore_commit)
         end = header.end_offset
 
 
@@ -365,7 +365,7 @@ def _check_restored(header: Header, batch: memoryview, end: Offset) -> None:
         )
 
 
-def _unheard(_offset: Offset, _error: Exception | None) -> None:
+def _ignore_commit(_offset: Offset, _error: Exception | None) -> None:
     """Ignore a commit: the request's last batch reports the result for all."""
 
 
@@ -411,14 +411,14 @@ class TransactionalBatches:
             self._waiting[key] = [(append, refuse)]
             asker = ProducerEpoch(header.producer_id, header.producer_epoch)
             asked = self._coordinators.admit(replica, place, name, asker, add=version >= ADDS_SINCE)
-            Deferred.fromCoroutine(self._let_in(key, asked, version))
+            Deferred.fromCoroutine(self._admit(key, asked, version))
 
-    async def _let_in(self, key: tuple[GroupID, int], asked: Awaitable[None], version: int) -> None:
+    async def _admit(self, key: tuple[GroupID, int], asked: Awaitable[None], version: int) -> None:
         try:
             await asked
         except Exception as error:  # every batch needs a result, whatever the error
             if isinstance(error, TransactionRefused):
-                error = TransactionRefused(_told(error.kafka_code, version), str(error))
+                error = TransactionRefused(_produce_error_code(error.kafka_code, version), str(error))
             for _append, refuse in self._waiting.pop(key):
                 refuse(error)
         else:
@@ -433,7 +433,7 @@ def _try(append: AppendBatch, refuse: RefuseBatch) -> None:
         refuse(error)
 
 
-def _told(code: int, version: int) -> int:
+def _produce_error_code(code: int, version: int) -> int:
     """Translate the coordinator's error code to one that producers understand in a Produce response."""
     if code in AGAIN:
         return errors.NOT_ENOUGH_REPLICAS
@@ -448,15 +448,15 @@ def _told(code: int, version: int) -> int:
 # here and appended as commits free up space. Meanwhile their connection's later requests are not processed, which
 # preserves order and lets TCP slow the client down. Other connections are unaffected.
 #
-# A queued batch is rejected only if this node loses leadership, if nothing is committed for STILL_S (there is no
+# A queued batch is rejected only if this node loses leadership, if nothing is committed for COMMIT_STALL_S (there is no
 # quorum), or if the request times out. Each connection has at most one queued request, and `connection_limits.py`
 # limits their total memory.
 
-STILL_S = 5.0
+COMMIT_STALL_S = 5.0
 """Seconds without a commit after which queued batches are rejected. A leader without a quorum steps down after a
 second; this covers followers that are alive but write nothing.
 """
-LOOK_S = 1.0
+TIMEOUT_CHECK_INTERVAL_S = 1.0
 """Seconds between timeout checks while batches are queued."""
 
 
@@ -532,7 +532,7 @@ class PublishQueue:
         replica, now = self._replica, self._backlog.reactor.seconds()
         if replica.commit != self._commit:
             self._commit, self._moved = replica.commit, now
-        return replica.leads and now - self._moved >= STILL_S
+        return replica.leads and now - self._moved >= COMMIT_STALL_S
 
     def _reserve(self) -> None:
         """Reserve the space that commits free for the queued batches, ahead of new ones."""
@@ -561,7 +561,7 @@ class PublishQueue:
                 continue  # its connection was closed because of an earlier batch
             self.leave(held)
             if still:
-                held.refused(Overloaded(f"no majority of {name} has written anything for {STILL_S:.0f} s"))
+                held.refused(Overloaded(f"no majority of {name} has written anything for {COMMIT_STALL_S:.0f} s"))
             else:
                 held.refused(PublishOverdue(f"{name} had no room within the request's timeout"))
         self._end()
@@ -591,7 +591,7 @@ class PublishQueues:
             line = self._lines[replica] = PublishQueue(replica, self)
         line.join(held)
         if self._timer is None:
-            self._timer = self.reactor.callLater(LOOK_S, self._look)
+            self._timer = self.reactor.callLater(TIMEOUT_CHECK_INTERVAL_S, self._check_timeouts)
 
     def over(self, replica: Replica) -> None:
         """Remove the empty queue of `replica`."""
@@ -600,7 +600,7 @@ class PublishQueues:
             self._timer.cancel()
             self._timer = None
 
-    def _look(self) -> None:
-        self._timer = self.reactor.callLater(LOOK_S, self._look)
+    def _check_timeouts(self) -> None:
+        self._timer = self.reactor.callLater(TIMEOUT_CHECK_INTERVAL_S, self._check_timeouts)
         for line in list(self._lines.values()):
             line.tick(self.reactor.seconds())

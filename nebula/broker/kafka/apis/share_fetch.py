@@ -329,21 +329,25 @@ class ShareApi:
         if not ends and not renews:
             found = attempts.start()
             rows = await found if isinstance(found, Deferred) else found
-        told = await answered
+        outcomes = await answered
         if body["share_session_epoch"] == BEGINS:  # as in Kafka, the first response lists all partitions
             rows = {place: rows.get(place) or blank(place) for place in session.places}
         if ends:
             self.share_sessions.end(member)
-        answer = self._answer(caller, member, rows, told)
+        answer = self._answer(caller, member, rows, outcomes)
         if body.get("last_tries"):
             answer["last_try"] = attempts.last_try
             answer["delay_max_ms"] = MAX_DELAY_MS if self.cluster.finalized(FOURTH) else 0
         return answer
 
     def _answer(
-        self, caller: Caller, member: MemberKey, rows: ShareRows, told: Mapping[TopicIdIndex, AcknowledgementOutcome]
+        self,
+        caller: Caller,
+        member: MemberKey,
+        rows: ShareRows,
+        outcomes: Mapping[TopicIdIndex, AcknowledgementOutcome],
     ) -> bodies.ShareFetchResponse:
-        for place, outcome in told.items():
+        for place, outcome in outcomes.items():
             row = rows.setdefault(place, blank(place))
             row["acknowledge_error_code"], row["acknowledge_error_message"] = outcome
             if outcome.code in MOVED:
@@ -417,7 +421,7 @@ class ShareApi:
             self.share_sessions.of(member, epoch)
         except CallRefused as refused:
             return {"error_code": code_of(refused), "error_message": str(refused) or None, "responses": []}
-        told = await self.acknowledge(caller, member, body["topics"], renews=renews)
+        outcomes = await self.acknowledge(caller, member, body["topics"], renews=renews)
         if epoch == ENDS:
             self.share_sessions.end(member)
         rows = [
@@ -425,9 +429,9 @@ class ShareApi:
                 "partition_index": place.number, "error_code": outcome.code, "error_message": outcome.text,
                 "current_leader": self.leader_hint(place, outcome.code),
             })
-            for place, outcome in told.items()
+            for place, outcome in outcomes.items()
         ]  # fmt: skip
-        moved = any(outcome.code in MOVED for outcome in told.values())
+        moved = any(outcome.code in MOVED for outcome in outcomes.values())
         return {
             "error_code": 0, "error_message": None, "responses": by_topic(rows),
             "acquisition_lock_timeout_ms": round(self.shares.settings(member.group).lock_s * 1000),

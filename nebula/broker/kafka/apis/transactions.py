@@ -255,11 +255,11 @@ class TransactionApi:
         taken = [row for row, code in codes.items() if not code]
         codes.update(zip(taken, await self.transactions.markers.write(taken), strict=True))
         for marker, topics in zip(body["markers"], wanted, strict=True):
-            told: list[bodies.WriteTxnMarkersResponseTopics] = [
+            results: list[bodies.WriteTxnMarkersResponseTopics] = [
                 {"name": name, "partitions": [{"partition_index": row[1], "error_code": codes[row]} for row in rows]}
                 for name, rows in topics
             ]
-            answers.append({"producer_id": marker["producer_id"], "topics": told})
+            answers.append({"producer_id": marker["producer_id"], "topics": results})
         return {"markers": answers}
 
     def _refusal(self, row: MarkerRow) -> int:

@@ -192,7 +192,7 @@ class TokenApi:
                 "error_code": code_of(refused), "principal_type": kind, "principal_name": name, "token_requester_principal_type": kind,
                 "token_requester_principal_name": name, "issue_timestamp_ms": -1, "expiry_timestamp_ms": -1, "max_timestamp_ms": -1,
             }  # fmt: skip
-        return self._told(token)
+        return self._token_fields(token)
 
     def _new(self, body: bodies.CreateDelegationTokenRequest, caller: Caller) -> DelegationToken:
         """Build the requested token. :raises CallRefused: the caller may not have it."""
@@ -211,7 +211,7 @@ class TokenApi:
             str(uuid4()), owner, caller.principal, renewers, now, most, min(most, now + RENEWED_MS), secret
         )
 
-    def _told(self, token: DelegationToken) -> bodies.CreateDelegationTokenResponse:
+    def _token_fields(self, token: DelegationToken) -> bodies.CreateDelegationTokenResponse:
         kind, name = _parts(token.owner)
         requester_kind, requester = _parts(token.requester)
         return {
@@ -285,13 +285,13 @@ class TokenApi:
         ) or self.authorizer.may(caller, Operation.DESCRIBE_TOKENS, Resource.USER, token.owner)
 
     def _row(self, token: DelegationToken, whole: bool) -> bodies.DescribeDelegationTokenResponseTokens:
-        told = self._told(token)
+        fields = self._token_fields(token)
         return {
-            "principal_type": told["principal_type"], "principal_name": told["principal_name"],
-            "token_requester_principal_type": told["token_requester_principal_type"],
-            "token_requester_principal_name": told["token_requester_principal_name"], "issue_timestamp": token.made_ms,
+            "principal_type": fields["principal_type"], "principal_name": fields["principal_name"],
+            "token_requester_principal_type": fields["token_requester_principal_type"],
+            "token_requester_principal_name": fields["token_requester_principal_name"], "issue_timestamp": token.made_ms,
             "expiry_timestamp": token.ends_ms, "max_timestamp": token.most_ms, "token_id": token.id,
-            "hmac": told["hmac"] if whole else b"",
+            "hmac": fields["hmac"] if whole else b"",
             "renewers": [{"principal_type": kind, "principal_name": name} for kind, name in map(_parts, token.renewers)],
         }  # fmt: skip
 

@@ -30,7 +30,7 @@ LINES = 200
 PERIOD_S = 10.0
 REPEATED_S = 60.0
 """Seconds for which an identical authentication or denial is not logged again."""
-REMEMBERED = 10_000
+MAX_RECENT_EVENTS = 10_000
 """The number of events remembered for deduplication. When it is exceeded, all are forgotten."""
 NAMES = 100
 """The maximum number of names per line. One request may create 2,000 topics."""
@@ -61,7 +61,7 @@ class Audit:
         self._until = 0.0
         self._counts: Counter[str] = Counter()
         """Lines of each kind in this period, also those that were left out."""
-        self._told: dict[tuple[str, ...], float] = {}
+        self._logged_at: dict[tuple[str, ...], float] = {}
         """When each authentication or denial was last logged."""
 
     def login(self, who: Actor, mechanism: str, refused: str = "") -> None:
@@ -77,7 +77,7 @@ class Audit:
 
         `refused` is the reason if the change failed.
         """
-        self._tell("changed", who, what, tuple(names), refused)
+        self._write_event("changed", who, what, tuple(names), refused)
 
     def tick(self) -> None:
         """Log how many lines were omitted in the period that has ended. Called about once a second."""
@@ -89,14 +89,14 @@ class Audit:
 
     def _once(self, event: str, who: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
         now, key = self._seconds(), (event, who.principal, who.host, what, refused, *names)
-        if now - self._told.get(key, -REPEATED_S) < REPEATED_S:
+        if now - self._logged_at.get(key, -REPEATED_S) < REPEATED_S:
             return
-        if len(self._told) >= REMEMBERED:
-            self._told.clear()
-        self._told[key] = now
-        self._tell(event, who, what, names, refused)
+        if len(self._logged_at) >= MAX_RECENT_EVENTS:
+            self._logged_at.clear()
+        self._logged_at[key] = now
+        self._write_event(event, who, what, names, refused)
 
-    def _tell(self, event: str, who: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
+    def _write_event(self, event: str, who: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
         self.tick()
         if not self._counts:
             self._until = self._seconds() + PERIOD_S

@@ -154,8 +154,8 @@ class Authenticator(ClusterListener):
 
     def begin(self, connection: KafkaConnection) -> AuthenticationSession | None:
         """Start authentication for a new connection; None if authentication is disabled."""
-        guarded = self._authorizer.enabled
-        return AuthenticationSession(connection, self, needed=guarded) if guarded or self._optional else None
+        required = self._authorizer.enabled
+        return AuthenticationSession(connection, self, needed=required) if required or self._optional else None
 
     def _bearers(self, fetches: JobRunner) -> Verifier | None:
         """Create the bearer token verifier; None without OAuth. :raises StartRefused: a setting is missing, or the keys
@@ -446,9 +446,9 @@ class AuthenticationSession:
     def admits(self, frame: memoryview) -> bool:
         """Return whether this frame may be processed normally. If not, it has been handled here."""
         if self._stage is AuthenticationStage.BARE:
-            self._answer(bytes(frame)).addCallbacks(self._say, self._say_nothing)
+            self._answer(bytes(frame)).addCallbacks(self._send_token, self._ignore_rejection)
             return False
-        if self._stage is AuthenticationStage.FAILED or not self._look_at_certificate():
+        if self._stage is AuthenticationStage.FAILED or not self._try_certificate():
             return False
         if self._connection.gate is None:
             return True
@@ -463,7 +463,7 @@ class AuthenticationSession:
         self._refuse(f"asks for {asked}, but {state}")
         return False
 
-    def _look_at_certificate(self) -> bool:
+    def _try_certificate(self) -> bool:
         """On the first frame, when the TLS handshake is complete, authenticate by client certificate if there is one.
         False if it is rejected.
         """
@@ -510,10 +510,10 @@ class AuthenticationSession:
             return answer(errors.SASL_AUTHENTICATION_FAILED, WRONG)
         return answer(0, None, reply.token, self._lasts_ms if reply.proved is not None else 0)
 
-    def _say(self, reply: Reply) -> None:
+    def _send_token(self, reply: Reply) -> None:
         self._connection.send_raw(reply.token)
 
-    def _say_nothing(self, failure: Failure) -> None:
+    def _ignore_rejection(self, failure: Failure) -> None:
         """Ignore the failure: the old protocol cannot report it, so the client only sees the connection close."""
         failure.trap(CredentialsRejected)
 
@@ -522,7 +522,7 @@ class AuthenticationSession:
     def _answer(self, token: bytes) -> Deferred[Reply]:
         """Compute the reply to a token. The connection's state is updated before the reply is sent."""
         assert self._exchange is not None
-        return self._alone(maybeDeferred(self._exchange.answer, token)).addCallbacks(self._judge, self._failed)
+        return self._alone(maybeDeferred(self._exchange.answer, token)).addCallbacks(self._complete, self._failed)
 
     def _alone(self, outcome: Deferred[Any]) -> Deferred[Any]:
         """Process no further frames until `outcome` fires."""
@@ -541,7 +541,7 @@ class AuthenticationSession:
             self._connection.pause_requests(_nothing)
         return outcome
 
-    def _judge(self, reply: Reply) -> Reply:
+    def _complete(self, reply: Reply) -> Reply:
         if reply.proved is not None:
             who = reply.proved.user, self._mechanism
             if self._first is not None and self._first[1] != CERTIFICATE and who != self._first:

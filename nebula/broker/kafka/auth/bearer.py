@@ -159,17 +159,17 @@ class Provider:
                 self._keys = parse(self._read())
             except (OSError, ValueError) as error:
                 raise StartRefused(f"NEB-1206 oauth_keys: cannot take the keys in {place}: {error}") from error
-        self._look()
+        self._reload_keys()
 
     def get(self, key_id: str) -> Key | None:
         """Return the key with this ID. If it is unknown or the keys are stale, refresh them for later authentications."""
         found = self._keys.get(key_id)
         age = self._seconds() - self._asked
         if age >= (AGAIN_S if found is None else RENEWED_S):
-            self._look()
+            self._reload_keys()
         return found
 
-    def _look(self) -> None:
+    def _reload_keys(self) -> None:
         self._asked = self._seconds()
 
         def read() -> Job[dict[str, Key]]:

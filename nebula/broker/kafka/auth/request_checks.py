@@ -157,10 +157,10 @@ class ShownRows(RequiredAcl):
         return seen
 
 
-def call_authorized(rights: tuple[RequiredAcl, ...], call: Callable[[Any], Any], asked: CheckedRequest) -> Any:
+def call_authorized(required: tuple[RequiredAcl, ...], call: Callable[[Any], Any], asked: CheckedRequest) -> Any:
     """Pass the authorized part of a request to `call`, and add errors for the rest to its response."""
     try:
-        finishes = [finish for right in rights if (finish := right.authorize(asked)) is not None]
+        finishes = [finish for acl in required if (finish := acl.authorize(asked)) is not None]
     except RequestRefused as refused:
         return _unless_silent(asked.body, refused.answer)
     outcome = call(asked.body)
@@ -293,5 +293,5 @@ FREE: tuple[RequiredAcl, ...] = ()
 """No ACL is required: for version negotiation and authentication."""
 ADMINISTER = (WholeRequest(ALTER, CLUSTER),)
 ADMINISTER_ROWS = (WholeRequest(ALTER, CLUSTER, refuse=IN_ROWS),)
-LOOK = (WholeRequest(DESCRIBE, CLUSTER),)
+DESCRIBE_CLUSTER = (WholeRequest(DESCRIBE, CLUSTER),)
 MEMBER = (WholeRequest(READ, GROUP, "group_id"),)

@@ -65,14 +65,14 @@ class ScramExchange:
         if len(token) > MAX_MESSAGE_BYTES:
             raise CredentialsRejected("its message is too long", self._user)
         step, self._begun = (self._finish if self._begun else self._begin), True
-        with self._judging():
+        with self._rejecting_errors():
             message = token.decode()
             if step == self._begin and message.endswith(BY_TOKEN):
                 return self._begin_by_token(message.removesuffix(BY_TOKEN))
             return step(message)
 
     @contextmanager
-    def _judging(self) -> Iterator[None]:
+    def _rejecting_errors(self) -> Iterator[None]:
         try:
             yield
         except (ScramException, ValueError) as wrong:
@@ -100,7 +100,7 @@ class ScramExchange:
 
         def found(made: SetCredential | None) -> Reply:
             self._of_token = made
-            with self._judging():
+            with self._rejecting_errors():
                 reply = self._begin(message)
             if self._user != token_id:
                 raise CredentialsRejected("it names two tokens", token_id)

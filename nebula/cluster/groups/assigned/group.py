@@ -190,7 +190,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         :raises GroupError: the heartbeat is refused.
         """
         known = self._joining(ask) if ask.epoch == JOINS else self._known(ask)
-        self._check_room(ask, known)
+        self._check_size(ask, known)
         member = known or self._add(ask)
         if member.member_id != ask.member_id:
             self._replace(member, ask.member_id)
@@ -247,7 +247,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
             raise GroupError(errors.FENCED_MEMBER_EPOCH, text)
         return member
 
-    def _check_room(self, ask: Ask, member: AnyMember | None) -> None:
+    def _check_size(self, ask: Ask, member: AnyMember | None) -> None:
         """:raises GroupError: the member says more of itself than the coordinator can keep."""
         if ask.nbytes > self.settings.member_bytes_max:
             raise GroupError(errors.INVALID_REQUEST, f"A subscription of {ask.nbytes} characters is too long.")
@@ -278,7 +278,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
     def _update(self, member: AnyMember, ask: Ask) -> bool:
         """Take over what the member says of itself. Returns whether any of it is new."""
         said, size, host = member.said, member.nbytes, member.client_host
-        ask.tell(member)
+        ask.apply_to(member)
         if said == member.said:
             return False
         self._grown(-size, host)
@@ -313,7 +313,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     def _go_on(self, now: float) -> None:
         """Begin a new epoch if anything has changed, and compute its assignment if it is time for that."""
-        self._look_at_topics()
+        self._check_topics()
         if self._changed:
             self._changed = False
             self.epoch += 1
@@ -331,7 +331,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         """The topics that assignments depend on."""
         return self.subscribed()
 
-    def _look_at_topics(self) -> None:
+    def _check_topics(self) -> None:
         """A new assignment is needed if topics that members need were created, deleted or got partitions."""
         version = self._coordinator.topics_version()
         if version != self._seen_version:

@@ -241,15 +241,15 @@ class MemberHeartbeat(ABC, Generic[AnyMember, AnyPlace]):
         """How many characters of it the coordinator has to keep."""
 
     @abstractmethod
-    def _tell_wants(self, member: AnyMember) -> None:
+    def _apply_subscription(self, member: AnyMember) -> None:
         """Write into a member's entry what is special to the kind of group."""
 
-    def tell(self, member: AnyMember) -> None:
+    def apply_to(self, member: AnyMember) -> None:
         """Write into a member's entry what it says of itself."""
         member.client_id, member.client_host = self.client_id, self.client_host
         member.rack = self.rack if self.rack is not None else member.rack
         member.rebalance_ms = self.rebalance_ms if self.rebalance_ms >= 0 else member.rebalance_ms
-        self._tell_wants(member)
+        self._apply_subscription(member)
 
 
 Ask = TypeVar("Ask", bound=MemberHeartbeat[Any, Any])

@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol
 
 from nebula.cluster.groups.group_error import GroupError, GroupReply
 
-LOOK_S = 1.0
+LIVENESS_CHECK_S = 1.0
 """Seconds between two looks at whether a member that waits for longer than its session is still there."""
 RANDOM = re.compile(r"(?<=-[0-9a-f]{6})[0-9a-f]{26}$")
 
@@ -122,7 +122,7 @@ class GroupMember:
 
     def look_at(self, now: float) -> float:
         """When it may be silent, and has to be looked at next."""
-        return self.expires_at if self.expires_at > now else now + LOOK_S
+        return self.expires_at if self.expires_at > now else now + LIVENESS_CHECK_S
 
     def answered(self, now: float) -> None:
         """Restart the session when a waiting member gets its response, if it is still connected."""

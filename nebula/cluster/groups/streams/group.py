@@ -285,9 +285,9 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
     def _needed(self) -> frozenset[str]:
         return self.topology.needed() if self.topology is not None else frozenset()
 
-    def _look_at_topics(self) -> None:
+    def _check_topics(self) -> None:
         seen = self._seen_version
-        super()._look_at_topics()
+        super()._check_topics()
         if seen != self._seen_version and self.topology is not None:
             try:
                 self.topics = check_topics(self.topology, self._count)
@@ -354,7 +354,9 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         elif kind == StreamsRecordKind.MEMBER_GOAL:
             self.restore_goal(detail, frozenset(_tasks(body, 0)))
         elif kind in STREAMS_KINDS.of_member:
-            self.restore_member(detail, _said(body) if kind == StreamsRecordKind.MEMBER else _reached(body), now)
+            self.restore_member(
+                detail, _member_fields(body) if kind == StreamsRecordKind.MEMBER else _reached(body), now
+            )
 
 
 # The coordinator's interface to a streams group: limits, and the computation of a task assignment.
@@ -431,7 +433,7 @@ def _dated(numbers: list[int], epochs: list[int] | None, epoch: int) -> Iterable
     return zip(numbers, epochs if epochs is not None else [epoch] * len(numbers), strict=True)
 
 
-def _said(body: Mapping[str, Any]) -> dict[str, Any]:
+def _member_fields(body: Mapping[str, Any]) -> dict[str, Any]:
     """A member's fields, by its record `MEMBER`."""
     endpoint = body["endpoint"]
     return {
@@ -562,7 +564,7 @@ class _Assignment:
             self._active.got(process.members[member_id])
         self._all.got(process.members[member_id])
 
-    def _has_room(self, member_id: str, quota: _Quota) -> bool:
+    def _has_capacity(self, member_id: str, quota: _Quota) -> bool:
         return self._process_of[member_id].members[member_id] < quota.each
 
     def _holder_of_copy(self, task: TaskId) -> str | None:
@@ -580,14 +582,14 @@ class _Assignment:
         left = []
         for task in sorted(tasks, key=lambda task: (task[1], task[0])):
             before = self._active_before.get(task)
-            if before is not None and self._has_room(before, self._active):
+            if before is not None and self._has_capacity(before, self._active):
                 self._give(before, task, TaskRole.ACTIVE)
             else:
                 left.append(task)
         fresh = []
         for task in left:
             holder = self._holder_of_copy(task)
-            if holder is not None and self._has_room(holder, self._active):
+            if holder is not None and self._has_capacity(holder, self._active):
                 self._give(holder, task, TaskRole.ACTIVE)
             else:
                 fresh.append(task)
@@ -601,9 +603,13 @@ class _Assignment:
         for task in sorted(tasks, key=lambda task: (task[1], task[0]), reverse=True):
             for number in range(copies):
                 before = self._active_before.get(task)
-                if before is None or task in self._process_of[before].tasks or not self._has_room(before, self._all):
+                if (
+                    before is None
+                    or task in self._process_of[before].tasks
+                    or not self._has_capacity(before, self._all)
+                ):
                     before = self._holder_of_copy(task)
-                if before is None or not self._has_room(before, self._all):
+                if before is None or not self._has_capacity(before, self._all):
                     left += [task] * (copies - number)
                     break
                 self._give(before, task, TaskRole.STANDBY)

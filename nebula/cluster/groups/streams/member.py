@@ -92,7 +92,7 @@ class StreamsHeartbeat(MemberHeartbeat[StreamsMember, StreamsTask]):
         tags = sum(len(key) + len(value) for key, value in self.tags or ())
         return tags + len(self.process_id or "") + (self.topology.nbytes if self.topology is not None else 0)
 
-    def _tell_wants(self, member: StreamsMember) -> None:
+    def _apply_subscription(self, member: StreamsMember) -> None:
         member.topology_epoch = self.topology.epoch if self.topology is not None else member.topology_epoch
         member.process_id = self.process_id if self.process_id is not None else member.process_id
         member.endpoint = self.endpoint if self.endpoint is not None else member.endpoint

@@ -307,8 +307,8 @@ def _enforce_copartitioning(topology: StreamsTopology, count: CountPartitions, c
             own = [name for name in names if name in internal]
             leading = given or fixed
             if len(set(leading.values())) > 1:
-                told = ", ".join(f"{name}={leading[name]}" for name in sorted(leading))
-                text = f"Following topics do not have the same number of partitions: [{{{told}}}]"
+                listing = ", ".join(f"{name}={leading[name]}" for name in sorted(leading))
+                text = f"Following topics do not have the same number of partitions: [{{{listing}}}]"
                 raise _TopologyProblem(StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, text)
             number = next(iter(leading.values()), 0) or max((counts[name] for name in own), default=0)
             for name in sorted(fixed):

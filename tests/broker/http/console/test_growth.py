@@ -136,7 +136,7 @@ class TurnTests(ConsoleCase):
             for number in range(first, last):
                 self.node.create(f"t{number}")
             self.node.step_on(2)
-            self.console._rounds.look_again()
+            self.console._rounds.invalidate()
             found.append(
                 [self.longest("topics", rows="5"), self.longest("topics", sort="-records"), self.longest("map")]
             )

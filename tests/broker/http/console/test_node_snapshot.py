@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.coordinators.lag import PartitionLag
 from nebula.broker.http.console.cluster_snapshot import NodeSnapshot, Rate
 from nebula.broker.http.console.group_reports import _newer, _partition
-from nebula.broker.http.console.merged_events import MergedEvents, lately
+from nebula.broker.http.console.merged_events import MergedEvents, recent_changes
 from nebula.broker.http.console.node_report import VersionedRows
 from nebula.broker.http.console.tables import BadRequest, patch, table
 
@@ -111,7 +111,7 @@ class MergedTests(SynchronousTestCase):
             self.event("n3", 2, 3.1, "gossip", type="dead", to="n1"),
             self.event("n2", 31, 60.0, "group", type="rebalanced", group="billing", cause="member m left"),
         ]
-        newest, lost = lately(events)
+        newest, lost = recent_changes(events)
         self.assertEqual(newest["text"], "billing rebalanced: member m left")
         self.assertEqual(lost["text"], "n1 lost, 8 partitions moved to n2, n3 in 24 ms")
         self.assertEqual((lost["ts"], lost["node"], lost["events"]), (1.0, "n1", 10))
@@ -124,7 +124,7 @@ class MergedTests(SynchronousTestCase):
             self.event("n1", 2, 95.0, "node", type="ready"),
             self.event("n1", 3, 50.0, type="elected", group="a-0", to="n1", **{"from": "n2"}),
         ]
-        told = [row["text"] for row in lately(events)]
+        told = [row["text"] for row in recent_changes(events)]
         moved = "1 partition moved from {} to {}".format
         self.assertEqual(told, ["n1 is ready", moved("n1", "n2"), moved("n2", "n1"), moved("n2", "n1")])
 
@@ -134,7 +134,7 @@ class MergedTests(SynchronousTestCase):
             self.event("n3", i, float(i), type="elected", group=f"a-{i}", to="n3", **{"from": "n1"})
             for i in range(1, 4)
         ]
-        self.assertEqual([row["text"] for row in lately(events)], ["3 partitions moved from n1 to n3"])
+        self.assertEqual([row["text"] for row in recent_changes(events)], ["3 partitions moved from n1 to n3"])
 
     def test_a_group_that_is_quicker_than_the_look_at_it(self) -> None:
         """Broken: the console says that a group has read further than the partition's end."""

@@ -53,7 +53,7 @@ class RoundTests(SynchronousTestCase):
         )  # fmt: skip
         self.addCleanup(rounds.stop)
         rounds.fresh()
-        rounds.look_again()
+        rounds.invalidate()
         page = rounds.fresh()
         asked[0].callback({"says": "before", "more": False})
         self.assertNoResult(page)

@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.console.console import timeline
-from nebula.broker.http.console.merged_events import lately
+from nebula.broker.http.console.merged_events import recent_changes
 from nebula.broker.http.console.tables import BadRequest
 
 
@@ -34,7 +34,7 @@ class TimelineTests(SynchronousTestCase):
     """Rows of "lately", opened."""
 
     def steps(self, events: list[dict[str, Any]]) -> list[str]:
-        row = lately(events)[0]
+        row = recent_changes(events)[0]
         answer = timeline(events, {"ts": [str(row["ts"])], "node": [row["node"]]})
         self.assertEqual(answer["text"], row["text"])
         self.assertEqual([step["ts"] for step in answer["steps"]], sorted(step["ts"] for step in answer["steps"]))
@@ -68,7 +68,7 @@ class TimelineTests(SynchronousTestCase):
     def test_who_was_lost(self) -> None:
         """Broken: a node whose links were cut is told to have lost all others, as if they had failed."""
         self.assertEqual(
-            [row["text"].partition(",")[0] for row in lately(FAILOVER)], ["n1 is killed.", "n1 lost"][::-1]
+            [row["text"].partition(",")[0] for row in recent_changes(FAILOVER)], ["n1 is killed.", "n1 lost"][::-1]
         )
 
     def test_a_rebalance(self) -> None:

@@ -105,10 +105,10 @@ class ReferencePage:
         parts += ["\n", *self._fields(ActionResponse), "\n## Types\n"]
         for each in (Event, EventGap, WatchedResponse):
             self._type(each)
-        told: dict[str, str] = {}
-        while left := self._types.keys() - told.keys():  # a type may name others
-            told |= {name: "".join(self._fields(self._types[name])) for name in left}
-        parts += [f"\n### {name}\n\n{_about(self._types[name])}\n\n{told[name]}" for name in sorted(told)]
+        sections: dict[str, str] = {}
+        while left := self._types.keys() - sections.keys():  # a type may name others
+            sections |= {name: "".join(self._fields(self._types[name])) for name in left}
+        parts += [f"\n### {name}\n\n{_about(self._types[name])}\n\n{sections[name]}" for name in sorted(sections)]
         return "".join([*parts, "\n", DECODERS])
 
     def _fields(self, of: type) -> Iterator[str]:

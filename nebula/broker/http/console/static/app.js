@@ -102,9 +102,9 @@ function Search({ box, nodes }) {
 /** @param {{cluster: any}} props */
 function Seen({ cluster }) {
   const up = cluster.nodes.filter((node) => node.state === "up").length;
-  const told = live.lost ? "disconnected" : live.held ? "paused" : "live";
+  const liveness = live.lost ? "disconnected" : live.held ? "paused" : "live";
   return html`<button class="bare seen" onClick=${() => hold()} aria-pressed=${live.held ? "true" : "false"} title="Space pauses and resumes updates"><i class=${`beat ${live.lost ? "off" : live.held ? "held" : "on"}`}></i>
-    <span>${told}</span><span class="long">from ${cluster.seen_from}: ${up} of ${cluster.nodes.length}${cluster.console?.user ? `, as ${cluster.console.user}` : ""}</span></button>`;
+    <span>${liveness}</span><span class="long">from ${cluster.seen_from}: ${up} of ${cluster.nodes.length}${cluster.console?.user ? `, as ${cluster.console.user}` : ""}</span></button>`;
 }
 
 /** Consoles of other nodes that this browser may reach: those on the same machine. @param {{cluster: any}} props */

@@ -16,20 +16,20 @@ const COUNT = "chaos.count";
 
 /** What the publisher counted last, and when. */
 function useCount() {
-  const [told, tell] = useState(null);
+  const [totals, setTotals] = useState(null);
   useEffect(() => {
     const stop = new AbortController();
     const path = api("/api/records", { topic: COUNT, from: -10, live: 1, limit: 10000 });
     const follow = async () => {
       while (!stop.signal.aborted) {
-        await lines(path, stop.signal, ({ record }) => record && tell((old) => (old && old.ts > record.ts ? old : { ts: record.ts, ...JSON.parse(record.value.text) }))).catch(() => {});
+        await lines(path, stop.signal, ({ record }) => record && setTotals((old) => (old && old.ts > record.ts ? old : { ts: record.ts, ...JSON.parse(record.value.text) }))).catch(() => {});
         await new Promise((done) => setTimeout(done, 1000));
       }
     };
     follow();
     return () => stop.abort();
   }, []);
-  return told;
+  return totals;
 }
 
 /** What can be done to a node, by its state. @type {Record<string, string[]>} */
@@ -38,13 +38,13 @@ const WORDS = { kill: "Kill", freeze: "Freeze", thaw: "Thaw", start: "Start", cu
 
 /** The counted records. @param {{at: number}} props */
 function Count({ at }) {
-  const told = useCount();
-  const late = told && at - told.ts > 4;
-  return html`<${Sheet} title="Twenty numbered records a second" more=${late ? `last update ${span(at - told.ts)} ago: nothing can be published` : "since the demo began"}><dl class="facts" aria-live="off">${told ? html`
-      <${Fact} name="Acknowledged" value=${count(told.acknowledged)} more="fsynced by a quorum" />
-      <${Fact} name="Lost" value=${count(told.lost)} bad=${told.lost > 0} more="acknowledged but missing" />
-      <${Fact} name="Duplicated" value=${count(told.doubled)} bad=${told.doubled > 0} more="stored more than once" />
-      <${Fact} name="Longest pause" value=${span(told.silence_ms / 1000)} more="between two recent acknowledgements" />` : html`<p class="soft">The count comes in a moment.</p>`}</dl></${Sheet}><div class="gap"></div>`;
+  const totals = useCount();
+  const late = totals && at - totals.ts > 4;
+  return html`<${Sheet} title="Twenty numbered records a second" more=${late ? `last update ${span(at - totals.ts)} ago: nothing can be published` : "since the demo began"}><dl class="facts" aria-live="off">${totals ? html`
+      <${Fact} name="Acknowledged" value=${count(totals.acknowledged)} more="fsynced by a quorum" />
+      <${Fact} name="Lost" value=${count(totals.lost)} bad=${totals.lost > 0} more="acknowledged but missing" />
+      <${Fact} name="Duplicated" value=${count(totals.doubled)} bad=${totals.doubled > 0} more="stored more than once" />
+      <${Fact} name="Longest pause" value=${span(totals.silence_ms / 1000)} more="between two recent acknowledgements" />` : html`<p class="soft">The count comes in a moment.</p>`}</dl></${Sheet}><div class="gap"></div>`;
 }
 
 /** The page. What comes and goes stands below the buttons, so that they stay under the pointer. @param {{cluster: any}} props */

@@ -23,13 +23,13 @@ const Reach = ({ of, end, start }) =>
 function Replica({ row, replica }) {
   const { node, heard, role, last } = replica;
   const end = Math.max(...row.replicas.map((one) => one.end ?? 0));
-  const told = heard ? replica : last || {};
+  const report = heard ? replica : last || {};
   return html`<li class=${`copy ${heard ? "" : "unheard"}`}><${Cell} node=${node} state=${heard ? "up" : "away"} />
     <div><p><b>${node}</b> ${heard ? (role === "leader" ? html`<b>leads</b>` : role === "follower" ? (replica.follows ? `follows ${replica.follows}` : "has no leader") : `is a ${role}`) : `unreachable for ${span(replica.age_s)}`}
         ${heard && html`<span class="soft"> term ${replica.term}</span>`}</p>
       ${heard && html`<${Reach} of=${replica.end} end=${end} start=${row.start} />`}
       <p class="soft">${heard ? `log end ${count(replica.end)}, committed ${count(replica.commit)}${replica.end < end ? `, ${count(end - replica.end)} behind` : ""}`
-        : last ? `last report: ${told.role} in term ${told.term}, log end ${count(told.end)}` : "no report so far"}</p></div></li>`;
+        : last ? `last report: ${report.role} in term ${report.term}, log end ${count(report.end)}` : "no report so far"}</p></div></li>`;
 }
 
 /** One partition, as each of its replicas tells. @param {{name: string}} props */

@@ -7,7 +7,7 @@ import { get, live } from "./store.js";
 import { LETTERS, Sign, Wrong } from "./ui.js";
 
 const WINDOW_S = 600;
-const LONGEST_S = 3600;
+const MAX_REWIND_S = 3600;
 
 /** @param {string} text @param {number} at @param {string} letter */
 const put = (text, at, letter) => text.slice(0, at) + letter + text.slice(at + 1);
@@ -58,9 +58,9 @@ export function useRewind() {
   const [past, setPast] = useState(null);
   const [error, setError] = useState(null);
   const [plays, setPlays] = useState(false);
-  const [known, setKnown] = useState(LONGEST_S);
+  const [known, setKnown] = useState(MAX_REWIND_S);
   useEffect(() => {
-    const begin = ({ kept_from: kept }) => kept && setKnown(Math.min(LONGEST_S, Math.max(60, Math.ceil(Date.now() / 1000 - kept))));
+    const begin = ({ kept_from: kept }) => kept && setKnown(Math.min(MAX_REWIND_S, Math.max(60, Math.ceil(Date.now() / 1000 - kept))));
     get("/api/history?seconds=1").then(begin, () => {});
   }, []);
   const asked = useRef(0);
@@ -81,7 +81,7 @@ export function useRewind() {
 }
 
 /** @param {any} event */
-const told = (event) => (event.type === "leaderless" ? `${event.group} has no leader` : `${event.to} leads ${event.group}, term ${event.term}`);
+const describe = (event) => (event.type === "leaderless" ? `${event.group} has no leader` : `${event.to} leads ${event.group}, term ${event.term}`);
 
 /** The controls below the map. @param {{rewind: ReturnType<typeof useRewind>}} props */
 export function Rewind({ rewind }) {
@@ -101,6 +101,6 @@ export function Rewind({ rewind }) {
       <button type="button" onClick=${() => (setAt(null), setPlays(false))}>Now</button>`}</div>
     ${error && at != null && html`<${Wrong} error=${error} />`}
     ${at != null && past && html`<ol class="events">${events.filter((event) => event.ts <= at).slice(-4).reverse().map((event) =>
-      html`<li><time>${clock(event.ts)}</time><${Sign} is=${event.type === "leaderless" ? "warn" : "note"} word="" /><p>${told(event)}</p></li>`)}</ol>`}
+      html`<li><time>${clock(event.ts)}</time><${Sign} is=${event.type === "leaderless" ? "warn" : "note"} word="" /><p>${describe(event)}</p></li>`)}</ol>`}
     ${gaps.map((gap) => html`<p class="note warn">${gap.node} has no history from ${clock(gap.from)} to ${clock(gap.until)}, so its events are missing.</p>`)}`;
 }

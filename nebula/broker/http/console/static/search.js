@@ -12,7 +12,7 @@ import { live } from "./store.js";
  * @typedef {{records: number, bytes: number, of_records: number, found: number, done: boolean, why: string | null}} Searched
  */
 
-const MOST = 1000;
+const MAX_FOUND = 1000;
 const FILTER = ["key", "value", "header", "from", "to", "partition", "offset", "order", "limit", "live", "uncommitted"];
 
 /** The part of the address that is the filter. @param {Record<string, string>} query */
@@ -54,7 +54,7 @@ export function useSearch(topic, filter) {
       if (!fresh || live.held || (halt.current !== stop && halt.current)) return;
       fresh = false;
       if (filter.order !== "oldest") kept.found.sort(newest);
-      if (kept.found.length > MOST) kept.found.length = MOST;
+      if (kept.found.length > MAX_FOUND) kept.found.length = MAX_FOUND;
       see({ found: [...kept.found], searched: kept.searched, busy, error });
     };
     const timer = setInterval(show, 200);

@@ -4,8 +4,8 @@
 import { useEffect, useReducer } from "./vendor/preact.js";
 
 /**
- * @typedef {{code?: string, text: string, todo?: string}} Trouble
- * @typedef {{value: any, shown: any, error: Trouble | null, users: number, whole: boolean}} Answer
+ * @typedef {{code?: string, text: string, todo?: string}} ApiError
+ * @typedef {{value: any, shown: any, error: ApiError | null, users: number, whole: boolean}} Answer
  * @typedef {{id: number, ts: number, node: string, kind: string, group: string | null, type: string, from: string | null,
  *   to: string | null, term: number | null, offset: number | null, cause: string | null}} Happening
  */
@@ -14,7 +14,7 @@ const SILENT_MS = 4000;
 /** A connection that broke has so long to come back. */
 const BROKEN_MS = 1000;
 /** Whoever does not want to log in is not asked again and again. */
-const LOG_IN = "NEB-2404";
+const CREDENTIALS_REQUIRED = "NEB-2404";
 /** The user may not see this. */
 export const DENIED = "NEB-2401";
 const MAX_EVENTS = 2000;
@@ -122,7 +122,7 @@ async function refused() {
   const wrong = await get(path).then(() => null, (error) => error);
   if (answer) answer.error = wrong;
   tell();
-  if (wrong?.code !== LOG_IN) setTimeout(follow, 1000);
+  if (wrong?.code !== CREDENTIALS_REQUIRED) setTimeout(follow, 1000);
 }
 
 /** Hold the picture, or let it run on. @param {boolean} [held] */
@@ -142,7 +142,7 @@ export function useNews() {
   }, []);
 }
 
-/** The newest answer of a path; `value` is undefined until it came. @param {string | null} path @returns {{value?: any, error?: Trouble | null}} */
+/** The newest answer of a path; `value` is undefined until it came. @param {string | null} path @returns {{value?: any, error?: ApiError | null}} */
 export function useWatch(path) {
   useNews();
   useEffect(() => {

@@ -8,7 +8,7 @@ import { Resend, holdsDeadLetters } from "./queues.js";
 import { Records } from "./records.js";
 import { ask, to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
-import { Ask, Command, List, State, Table, Tabs, Troubles, Who, Window, Wrong, NoRight, lazy } from "./ui.js";
+import { Ask, Command, List, State, Table, Tabs, HealthProblems, Who, Window, Wrong, NoRight, lazy } from "./ui.js";
 
 const Publish = lazy(() => import("./publish.js").then((module) => module.Publish));
 
@@ -109,7 +109,7 @@ function Topic({ name, tab, cluster }) {
   const count_ = topic.partitions.length;
   return html`<div class="title"><h1>${name}</h1><small>${plural(count_, "partition")} on ${plural(topic.replicas, "node")}, ${sum("records") === 1 ? "1 record" : `${short(sum("records"))} records`}, ${bytes(sum("bytes"))}, ${short(sum("published_per_s"))} published/s</small>
       ${topic.state !== "ok" && html`<${State} is=${topic.state} />`}<span class="row" style="margin-left:auto">${publishes && html`<button type="button" class="main" onClick=${() => (setLike(null), setOpen("publish"))}>Publish</button>`}${writes && holdsDeadLetters(name) && html`<button type="button" onClick=${() => setOpen("resend")}>Send back…</button>`}<button type="button" onClick=${() => setOpen("copy")}>Copy as…</button></span></div>
-    ${cluster.troubles && html`<${Troubles} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
+    ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
     <${Tabs} label=${name} at=${tab} tabs=${TABS.map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
     ${tab === "partitions" ? html`<${Partitions} topic=${topic} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
       : html`<${Records} key=${name} topic=${name} partitions=${count_} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} resend=${writes ? () => setOpen("resend") : undefined} />`}

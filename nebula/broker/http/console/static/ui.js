@@ -132,7 +132,7 @@ export function Copy({ text, children }) {
 /** A command for the terminal. @param {{text: string}} props */
 export const Command = ({ text }) => html`<div class="command"><code tabindex="0">${text}</code><${Copy} text=${text} /></div>`;
 
-/** What went wrong, and what to do. @param {{error: import("./store.js").Trouble}} props */
+/** What went wrong, and what to do. @param {{error: import("./store.js").ApiError}} props */
 export const Wrong = ({ error }) =>
   html`<p class="note bad" role="alert"><b>${error.text}</b> ${error.todo || ""} ${error.code ? html`<span class="soft">${error.code}</span>` : ""}</p>`;
 
@@ -147,7 +147,7 @@ export const lazy = (load) => (props) => {
 export const worded = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
 /** What somebody has to see to. @param {{rows: any[]}} props */
-export function Troubles({ rows }) {
+export function HealthProblems({ rows }) {
   const [all, setAll] = useState(false);
   if (!rows.length) return "";
   return html`<ul class="troubles" aria-label="Health problems">${rows.slice(0, all ? undefined : 4).map((row) => html`<li class=${`note ${row.status}`}><${Sign} is=${row.status} /> <b>${row.text}</b> ${worded(row.todo)}</li>`)}
