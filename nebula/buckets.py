@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import timedelta
 from importlib.util import find_spec
-from typing import Any, NamedTuple, Protocol
+from typing import IO, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
 from nebula.errors.extras import install_hint
@@ -26,6 +26,10 @@ from nebula.text_files import UnclearText, decoded
 SCHEME = "s3://"
 TIMEOUT_S = 30.0
 """Maximum duration of one request, including its body."""
+RETRY_S = 60.0
+"""A failed request is not repeated later than this after its first attempt."""
+PART_BYTES = 16 << 20
+"""Size of the parts of `S3Bucket.upload`. S3 allows 10,000 parts, so a file may have 156 GiB."""
 MAX_KEYS_FILE_BYTES = 64 * 1024
 """Session tokens, the longest values, have a few kilobytes."""
 VARIABLES = {
@@ -259,13 +263,18 @@ class S3Bucket:
             "token": keys.session_token or None,
             "expires_at": None,
         }
+        retry: Any = {
+            "max_retries": self._retries,
+            "retry_timeout": timedelta(seconds=RETRY_S),
+            "backoff": {"init_backoff": timedelta(seconds=0.3), "max_backoff": timedelta(seconds=4)},
+        }
         try:
             self._store = S3Store(
                 self._bucket,
                 prefix=self._prefix or None,
                 config=config,
                 client_options=options,
-                retry_config={"max_retries": self._retries, "backoff": {"max_backoff": timedelta(seconds=5)}},
+                retry_config=retry,
                 # Unlike keys in `config`, a provider is not combined with a session token from the environment.
                 credential_provider=(lambda: credentials) if keys.access_key_id else None,
             )
@@ -315,6 +324,19 @@ class S3Bucket:
         with self._request("write", name) as store:
             store.put(name, data, use_multipart=False)
 
+    def exists(self, name: str) -> bool:
+        try:
+            with self._request("read", name) as store:
+                store.get(name)  # The body is not read. A HEAD request would not report a missing bucket.
+        except ObjectMissing:
+            return False
+        return True
+
+    def upload(self, name: str, file: IO[bytes]) -> None:
+        """Like `put`, for a file that may be larger than memory."""
+        with self._request("write", name) as store:
+            store.put(name, file, chunk_size=PART_BYTES, max_concurrency=2)
+
     def delete(self, names: Sequence[str]) -> None:
         if not names:
             return
@@ -345,7 +367,7 @@ def open_bucket(
     environ: Mapping[str, str] | None = None,
     retries: int = 0,
     timeout_s: float = TIMEOUT_S,
-) -> ObjectStore:
+) -> S3Bucket:
     """The objects below `s3://BUCKET/PREFIX`. The URL and the keys are validated without any request.
 
     :param keys_file: a file of `VARIABLES`. It is read before each request; while it is invalid, the last valid keys stay in use.

@@ -11,7 +11,7 @@ Whatever was interrupted is repeated: chunks that are whole stay, and a catalog 
 ends of the partitions, and none is restored beyond them.
 
 - `catalog`: the catalog and its form as JSON.
-- `places`: where a backup is kept: a directory, or one tar file.
+- `places`: where a backup is kept: a directory, a bucket, or one tar file.
 - `cluster_access`: the calls that a client is asked for.
 - `making`, `restoring`: both ways.
 - `state_writer`: writes configs, positions of groups, users, ACLs and quotas into a cluster.

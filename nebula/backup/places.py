@@ -1,16 +1,22 @@
-"""Where a backup is kept: a directory, or one tar file to which each later backup is added."""
+"""Where a backup is kept: a directory, a bucket, or one tar file to which each later backup is added."""
 
 from __future__ import annotations
 
 import errno
 import io
 import os
+import secrets
+import socket
 import tarfile
+import threading
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from itertools import groupby, islice
 from typing import Protocol
 
 from nebula.backup.catalog import BackupFailed
+from nebula.buckets import ObjectMissing, ObjectStore, StoreError
 from nebula.platforms import changing_directory, try_lock
 
 PART = ".part"
@@ -22,6 +28,17 @@ LOCK = "lock" + PART
 NO_LOCKS = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP)
 """The errors of file systems that do not support locks."""
 BLOCK = tarfile.BLOCKSIZE
+IN_BUCKET = "backup/"
+"""The folder of a backup below a bucket's URL. A cluster's tier may use the same URL."""
+LEASES = IN_BUCKET + "locks/"
+DELETED_AT_ONCE = 1000
+"""The most objects that S3 deletes in one request."""
+RENEW_S = 10.0
+"""Interval at which a command renews its lease."""
+TRUSTED_S = 90.0
+"""A command starts no write if its last renewal began longer ago than this."""
+EXPIRY_S = 300.0
+"""Age at which other commands ignore a lease. It exceeds `TRUSTED_S` by more than the longest request, including retries."""
 
 
 class Place(Protocol):
@@ -196,6 +213,126 @@ class BackupFile:
 
 def _padded(size: int) -> int:
     return -(-size // BLOCK) * BLOCK
+
+
+@contextmanager
+def store_errors(url: str | None = None) -> Iterator[None]:
+    """Make a missing object look like a missing file. Any other failure ends the command, because it says nothing about the backup."""
+    try:
+        yield
+    except ObjectMissing as missing:
+        raise FileNotFoundError(errno.ENOENT, "the object does not exist", url) from missing
+    except StoreError as error:
+        raise BackupFailed(f"{error}. Check the URL, the keys and the store, then run the command again") from error
+
+
+class BucketLease:
+    """Mutual exclusion between commands that write to one bucket, without conditional writes.
+
+    A command writes an object with a unique name, and then lists the folder. Listings show every completed write, so of two
+    commands at least one sees the other, and withdraws. The lease of a killed command expires. Its age is measured by the
+    store's clock alone.
+    """
+
+    def __init__(self, store: ObjectStore) -> None:
+        self._store = store
+        host = "".join(each for each in socket.gethostname() if each.isascii() and (each.isalnum() or each in ".-"))
+        self._name = f"{LEASES}{host}-{os.getpid()}-{secrets.token_hex(8)}"
+        self._renewed = (0.0, 0.0)
+        """The start of the last successful renewal, by both clocks: the monotonic one stops while the machine sleeps."""
+        self._released = threading.Event()
+
+    @contextmanager
+    def held(self) -> Iterator[None]:
+        """:raises BackupFailed: another command holds a lease, or the store fails."""
+        with store_errors():
+            self._renew()
+        renewing = threading.Thread(target=self._keep_renewing, name="backup lease", daemon=True)
+        renewing.start()
+        try:
+            with store_errors():
+                self._exclude_others()
+            yield
+        finally:
+            self._released.set()
+            renewing.join()
+            with suppress(StoreError):  # then it expires
+                self._store.delete([self._name])
+
+    def _exclude_others(self) -> None:
+        written_ms = {each.name: each.modified_ms for each in self._store.list(LEASES)}
+        now_ms = written_ms.pop(self._name, None)
+        if now_ms is None:
+            raise BackupFailed(f"{self._store.url} does not list an object that was just written. Use another store")
+        for name, modified_ms in written_ms.items():
+            if (left_s := EXPIRY_S - (now_ms - modified_ms) / 1000) > 0:
+                raise BackupFailed(
+                    f"another `nebula backup create` is writing to {self._store.url}. Wait until it has ended. If it was "
+                    f"killed, wait {left_s:.0f} s or delete {self._store.url}/{name}"
+                )
+        self._store.delete(list(written_ms))
+
+    def _renew(self) -> None:
+        began = (time.monotonic(), time.time())
+        self._store.put(self._name, b"")
+        self._renewed = began
+
+    def _keep_renewing(self) -> None:
+        # A lease that has lapsed is not renewed: another command may have come and gone meanwhile.
+        while not self._released.wait(RENEW_S) and self.is_valid():
+            with suppress(StoreError):
+                self._renew()
+
+    def is_valid(self) -> bool:
+        return max(time.monotonic() - self._renewed[0], time.time() - self._renewed[1]) < TRUSTED_S
+
+
+class BackupBucket:
+    """A backup in the folder `IN_BUCKET` of an object store."""
+
+    def __init__(self, store: ObjectStore) -> None:
+        self.path = store.url
+        self.store = store
+        self._lease: BucketLease | None = None
+
+    @contextmanager
+    def alone(self) -> Iterator[None]:
+        lease = BucketLease(self.store)
+        with lease.held():
+            self._lease = lease
+            try:
+                yield
+            finally:
+                self._lease = None
+
+    def _check_lease(self) -> None:
+        if self._lease is not None and not self._lease.is_valid():
+            raise BackupFailed(f"the lock on {self.path} could not be renewed in time. Run the command again to resume")
+
+    def names(self) -> list[str]:
+        with store_errors():
+            return [
+                each.name.removeprefix(IN_BUCKET) for folder in FOLDERS for each in self.store.list(IN_BUCKET + folder)
+            ]
+
+    def read(self, name: str) -> bytes:
+        with store_errors(f"{self.path}/{IN_BUCKET}{name}"):
+            return bytes(self.store.get(IN_BUCKET + name))
+
+    def write(self, name: str, data: bytes) -> None:
+        self._check_lease()
+        with store_errors():
+            self.store.put(IN_BUCKET + name, data)
+
+    def remove(self, names: Iterable[str]) -> int:
+        """Remove files in the given order, so that no catalog outlasts its chunks."""
+        gone = [IN_BUCKET + name for name in names]
+        for _folder, group in groupby(gone, lambda name: name.split("/")[1]):
+            while some := list(islice(group, DELETED_AT_ONCE)):
+                self._check_lease()
+                with store_errors():
+                    self.store.delete(some)
+        return len(gone)
 
 
 def place_at(path: str) -> Place:

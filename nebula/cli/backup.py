@@ -7,11 +7,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.cli import names
+from nebula.cli.bucket_access import bucket_at, bucket_options, is_url
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import counted, output_option, progress, show
 
 if TYPE_CHECKING:
+    from nebula.backup.places import Place
     from nebula.backup.restoring import TopicToRestore
 
 AT = "nebula.cli.backup:"
@@ -27,7 +29,17 @@ KEPT = 10
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases={"make": "create", "ls": "list", "verify": "check"})
 def backup() -> None:
-    """Copy a running cluster into a directory or a .tar file: records, groups, configs, users, rights. And put it back."""
+    """Copy a running cluster into a directory, a .tar file or a bucket: records, groups, configs, users, rights. And put it back."""
+
+
+def _open(place: str, keys_file: str | None, use_role: bool) -> Place:
+    from nebula.backup.places import BackupBucket, place_at
+
+    if is_url(place):
+        return BackupBucket(bucket_at(place, keys_file, use_role))
+    if keys_file or use_role:
+        raise click.UsageError(f"{place} is not a bucket. Write s3://BUCKET/PREFIX, or remove the --s3 options")
+    return place_at(place)
 
 
 @click.command()
@@ -41,11 +53,18 @@ def backup() -> None:
     help="Only this topic, and the groups' offsets in it.",
 )
 @click.option(
-    "--keep", type=click.IntRange(1), default=KEPT, show_default=True, help="How many moments stay in a directory."
+    "--keep",
+    type=click.IntRange(1),
+    default=KEPT,
+    show_default=True,
+    help="How many moments stay in a directory or bucket.",
 )
+@bucket_options
 @brokers_option
-def create(place: str, topics: tuple[str, ...], keep: int, brokers: Any) -> None:
-    """Copy the cluster to PLACE: a directory, or a file whose name ends with .tar.
+def create(
+    place: str, topics: tuple[str, ...], keep: int, s3_keys_file: str | None, s3_role: bool, brokers: Any
+) -> None:
+    """Copy the cluster to PLACE: a directory, a file whose name ends with .tar, or s3://BUCKET/PREFIX.
 
     Records are published and read meanwhile. If PLACE has an earlier backup, only what is new is copied. If it is
     interrupted, run it again. Partitions and groups that cannot be read are named and stay as the previous backup has them;
@@ -55,9 +74,8 @@ def create(place: str, topics: tuple[str, ...], keep: int, brokers: Any) -> None
     from nebula.backup.checking import listed
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.making import BackupWriter, thin_out
-    from nebula.backup.places import place_at
 
-    where = place_at(place)
+    where = _open(place, s3_keys_file, s3_role)
     with connect(brokers) as client, where.alone():
         making = BackupWriter(ClusterAccess(client), where)
         making.read_metadata(topics or None)
@@ -77,13 +95,14 @@ def create(place: str, topics: tuple[str, ...], keep: int, brokers: Any) -> None
 
 @click.command("list")
 @click.argument("place", type=click.Path())
+@bucket_options
 @output_option
-def list_(place: str, output: str) -> int:
+def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> int:
     """List the moments to which PLACE can take a cluster back."""
     from nebula.backup.making import moments, readable
-    from nebula.backup.places import place_at
 
-    where, unreadable = place_at(place), list[str]()
+    where = _open(place, s3_keys_file, s3_role)
+    unreadable: list[str] = []
     rows = [
         {
             "moment": each.made, "topics": len(each.topics), "records": each.records, "groups": len(each.groups),
@@ -120,9 +139,17 @@ def list_(place: str, output: str) -> int:
     is_flag=True,
     help="Copy only records, and keep the topics closed to producers. The next restore adds what is new.",
 )
+@bucket_options
 @brokers_option
 def restore(
-    place: str, topics: tuple[str, ...], moment: str | None, configs: tuple[str, ...], keep_closed: bool, brokers: Any
+    place: str,
+    topics: tuple[str, ...],
+    moment: str | None,
+    configs: tuple[str, ...],
+    keep_closed: bool,
+    s3_keys_file: str | None,
+    s3_role: bool,
+    brokers: Any,
 ) -> None:
     """Put the backup in PLACE back into a running cluster, which must not have these topics.
 
@@ -134,10 +161,9 @@ def restore(
     from nebula.backup.checking import listed
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.making import chosen
-    from nebula.backup.places import place_at
     from nebula.backup.restoring import Restorer
 
-    where = place_at(place)
+    where = _open(place, s3_keys_file, s3_role)
     catalog = chosen(where, moment)
     wishes = _wishes(topics, list(catalog.topics))
     with connect(brokers) as client:
@@ -182,11 +208,11 @@ def parse_configs(given: tuple[str, ...]) -> dict[str, str]:
 
 @click.command()
 @click.argument("place", type=click.Path())
-def check(place: str) -> None:
+@bucket_options
+def check(place: str, s3_keys_file: str | None, s3_role: bool) -> None:
     """Read all of PLACE. Ends with code 1 and names the file if one is damaged or missing."""
     from nebula.backup.checking import checked
-    from nebula.backup.places import place_at
 
-    where = place_at(place)
+    where = _open(place, s3_keys_file, s3_role)
     with progress("checking", len(where.names()), "files") as on_progress:
         click.echo(f"{checked(where, on_progress):,} batches in good order", err=True)

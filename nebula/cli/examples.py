@@ -56,7 +56,11 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "txn list": ("nebula txn list", "nebula txn list -o json"),
     "txn abort": ("nebula txn abort billing-1", "nebula txn abort billing-1 --yes"),
     "backup": ("nebula backup create ./kept", "nebula backup restore ./kept"),
-    "backup create": ("nebula backup create ./kept", "nebula backup create orders.tar -t orders"),
+    "backup create": (
+        "nebula backup create ./kept",
+        "nebula backup create orders.tar -t orders",
+        "nebula backup create s3://events/prod --s3-keys-file s3.env",
+    ),
     "backup list": ("nebula backup list ./kept",),
     "backup restore": (
         "nebula backup restore ./kept -b 10.0.0.9:7001",

@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import re
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from nebula.cli.bucket_access import bucket_at, bucket_options, is_url
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.output import cell, counted, printable
 from nebula.cli.records import parse_start
@@ -19,6 +21,7 @@ from nebula.tables import FORMATS, need
 from nebula.text_files import UnclearText, decoded
 
 if TYPE_CHECKING:
+    from nebula.buckets import S3Bucket
     from nebula.client import NebulaClient
 
 ENDINGS = {
@@ -43,7 +46,8 @@ ROWS = 100_000
 @click.option("-u", "--until", default="latest", help="Where they end, in these forms too.")
 @click.option(
     "-o", "--output", default="table", show_default=True, metavar="FORM|FILE",
-    help="table, json, csv, ndjson, parquet or arrow on standard output; or a file that ends with .parquet, .csv, .ndjson or .arrow.",
+    help="table, json, csv, ndjson, parquet or arrow on standard output; or a file or s3:// URL "
+    "that ends with .parquet, .csv, .ndjson or .arrow.",
 )  # fmt: skip
 @click.option(
     "--type",
@@ -68,6 +72,7 @@ ROWS = 100_000
     help="In CSV, put ' before text that a spreadsheet would run as a formula. Turn it off for programs.",
 )  # fmt: skip
 @click.option("--yes", is_flag=True, help="Write over a file that is there.")
+@bucket_options
 @brokers_option
 def sql(
     query: str,
@@ -80,6 +85,8 @@ def sql(
     thorough: bool,
     escape_formulas: bool,
     yes: bool,
+    s3_keys_file: str | None,
+    s3_role: bool,
     brokers: Any,
 ) -> None:
     """Answer QUERY (-: standard input), in the SQL of DuckDB. Each topic is a table; a name with a dot or dash stands in double quotes.
@@ -94,7 +101,8 @@ def sql(
     path = None if form == output else output
     if path is None and form in ("arrow", "parquet") and sys.stdout.isatty():
         raise click.UsageError(f"{form} is not for a terminal: name a file, as in -o found.{form}")
-    if path is not None and os.path.exists(path) and not yes:
+    bucket = _bucket_for(path, s3_keys_file, s3_role)
+    if path is not None and not yes and _exists(path, bucket):
         raise click.ClickException(f"{path} is there already; add --yes to write over it")
     if not all("=" in each for each in types):
         raise click.UsageError("--type takes FIELD=TYPE, such as at=timestamp")
@@ -107,13 +115,44 @@ def sql(
     if re.search("[\udc80-\udcff\0]", text):
         raise click.UsageError("the query is not UTF-8 text")
     with connect(brokers) as client:
-        question = SqlQuery(client, text, form, path, escape_formulas)
+        question = SqlQuery(client, text, form, path, escape_formulas, bucket)
         try:
             question.answer(**how, thorough=thorough)
         except RecordSchemaMismatch:  # perhaps only the sample was too small
             if thorough or question.printed:
                 raise
             question.answer(**how, thorough=True)
+
+
+def _bucket_for(path: str | None, keys_file: str | None, use_role: bool) -> S3Bucket | None:
+    """The folder of an output that is a URL. None for other outputs."""
+    if path is None or not is_url(path):
+        if keys_file or use_role:
+            raise click.UsageError(
+                "The output is not in a bucket. Write -o s3://BUCKET/NAME, or remove the --s3 options"
+            )
+        return None
+    bucket_at(path, keys_file, use_role)  # validates the object's name too
+    if path.count("/") < 3:
+        raise click.UsageError(f"{path} names no object. Write -o s3://BUCKET/NAME")
+    return bucket_at(path.rpartition("/")[0], keys_file, use_role)
+
+
+def _exists(path: str, bucket: S3Bucket | None) -> bool:
+    if bucket is None:
+        return os.path.exists(path)
+    with _store_errors():
+        return bucket.exists(path.rpartition("/")[2])
+
+
+@contextmanager
+def _store_errors() -> Iterator[None]:
+    from nebula.buckets import StoreError
+
+    try:
+        yield
+    except StoreError as error:
+        raise click.ClickException(f"{error}. Check the URL, the keys and the store") from error
 
 
 def _read_query() -> str:
@@ -127,12 +166,20 @@ class SqlQuery:
     """One query, and where its result goes."""
 
     def __init__(
-        self, client: NebulaClient, text: str, form: str, path: str | None, escape_formulas: bool = True
+        self,
+        client: NebulaClient,
+        text: str,
+        form: str,
+        path: str | None,
+        escape_formulas: bool = True,
+        bucket: S3Bucket | None = None,
     ) -> None:
         self._client = client
         self._text = text
         self._form = form
         self._path = path
+        self._bucket = bucket
+        """The folder of `path`, if that is a URL."""
         self._escape_formulas = escape_formulas
         self._notices: set[str] = set()
         self.printed = False
@@ -230,6 +277,17 @@ class SqlQuery:
 
         if self._path is None:
             yield printing
+            return
+        if self._bucket is not None:
+            with tempfile.NamedTemporaryFile(prefix="nebula-sql-") as spool:
+                try:
+                    yield spool.write
+                    spool.seek(0)
+                except OSError as error:
+                    error.filename = spool.name if error.errno else None
+                    raise
+                with _store_errors():
+                    self._bucket.upload(self._path.rpartition("/")[2], spool.file)
             return
         part = f"{self._path}.{os.getpid()}.part"
         try:
