@@ -48,7 +48,7 @@ class Api(Resource):
             return {
                 "error": {
                     "code": "NEB-2401",
-                    "text": "alice has no right to see the cluster. Ask for it.",
+                    "text": "alice is not authorized to describe the cluster. Ask an administrator.",
                     "todo": None,
                 }
             }

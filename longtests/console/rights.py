@@ -13,7 +13,7 @@ RULES = [
     ("intern", False, "all", "topic", "payments", False, False), ("shop", True, "all", "topic", "shop.", True, True),
     ("warehouse", True, "write", "topic", "stock-levels", False, True), ("old-import", True, "write", "topic", NASTY, False, False),
 ]  # fmt: skip
-DEEDS = {"all": "do everything with"}
+DEEDS = {"all": "perform any operation on"}
 USERS: list[Answer] = [
     {"user": "admin", "password": True, "super": True, "rights": 0, "quotas": {}},
     {"user": "billing", "password": True, "super": False, "rights": 2, "quotas": {"consumer_byte_rate": 5_000_000.0}},

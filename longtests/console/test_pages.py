@@ -159,7 +159,7 @@ class PageTests(BrowserTestCase):
     def test_who_may_not_see_the_cluster(self) -> None:
         """Broken: a user who may read a topic sees nothing of it in the console."""
         looked = self.look("alice", "#/nodes/n3")
-        self.see(looked, "alice has no right to see the cluster")
+        self.see(looked, "alice is not authorized to describe the cluster")
         looked.page.get_by_role("link", name="orders").first.click()
         self.see(looked, "k38600")
         self.assertEqual(looked.page.locator("nav.pages a").all_inner_texts(), ["Topics", "Groups", "Schemas"])

@@ -116,7 +116,8 @@ class NodeTests(RunbookCase):
         drain, remove = steps("scaling.md", "Decommission a node")
         self.terminal.play(drain)
         self.assert_doctor(
-            HEALTHY, "n4: is drained. Stop and remove it, or put it back with `nebula members undrain n4`."
+            HEALTHY,
+            "n4: is drained. Stop and remove the node, or return it to service with `nebula members undrain n4`.",
         )
         self.assertIn("the cluster is balanced", nebula("members", "balance", "--yes", "-b", self.bootstrap).err)
         self.assertNotIn(4, {node for nodes in self.replicas() for node in nodes})
@@ -158,8 +159,8 @@ class NodeTests(RunbookCase):
         cluster.restart(lost)
         eventually("readiness", lambda: urllib.request.urlopen(f"http://127.0.0.1:{cluster.port(lost) + 3000}/readyz"))
         self.assert_doctor(
-            f"Every copy of scratch-0 is lost: {lost} has a new disk.", "Do: ...: nebula topic recreate scratch-0 --yes", "partitions: ...",
-            "Details: ...",
+            f"Every replica of scratch-0 is lost: {lost} has a new disk.", "Do: ...: nebula topic recreate scratch-0 --yes",
+            "partitions: ...", "Details: ...",
         )  # fmt: skip
         with self.client() as client:
             refused = self.assertRaises(ClientError, client.order, 1, "recreate", "scratch-1")
@@ -249,7 +250,7 @@ class RotationTests(RunbookCase):
                 ),
             )
             if step == "step1":
-                self.assert_doctor(HEALTHY, "security: the secret is being replaced by hand, ...")
+                self.assert_doctor(HEALTHY, "security: a manual secret rotation is in progress, ...")
         self.terminal.run(["nebula", "login", "step3"])
         self.assert_doctor(HEALTHY)
         secrets.add(secret.read_text().strip())

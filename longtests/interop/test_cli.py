@@ -137,7 +137,7 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual(lag["work", 0], (4, 6))
         seconds = {(r["topic"], r["partition"]): r["seconds"] for r in rows("group", "lag", "team")}
         self.assertGreaterEqual(seconds["work", 0], 0)
-        self.assertIn("6 records behind", nebula("explain", "team").out)
+        self.assertIn("total lag is 6 records", nebula("explain", "team").out)
         dry = nebula("group", "reset", "team", "-t", "work", "--to", "earliest")
         self.assertIn("nothing was changed", dry.err)
         changed = rows("group", "reset", "team", "-t", "work", "--to", "1", "-p", "0", "--yes")
@@ -167,8 +167,8 @@ class ClusterTests(SynchronousTestCase):
 
         eventually("three replicas of health-0 with one leader", all_shown)
         eventually("a healthy cluster", lambda: nebula("doctor").code == 0)
-        self.assertIn("Every replica is in step", nebula("explain", "health-0").out)
-        self.assertIn("no partition and no group", nebula("explain", "nothing").err)
+        self.assertIn("Every replica is in sync", nebula("explain", "health-0").out)
+        self.assertIn("no topic, partition or group", nebula("explain", "nothing").err)
 
     def test_watching(self) -> None:
         """If this failed, nobody could watch a fail-over, nor a program read along."""

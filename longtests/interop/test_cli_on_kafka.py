@@ -83,7 +83,7 @@ class CommandTests(SynchronousTestCase):
         self.assertIn("cli", [r["group"] for r in rows("group", "list")])
         self.assertIn("Empty", self.done("group", "describe", "cli").err)
         self.assertEqual([(r["committed"], r["lag"]) for r in rows("group", "lag", "cli")], [(4, 6)])
-        self.assertIn("6 records behind", self.done("explain", "cli").out)
+        self.assertIn("total lag is 6 records", self.done("explain", "cli").out)
         self.assertIn(
             "nothing was changed", self.done("group", "reset", "cli", "-t", "cli-work", "--to", "earliest").err
         )
@@ -117,15 +117,15 @@ class CommandTests(SynchronousTestCase):
         said = self.done("explain", "cli-speed-0").out
         self.assertIn("cli-speed-0 is stored on node 1; it must have a record before it is acknowledged.", said)
         self.assertNotIn("disk", said)  # Kafka answers from its page cache
-        self.refused("no partition and no group", "explain", "cli-nothing", code=2)
+        self.refused("no topic, partition or group", "explain", "cli-nothing", code=2)
 
     def test_what_only_nebula_has(self) -> None:
         """If this failed, a user of Kafka would wait for pages that no Kafka broker has, or be told that it is ill."""
         for arguments in (("raft",), ("raft", "cli-speed-0"), ("raft", "-w")):
-            self.refused("not Nebula's", *arguments)
+            self.refused("not Nebula", *arguments)
 
         def found() -> dict[str, str]:
             return {each["check"]: each["status"] for each in rows("doctor")}
 
         eventually("nothing is bad", lambda: "bad" not in found().values())
-        self.assertEqual((found()["a controller leads"], found()["readiness"]), ("ok", "unknown"))
+        self.assertEqual((found()["a controller is elected"], found()["readiness"]), ("ok", "unknown"))

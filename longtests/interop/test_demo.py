@@ -47,8 +47,8 @@ class DemoTests(SynchronousTestCase):
     def test_the_main_job(self) -> None:
         """If this failed, the first command of the README would not show what Nebula is for."""
         said, _ = self.start("--records", "2000").communicate(timeout=120)
-        for line in ("three nodes ready after", "2,000 records", "kill -9 n", " 0 acknowledged records lost, 0 doubled",
-                     "2,000 of 2,000", "the check holds"):  # fmt: skip
+        for line in ("three nodes ready after", "2,000 records", "kill -9 n", " 0 acknowledged records lost, 0 duplicated",
+                     "2,000 of 2,000", "verification passed"):  # fmt: skip
             self.assertIn(line, said)
         self.nothing_is_left()
 
@@ -60,7 +60,7 @@ class DemoTests(SynchronousTestCase):
         self.assertEqual([process.stdout.readline()[:4] for _ in range(4)], ["  NO", "  n1", "  n2", "  n3"])
         process.send_signal(signal.SIGINT)
         said, _ = process.communicate(timeout=60)
-        self.assertEqual((process.returncode, said), (130, "\nstopped; no process is left behind\n"))
+        self.assertEqual((process.returncode, said), (130, "\nstopped; no processes are left running\n"))
         self.nothing_is_left()
 
 

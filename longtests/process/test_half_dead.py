@@ -44,7 +44,7 @@ class HalfDeadTests(ThreeNodes):
         eventually("the one that hangs is told", lambda: self.silent() == {victim}, 60)
         looked = self.nebula("doctor")
         self.assertEqual(looked.code, 10)
-        self.assertIn(f"{victim} does not answer", looked.out)
+        self.assertIn(f"{victim} does not respond", looked.out)
         self.assertEqual(self.nebula("topic", "produce", "stars", text="a\nb\n").err, "2 records published to stars\n")
 
     def test_one_is_dead(self) -> None:
@@ -69,9 +69,9 @@ class HalfDeadTests(ThreeNodes):
             self.cluster.kill(name, signal.SIGKILL)
         eventually("nobody leads", lambda: self.nebula("members").code == 10, 60)
         eventually("the dead are told", lambda: self.silent() == set(dead), 60)
-        self.assertIn("most must", self.nebula("members").err)
+        self.assertIn("a majority is required", self.nebula("members").err)
         listed = json.loads(self.nebula("topic", "list", "-o", "json").out)
         self.assertEqual([(row["topic"], row["leaderless"], row["records"]) for row in listed], [("stars", 3, None)])
         self.assertEqual(self.nebula("topic", "describe", "stars").code, 10)
-        self.assertIn("they do not answer, and 2 of 3 must", self.nebula("explain", "stars-0").out)
+        self.assertIn("a quorum needs 2 of 3 replicas, and too few respond", self.nebula("explain", "stars-0").out)
         self.assertRegex(self.nebula("topic", "produce", "stars", text="a\n").err, r"stars-\d has no leader")

@@ -78,13 +78,11 @@ class OpenToSecuredTests(SynchronousTestCase):
         """If this failed, a cluster that began open could be secured only by a full stop, or would lock out clients by surprise."""
         cluster = self.cluster
         cluster.leader_of("t", 0)
-        self.assertIn("open, on this machine only", self.told("-v"))
+        self.assertIn("not secured, but reachable only from this machine", self.told("-v"))
         old = Publishing({"bootstrap.servers": cluster.bootstrap})
         self.addCleanup(old.end)
         self.restart_all(["--secret-file", self.secret], "Restart {} with --secret-file")
-        eventually(
-            "only the clients are missing", lambda: "connections of clients from 127.0.0.1 are not" in self.told()
-        )
+        eventually("only the clients are missing", lambda: "client connections from 127.0.0.1 are not" in self.told())
 
         found = read_secrets(self.secret)
         cluster.trusted = os.path.join(cluster.directory, "ca.pem")

@@ -96,5 +96,5 @@ class UpgradeCase(SynchronousTestCase):
 
     def finish(self) -> None:
         """The new release is taken for good."""
-        self.until("each node can still go back", "doctor")
+        self.until("each node can still be rolled back", "doctor")
         self.until("nothing to do", "upgrade", "--yes")

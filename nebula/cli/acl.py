@@ -18,18 +18,21 @@ from nebula.text_files import UnclearText, decoded
 
 AT = "nebula.cli.acl:"
 COMMANDS = {
-    "list": (AT + "list_", "List the rules."),
-    "add": (AT + "add", "Allow or deny something to a user."),
-    "remove": (AT + "remove", "Remove rules."),
-    "check": (AT + "check", "Say whether a user may do something, and by which rule."),
+    "list": (AT + "list_", "List ACLs."),
+    "add": (AT + "add", "Add an ACL that allows or denies operations."),
+    "remove": (AT + "remove", "Remove ACLs."),
+    "check": (AT + "check", "Check whether a user is authorized, and by which ACL."),
 }
 PREFIX = click.option(
-    "--prefix", is_flag=True, help="NAME is the beginning of names: `orders.` is orders.new, orders.paid ..."
+    "--prefix", is_flag=True, help="Treat NAME as a prefix: `orders.` matches orders.new, orders.paid and so on."
 )
-DENY = click.option("--deny", is_flag=True, help="A rule that denies. It counts more than all rules that allow.")
-HOST = click.option("--host", default="*", help="Only from this address (default: from any).")
+DENY = click.option("--deny", is_flag=True, help="Deny instead of allow. A deny ACL overrides all allow ACLs.")
+HOST = click.option("--host", default="*", help="Apply only to clients at this IP address (default: any).")
 
-TOPIC, TOPIC_LETTERS = re.compile(r"[A-Za-z0-9._-]{1,249}|\*"), "Names have letters of ASCII, digits, '.', '_' and '-'"
+TOPIC, TOPIC_LETTERS = (
+    re.compile(r"[A-Za-z0-9._-]{1,249}|\*"),
+    "Topic names consist of ASCII letters, digits, '.', '_' and '-'",
+)
 CURLY = "“”„‘’‚«»"
 COMMENT = re.compile(r"""('[^']*'|"(?:\\.|[^"\\])*"|\\.#*)|(?<!\S)#.*""")
 """Matches quoted text, which stays, or a comment. As in a shell, # begins one only where a word could begin: `team#1` is a name."""
@@ -37,7 +40,7 @@ COMMENT = re.compile(r"""('[^']*'|"(?:\\.|[^"\\])*"|\\.#*)|(?<!\S)#.*""")
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS)
 def acl() -> None:
-    """Say who may do what (ACLs), where clients must log in."""
+    """Manage and test ACLs. They apply only when authentication is enabled."""
 
 
 def principal(user: str) -> str:
@@ -51,7 +54,7 @@ def parse_operations(text: str) -> list[str]:
     found = [word.strip().lower().replace("_", "-") for word in text.split(",")]
     for word in found:
         if word not in known:
-            raise click.UsageError(f"{word!r} is nothing that a rule can allow. Choose from {', '.join(known)}.")
+            raise click.UsageError(f"{word!r} is not an ACL operation. Choose from {', '.join(known)}.")
     return found
 
 
@@ -60,11 +63,13 @@ def parse_resource(kind: str, name: str | None) -> tuple[str, str]:
     known = [word for word in KINDS if word != "any"]
     given, kind = kind, kind.lower().replace("_", "-")
     if kind not in known:
-        raise click.UsageError(f"{given!r} is no kind of thing. Choose from {', '.join(known)}: topic {given}, say.")
+        raise click.UsageError(
+            f"{given!r} is not a resource type. Choose from {', '.join(known)}; for example: topic {given}."
+        )
     if kind == "cluster":
         return kind, THE_CLUSTER
     if not name:
-        raise click.UsageError(f"Which {kind}? Give its name, or '*' for every {kind}.")
+        raise click.UsageError(f"The {kind} name is missing. Give a name, or '*' for every {kind}.")
     return kind, name
 
 
@@ -85,7 +90,7 @@ def _refuse_unseen(what: str, word: str) -> None:
     if suspicious:
         letter = unicodedata.name(suspicious[0], f"U+{ord(suspicious[0]):04X}").lower()
         raise click.UsageError(
-            f"The {what} {word!r} has an odd letter ({letter}), so the rule would not hold. Type it anew."
+            f"The {what} {word!r} contains an unexpected character ({letter}), so the ACL would not match. Retype it."
         )
 
 
@@ -97,8 +102,8 @@ def parse_rules(
     for what, word in (("user", user), (kind, name), ("host", host)):
         _refuse_unseen(what, word)
     if kind == "topic" and not TOPIC.fullmatch(name):
-        advice = "For all that begin alike, leave out the * and add --prefix" if name.endswith("*") else TOPIC_LETTERS
-        futile = f"No topic can be called {name!r}, so the rule would never hold. {advice}."
+        advice = "To match a prefix, omit the * and add --prefix" if name.endswith("*") else TOPIC_LETTERS
+        futile = f"{name!r} is not a valid topic name, so the ACL would never match. {advice}."
         if deny or not name.isascii():  # nobody would notice that it denies nothing
             raise click.UsageError(futile)
         click.echo(futile, err=True)
@@ -116,7 +121,7 @@ def parse_rules(
 @DENY
 @HOST
 def one_line(**_words: object) -> None:
-    """What a line of a file with rules may have. It is parsed, and never run."""
+    """The syntax of one line of an ACL file. This command is parsed, but never run."""
 
 
 def rules_in(file: BinaryIO) -> list[Acl]:
@@ -142,10 +147,10 @@ def rules_in(file: BinaryIO) -> list[Acl]:
 @brokers_option
 @output_option
 def list_(user: str | None, brokers: Any, output: str) -> None:
-    """List the rules, all or those for USER. Rules for everybody have the user `*`."""
+    """List all ACLs, or those of USER. ACLs that apply to all users have the user `*`."""
     with connect(brokers) as client:
         rules = client.acls(AclFilter(principal(user) if user else None))
-    show([row_of(rule) for rule in rules], output, "no rules: only super users may do anything")
+    show([row_of(rule) for rule in rules], output, "no ACLs: only super users are authorized")
 
 
 @click.command()
@@ -159,7 +164,7 @@ def list_(user: str | None, brokers: Any, output: str) -> None:
 @click.option(
     "--file",
     type=click.File("rb"),
-    help="Add the rules in this file (-: standard input): a line has what stands behind `add`.",
+    help="Add the ACLs in this file (- for standard input). Each line has the arguments of one `nebula acl add`.",
 )
 @brokers_option
 def add(
@@ -173,18 +178,24 @@ def add(
     file: BinaryIO | None,
     brokers: Any,
 ) -> None:
-    """Allow USER ('*' is everybody) the OPERATIONS, such as read,write or all, on a thing: topic NAME, group NAME, or cluster."""
+    """Allow USER to perform OPERATIONS on a resource.
+
+    USER '*' means all users. OPERATIONS is a list such as read,write, or all. The resource is, for example, topic NAME, group NAME or
+    cluster.
+    """
     if file is not None:
         if user is not None or prefix or deny or host != "*":
-            raise click.UsageError("With --file, users and options such as --deny stand in the file's lines.")
+            raise click.UsageError("With --file, put the users and options such as --deny on the lines of the file.")
         rules = rules_in(file)
     elif user is None or operations is None or kind is None:
-        raise click.UsageError("Who may do what? Say it as in `nebula acl add alice read topic orders`.")
+        raise click.UsageError(
+            "Specify a user, operations and a resource, as in `nebula acl add alice read topic orders`."
+        )
     else:
         rules = parse_rules(user, operations, kind, name, prefix, deny, host)
     with connect(brokers) as client:
         client.add_acls(rules)
-    click.echo(f"added {counted(len(rules), 'rule')}", err=True)
+    click.echo(f"added {counted(len(rules), 'ACL')}", err=True)
 
 
 @click.command()
@@ -193,12 +204,14 @@ def add(
 @click.argument("kind", required=False)
 @click.argument("name", required=False)
 @click.option(
-    "--exact", is_flag=True, help="Only the rule that `nebula acl add` makes with the same words and options."
+    "--exact",
+    is_flag=True,
+    help="Remove only the ACL that `nebula acl add` creates with the same arguments and options.",
 )
 @PREFIX
 @DENY
 @HOST
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be removed.")
+@click.option("--yes", is_flag=True, help="Remove the ACLs. Without --yes, only list them.")
 @brokers_option
 @output_option
 def remove(
@@ -214,11 +227,13 @@ def remove(
     brokers: Any,
     output: str,
 ) -> None:
-    """Remove the rules for USER: all of them, or those with these OPERATIONS, and about this KIND and NAME."""
+    """Remove all ACLs of USER, or only those that match OPERATIONS, KIND and NAME."""
     if (prefix or deny or host != "*") and not exact:
-        raise click.UsageError("--prefix, --deny and --host need --exact: without it all rules with these words go")
+        raise click.UsageError(
+            "--prefix, --deny and --host require --exact: without it, all ACLs that match the arguments are removed"
+        )
     if exact and not kind:
-        raise click.UsageError("--exact needs the operations and the thing, as `nebula acl add` does")
+        raise click.UsageError("--exact requires the operations and the resource, as in `nebula acl add`")
     what, about = parse_resource(kind, name if exact else name or "*") if kind else ("any", None)
     wanted = [
         AclFilter(principal(user), each, what, about if name or what == "cluster" else None)
@@ -229,10 +244,10 @@ def remove(
         wanted = [each._replace(pattern=pattern, allow=not deny, host=host) for each in wanted]
     with connect(brokers) as client:
         rules = [rule for each in wanted for rule in (client.remove_acls(each) if yes else client.acls(each))]
-    show([row_of(rule) for rule in rules], output, "no such rules")
+    show([row_of(rule) for rule in rules], output, "no matching ACLs")
     if rules:
-        done = f"removed {counted(len(rules), 'rule')}"
-        click.echo(done if yes else "nothing was changed; add --yes to remove these", err=True)
+        done = f"removed {counted(len(rules), 'ACL')}"
+        click.echo(done if yes else "nothing was changed; add --yes to remove these ACLs", err=True)
 
 
 @click.command()
@@ -240,10 +255,10 @@ def remove(
 @click.argument("operation")
 @click.argument("kind")
 @click.argument("name", required=False)
-@click.option("--host", default="", help="As if the user came from this address.")
+@click.option("--host", default="", help="Check for a client at this IP address.")
 @brokers_option
 def check(user: str, operation: str, kind: str, name: str | None, host: str, brokers: Any) -> int:
-    """May USER do OPERATION to a thing? Says which rule decides. Exits with code 10 if the answer is no."""
+    """Check whether USER is authorized to perform OPERATION on a resource, and show the deciding ACL. Exits with status 10 if not."""
     from nebula.cluster.access import acls as rules
 
     kind, name = parse_resource(kind, name)
@@ -261,9 +276,9 @@ def check(user: str, operation: str, kind: str, name: str | None, host: str, bro
     answer = rules.answered(user, rules.Operation(OPERATIONS[deed]), about, name, verdict)
     click.echo(f"{'yes' if verdict.allowed else 'no'}: {answer}")
     if verdict.rule is not None:
-        click.echo(f"by the rule: {rules.describe_rule(verdict.rule)}")
+        click.echo(f"by the ACL: {rules.describe_rule(verdict.rule)}")
     else:
-        click.echo(f"{user} is a super user" if verdict.allowed else "no rule allows it")
+        click.echo(f"{user} is a super user" if verdict.allowed else "no ACL allows it")
     return 0 if verdict.allowed else UNHEALTHY
 
 

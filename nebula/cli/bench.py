@@ -30,18 +30,18 @@ PERCENTILES = (50, 90, 99, 99.9, 99.99)
 
 @click.group(cls=SuggestingGroup)
 def bench() -> None:
-    """Measure publishing, consuming and latency, with the Python client."""
+    """Measure produce and consume throughput and latency with the Python client."""
 
 
-@bench.command(short_help="Publish as fast as possible.")
+@bench.command(short_help="Measure produce throughput.")
 @click.argument("topic", default="bench")
-@click.option("-n", "--count", default=100_000, show_default=True, type=click.IntRange(1), help="How many records.")
+@click.option("-n", "--count", default=100_000, show_default=True, type=click.IntRange(1), help="Number of records.")
 @SIZE
 @click.option("-z", "--compression", type=click.Choice(["gzip", "snappy", "lz4", "zstd"]), help="Compress the records.")
 @brokers_option
 @output_option
 def publish(topic: str, count: int, size: int, compression: str | None, brokers: Any, output: str) -> None:
-    """Publish to TOPIC (default: bench; created if need be) as fast as possible. A majority of replicas acknowledges every record."""
+    """Publish to TOPIC as fast as possible. TOPIC defaults to bench, and is created if needed. A quorum acknowledges every record."""
     value = os.urandom(size)
     with connect(brokers, compression=compression, timeout=60.0) as client, progress("publishing", count) as done:
         _begin(client, topic, value)
@@ -76,13 +76,13 @@ def _rates(count: int, size: int, seconds: float) -> dict[str, Any]:
     }  # fmt: skip
 
 
-@bench.command(short_help="Read a topic as fast as possible.")
+@bench.command(short_help="Measure consume throughput.")
 @click.argument("topic", default="bench")
-@click.option("-n", "--count", type=click.IntRange(1), help="How many records at most.")
+@click.option("-n", "--count", type=click.IntRange(1), help="Maximum number of records.")
 @brokers_option
 @output_option
 def consume(topic: str, count: int | None, brokers: Any, output: str) -> None:
-    """Read TOPIC (default: bench) from its start to its present end as fast as possible."""
+    """Consume TOPIC (default: bench) from the beginning to its current end as fast as possible."""
     with connect(brokers) as client:
         there = sum(high - low for low, high in client.offsets(topic).values())
         goal = min(there, count or there)
@@ -98,23 +98,25 @@ def consume(topic: str, count: int | None, brokers: Any, output: str) -> None:
                     break
         seconds = time.perf_counter() - began
     if not read:
-        raise click.ClickException(f"{topic} holds no records; publish some with `nebula bench publish {topic}`")
+        raise click.ClickException(f"{topic} has no records; publish some with `nebula bench publish {topic}`")
     show_one({**_rates(read, 1, seconds), "mb_per_s": round(size / seconds / 1e6, 2)}, output)
 
 
-@bench.command(short_help="Publish at a fixed rate; print percentiles.")
+@bench.command(short_help="Measure produce latency at a fixed rate.")
 @click.argument("topic", default="bench")
 @click.option(
     "-r", "--rate", default=500, show_default=True, type=click.IntRange(1, 50_000), help="Records per second."
 )
-@click.option("-t", "--seconds", default=5.0, show_default=True, type=click.FloatRange(0.1, 3600), help="How long.")
+@click.option(
+    "-t", "--seconds", default=5.0, show_default=True, type=click.FloatRange(0.1, 3600), help="Duration in seconds."
+)
 @SIZE
 @brokers_option
 @output_option
 def latency(topic: str, rate: int, seconds: float, size: int, brokers: Any, output: str) -> None:
-    """Publish at a fixed rate and measure how long each record takes until it is acknowledged.
+    """Publish at a fixed rate, and print percentiles of the time until each record is acknowledged.
 
-    A record's clock starts when it is due, not when it is sent: a stall counts for every record that it delays.
+    Latency is measured from the time when a record is due, not when it is sent, so a stall counts for every record that it delays.
     """
     value, found = os.urandom(size), []
     with connect(brokers, linger=0.0) as client, progress("measuring", int(rate * seconds)) as done:

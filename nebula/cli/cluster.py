@@ -61,7 +61,9 @@ class BrokersParameter(click.ParamType):  # type: ignore[type-arg]  # not generi
             if contexts.good_name(str(value).strip()):
                 there = ", ".join(contexts.names()) or "none yet"
                 self.fail(
-                    f"{value!r} is not host:port, as in {DEFAULT}, and no context; there are: {there}", param, ctx
+                    f"{value!r} is not host:port, as in {DEFAULT}, nor the name of a context. Contexts: {there}",
+                    param,
+                    ctx,
                 )
         return parse(str(value), lambda wrong: self.fail(wrong, param, ctx))
 
@@ -88,7 +90,7 @@ def of_context(name: str, only: bool) -> list[tuple[str, int]] | None:
     """
 
     def fail(wrong: str) -> None:
-        raise click.UsageError(f"the context {name}: {wrong}")
+        raise click.UsageError(f"context {name}: {wrong}")
 
     try:
         context = contexts.load(name)
@@ -114,16 +116,16 @@ def brokers_option(command: F) -> F:
     """`-b/--brokers`, as the parameter `brokers`."""
     return click.option(
         "-b", "--brokers", "--bootstrap-server", "brokers", type=BrokersParameter(), default=usual, envvar="NEBULA_BROKERS",
-        show_envvar=True, show_default="the context in use, or 127.0.0.1:7001, 7002, 7003",
-        help="Address of one node or more, or the name of a context.",
+        show_envvar=True, show_default="the current context, or 127.0.0.1:7001, 7002, 7003",
+        help="Addresses of one or more nodes, or the name of a context.",
     )(command)  # fmt: skip
 
 
 def ignored_http(command: F) -> F:
     """`--http` of scripts for the first release, which asked the nodes' HTTP pages. Client ports answer now, so it has no effect."""
-    return click.option("--http", expose_value=False, hidden=True, help="Has no effect; older scripts give it.")(
-        command
-    )
+    return click.option(
+        "--http", expose_value=False, hidden=True, help="Ignored; accepted for compatibility with older scripts."
+    )(command)
 
 
 def named(text: str) -> str:
@@ -132,7 +134,7 @@ def named(text: str) -> str:
         text.encode()
     except UnicodeEncodeError:
         shown = text.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
-        raise click.UsageError(f"{shown}: a name must be UTF-8, and this is not") from None
+        raise click.UsageError(f"{shown}: the name is not valid UTF-8") from None
     return text
 
 
@@ -175,7 +177,7 @@ def _reach(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
         with suppress(ClientError):
             if meet(client, SHORT_TIMEOUT_S) == cluster or cluster is None:
                 if seeds[0] in USUAL[1:] and cluster is None and given == USUAL[:1]:
-                    click.echo(f"nobody answers at {DEFAULT}, so this is the cluster at {text_of(seeds[0])}", err=True)
+                    click.echo(f"no node responds at {DEFAULT}; using the cluster at {text_of(seeds[0])}", err=True)
                 return client
         client.close(0)
     client = plain(brokers, **settings)
@@ -221,16 +223,20 @@ def login() -> dict[str, str]:
     if not user:
         return {}
     if not path:
-        raise click.UsageError(f"NEBULA_USER={user}: NEBULA_PASSWORD_FILE must name the file with the password")
+        raise click.UsageError(
+            f"NEBULA_USER={user} is set without a password. Set NEBULA_PASSWORD_FILE to the file that contains it"
+        )
     try:
         with open(path, "rb") as file:
             password = first_line(file)
     except (OSError, UnclearText) as error:
         raise click.UsageError(f"NEBULA_PASSWORD_FILE={path}: {getattr(error, 'strerror', error)}") from error
     if not password:
-        raise click.UsageError(f"NEBULA_PASSWORD_FILE={path}: its first line is empty; it is to be the password")
+        raise click.UsageError(f"NEBULA_PASSWORD_FILE={path}: the first line is empty; it must contain the password")
     if is_public(path) and sys.stderr.isatty():
-        click.echo(f"everybody on this machine can read your password: chmod 600 {quote(path)}", err=True)
+        click.echo(
+            f"your password file is readable by all users of this machine. Run: chmod 600 {quote(path)}", err=True
+        )
     return {"user": user, "password": password}
 
 

@@ -40,7 +40,7 @@ class SuggestingGroup(click.Group):
             return self.resolve_command(ctx, [*way, *args[1:]])
         if name not in known and not name.startswith("-"):
             near = difflib.get_close_matches(name, known, 1, 0.6)
-            hint = f" Did you mean {near[0]!r}?" if near else f" There are: {', '.join(known)}."
+            hint = f" Did you mean {near[0]!r}?" if near else f" Commands: {', '.join(known)}."
             raise click.UsageError(f"No such command {name!r}.{hint}", ctx)
         return super().resolve_command(ctx, args)
 

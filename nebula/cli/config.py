@@ -15,14 +15,14 @@ from nebula.cli.output import output_option, show, show_one
 
 @click.group(cls=SuggestingGroup)
 def config() -> None:
-    """List and explain the settings of nodes and topics."""
+    """List and explain node settings and topic configs."""
 
 
-@config.command("topic", short_help="List the configs of topics, or explain one.")
+@config.command("topic", short_help="List topic configs, or explain one.")
 @click.argument("name", required=False)
 @output_option
 def topic(name: str | None, output: str) -> None:
-    """List the configs that a topic can have. With NAME, explain that one."""
+    """List all topic configs. With NAME, explain that config."""
     from nebula.cluster.configs import DEFINITIONS
 
     if name is None:
@@ -35,11 +35,11 @@ def topic(name: str | None, output: str) -> None:
     show_one({**row, "values": list(definition.choices) or None, "meaning": definition.doc}, output)
 
 
-@config.command("node", short_help="List the settings of a node, or explain one.")
+@config.command("node", short_help="List node settings, or explain one.")
 @click.argument("name", required=False)
 @output_option
 def node(name: str | None, output: str) -> None:
-    """List the settings of a node: its flags, environment variables, and keys of the TOML file. With NAME, explain that one."""
+    """List all node settings with their flags, environment variables and TOML keys. With NAME, explain that setting."""
     from nebula.broker.settings import ALIASES
     from nebula.cli.settings_reference import rows
 
@@ -62,7 +62,7 @@ def _near(name: str, known: Iterable[str], where: str) -> str:
 @config.command("check", short_help="Check a configuration file.")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False))
 def check(file: str) -> None:
-    """Check FILE and the NEBULA_ variables as a node does at its start, and print the settings it would run with."""
+    """Validate FILE and the NEBULA_ variables as a node does at startup, and print the resulting settings."""
     from dataclasses import asdict
 
     from twisted.internet import reactor
@@ -77,7 +77,7 @@ def check(file: str) -> None:
     except StartRefused as refused:
         if not isinstance(refused.__cause__, FileNotFoundError):
             raise
-        click.echo(f"{refused}. Is this another machine than the node's?", err=True)
+        click.echo(f"{refused}. Ignore this if the node will run on another machine.", err=True)
     settings = asdict(found) | {"peers": {name: text_of(address) for name, address in found.peers.items()}}
     del settings["given"]  # which of them were set, and none itself
     show_one(settings, "table")

@@ -14,10 +14,10 @@ from nebula.cli.output import output_option, show
 
 AT = "nebula.cli.context:"
 COMMANDS = {
-    "list": (AT + "list_", "List the contexts, and which one is used."),
-    "add": (AT + "add", "Name a cluster."),
-    "use": (AT + "use", "Use a cluster from now on."),
-    "remove": (AT + "remove", "Forget a cluster's name."),
+    "list": (AT + "list_", "List the contexts, and mark the current one."),
+    "add": (AT + "add", "Add a context for a cluster."),
+    "use": (AT + "use", "Set the current context."),
+    "remove": (AT + "remove", "Remove a context."),
 }
 ALIASES = {"ls": "list", "new": "add", "create": "add", "select": "use", "rm": "remove", "delete": "remove"}
 NAME = click.argument("name", shell_complete=names.contexts)
@@ -25,37 +25,39 @@ NAME = click.argument("name", shell_complete=names.contexts)
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES)
 def context() -> None:
-    """Give clusters names. A context holds the addresses of a cluster's nodes, which certificates to trust, and who logs in.
+    """Manage contexts. A context is a named cluster: its node addresses, the certificates to trust, and the user to authenticate as.
 
-    The commands use the chosen context if neither -b nor NEBULA_BROKERS names a cluster. `-b NAME` takes a context for one command.
+    Commands use the current context unless -b or NEBULA_BROKERS names a cluster. `-b NAME` selects a context for one command.
     """
 
 
 @click.command("list")
 @output_option
 def list_(output: str) -> None:
-    """List the contexts, and which one is used."""
+    """List the contexts, and mark the current one."""
     used, rows = contexts.chosen(), []
     for name in contexts.names():
         found = _load(name)
         rows.append({"name": name, "used": name == used, "brokers": found.brokers, "ca": found.ca, "user": found.user})
-    show(rows, output, "no contexts yet; `nebula context add NAME HOST:PORT,...` makes one")
+    show(rows, output, "no contexts yet; add one with `nebula context add NAME HOST:PORT,...`")
 
 
 @click.command()
 @NAME
 @click.argument("brokers", type=BrokersParameter())
-@click.option("--ca", help="Use TLS, and trust the certificates in this file; `system`: those of this machine.")
-@click.option("--user", help="Log in as this user.")
-@click.option("--password-file", help="The file with the user's password.")
+@click.option(
+    "--ca", help="Use TLS, and trust the CA certificates in this file. `system` selects this machine's trust store."
+)
+@click.option("--user", help="Authenticate as this user.")
+@click.option("--password-file", help="File that contains the user's password.")
 def add(name: str, brokers: list[tuple[str, int]], ca: str | None, user: str | None, password_file: str | None) -> None:
-    """Give the cluster with the nodes BROKERS (host:port,...) the name NAME. If it is the first one, all commands use it from now on."""
+    """Add the context NAME for the cluster at BROKERS (host:port,...). The first context that you add becomes the current one."""
     if not contexts.good_name(name):
-        raise click.UsageError(f"{name!r}: a name has letters, digits, dots, dashes and underscores")
+        raise click.UsageError(f"{name!r}: a context name consists of letters, digits, dots, dashes and underscores")
     if ca not in (None, "system") and not os.path.isfile(str(ca)):
         raise click.UsageError(f"--ca {ca}: there is no such file")
     if (user is None) != (password_file is None) or (password_file and not os.path.isfile(password_file)):
-        raise click.UsageError("--user and --password-file belong together, and the file must exist")
+        raise click.UsageError("--user and --password-file must be given together, and the file must exist")
     first = contexts.chosen() is None
     ca, password_file = (os.path.abspath(path) if path and path != "system" else path for path in (ca, password_file))
     contexts.save(contexts.Context(name, tuple(map(text_of, brokers)), ca, user, password_file))
@@ -63,23 +65,24 @@ def add(name: str, brokers: list[tuple[str, int]], ca: str | None, user: str | N
         contexts.choose(name)
     used = contexts.chosen() == name
     click.echo(
-        f"added {name}; {'it is used from now on' if used else f'`nebula context use {name}` uses it'}", err=True
+        f"added {name}; {'it is now the current context' if used else f'select it with `nebula context use {name}`'}",
+        err=True,
     )
 
 
 @click.command()
 @NAME
 def use(name: str) -> None:
-    """Use the context NAME from now on, in all commands."""
+    """Make NAME the current context for all commands."""
     _known(name)
     contexts.choose(name)
-    click.echo(f"{name} is used from now on: {', '.join(_load(name).brokers)}", err=True)
+    click.echo(f"the current context is now {name}: {', '.join(_load(name).brokers)}", err=True)
 
 
 @click.command()
 @NAME
 def remove(name: str) -> None:
-    """Forget the context NAME. The cluster itself is not touched."""
+    """Remove the context NAME. The cluster itself is not affected."""
     _known(name)
     contexts.remove(name)
     click.echo(f"removed {name}", err=True)
@@ -88,7 +91,7 @@ def remove(name: str) -> None:
 def _known(name: str) -> None:
     if name not in contexts.names():
         there = ", ".join(contexts.names()) or "none yet"
-        raise click.UsageError(f"there is no context {name!r}; there are: {there}")
+        raise click.UsageError(f"there is no context {name!r}. Contexts: {there}")
 
 
 def _load(name: str) -> contexts.Context:

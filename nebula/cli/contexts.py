@@ -75,7 +75,7 @@ def load(name: str) -> Context | None:
     brokers = found.get("brokers")
     brokers = brokers.split(",") if isinstance(brokers, str) else brokers
     if not isinstance(brokers, list) or not brokers or not all(isinstance(each, str) for each in brokers):
-        raise ValueError(f'{path}: it must have a line like brokers = ["127.0.0.1:7001"]')
+        raise ValueError(f'{path}: the file needs a line such as brokers = ["127.0.0.1:7001"]')
     return Context(name, tuple(brokers), found.get("ca"), found.get("user"), found.get("password_file"))
 
 

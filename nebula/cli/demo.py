@@ -66,12 +66,12 @@ class DemoPublisher:
                 if row["error_code"] == 0:
                     return int(row["base_offset"])
                 if row["error_code"] not in RETRIABLE:
-                    raise ClusterFailed(f"a publish was refused with Kafka's error {row['error_code']}")
+                    raise ClusterFailed(f"a produce request failed with Kafka error code {row['error_code']}")
             except OSError:
                 pass
             self.forget()
             time.sleep(0.01)
-        raise ClusterFailed("a publish found no leader in time")
+        raise ClusterFailed("a produce request timed out without finding a leader")
 
     def forget(self) -> None:
         if self._client is not None:
@@ -120,12 +120,18 @@ def check(cluster: ProcessCluster, story: DemoResult) -> tuple[int, int, int, st
 
 @click.command()
 @click.option(
-    "--records", default=20_000, show_default=True, type=click.IntRange(100, 10_000_000), help="Records to publish."
+    "--records",
+    default=20_000,
+    show_default=True,
+    type=click.IntRange(100, 10_000_000),
+    help="Number of records to publish.",
 )
 @click.option("--keep", is_flag=True, help="Leave the cluster running until Ctrl-C.")
-@click.option("--any-port", is_flag=True, help="Use free ports instead of 5001 to 5003 and their 6000s and 7000s.")
+@click.option(
+    "--any-port", is_flag=True, help="Use free ports instead of 5001-5003, 6001-6003, 7001-7003 and 8001-8003."
+)
 def demo(records: int, keep: bool, any_port: bool) -> int:
-    """Run three real nodes and publish to them; kill -9 the leader in the middle, and check that nothing is lost."""
+    """Start three nodes, kill the leader with SIGKILL under load, and verify that no record is lost or duplicated."""
     return run(records, keep, any_port)
 
 
@@ -138,7 +144,7 @@ def run(records: int, keep: bool, any_port: bool) -> int:
     base = free_base(3) if any_port or (free_base(3) and _taken()) else PORTS
     if base != PORTS and not any_port:
         click.echo(
-            "Ports 5001-5003, or those 1000, 2000 or 3000 above, are in use: stop what uses them, or add --any-port.",
+            "One of the ports 5001-5003, 6001-6003, 7001-7003 and 8001-8003 is in use. Stop the process that uses it, or add --any-port.",
             err=True,
         )
         return 1
@@ -155,7 +161,7 @@ def run(records: int, keep: bool, any_port: bool) -> int:
         return 1
     except KeyboardInterrupt:
         abandon()  # the shop's clients would wait for the nodes
-        click.echo("\nstopped; no process is left behind")
+        click.echo("\nstopped; no processes are left running")
         return 130
 
 
@@ -178,21 +184,21 @@ def _run_demo(cluster: ProcessCluster, records: int, keep: bool, started_s: floa
     ordered = sorted(story.latencies_ms)
     p50, p99 = ordered[len(ordered) // 2], ordered[int(len(ordered) * 0.99)]
     click.echo(
-        f"  publish  {records:,} records in batches of {BATCH}: {records / seconds:,.0f} rec/s,"
-        f" p50 {p50:.2f} p99 {p99:.2f} ms a batch (majority, fsynced)"
+        f"  publish  {records:,} records in batches of {BATCH}: {records / seconds:,.0f} rec/s, p50 {p50:.2f} p99 {p99:.2f} ms per batch "
+        "(fsynced by a quorum)"
     )
     read, lost, doubled, checksum = check(cluster, story)
     leader = cluster.leader_of(TOPIC, 0)
     click.echo(
-        f"  kill -9 {victim}, leader of {TOPIC}-0: {leader} leads; longest silence {story.silence_s * 1000:.0f} ms;"
-        f" {lost} acknowledged records lost, {doubled} doubled"
+        f"  kill -9 {victim}, leader of {TOPIC}-0: {leader} took over; writes paused for {story.silence_s * 1000:.0f} ms; {lost} "
+        f"acknowledged records lost, {doubled} duplicated"
     )
     click.echo(f"  consume  {read:,} of {records:,}, sha256 {checksum[:16]}")
     good = lost == 0 and doubled == 0 and read == records
-    click.echo("  the check holds" if good else "  THE CHECK DOES NOT HOLD")
+    click.echo("  verification passed" if good else "  VERIFICATION FAILED")
     if not keep:
-        click.echo("  stopped, nothing left behind. Next: nebula demo --keep, nebula dev, nebula --help")
-        click.echo(f"  `nebula demo --keep` leaves it running, with a console for your browser at {_console(cluster)}")
+        click.echo("  stopped and cleaned up. Next: nebula demo --keep, nebula dev, nebula --help")
+        click.echo(f"  `nebula demo --keep` leaves the cluster running, with a web console at {_console(cluster)}")
         return 0 if good else 1
     cluster.restart(victim)
     cluster.wait_ready(victim)
@@ -203,9 +209,7 @@ def _run_demo(cluster: ProcessCluster, records: int, keep: bool, started_s: floa
     click.echo(
         f"  then: nebula doctor | nebula topic consume {TOPIC} -n 5 | nebula raft -w | kcat -b $NEBULA_BROKERS -L"
     )
-    click.echo(
-        f"  Console: {_console(cluster)} (a made-up shop publishes and reads, so that there is something to see)"
-    )
+    click.echo(f"  Console: {_console(cluster)} (a simulated shop generates sample traffic)")
     signal.pause()
     return 0 if good else 1
 

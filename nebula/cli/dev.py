@@ -30,7 +30,7 @@ def open_pages(cluster: EmbeddedCluster, reactor: Any) -> list[str]:
                 each.ready()
         except StartRefused as refused:
             node.attached.clear()
-            click.echo(f"no console and schema registry for {node.identity.node}: {refused}", err=True)
+            click.echo(f"the console and schema registry of {node.identity.node} did not start: {refused}", err=True)
     return [
         f"http://127.0.0.1:{Ports.of(cluster.base + i).http}"
         for i, node in enumerate(cluster.nodes.values())
@@ -51,10 +51,10 @@ def open_pages(cluster: EmbeddedCluster, reactor: Any) -> list[str]:
 @click.option(
     "--data-dir",
     type=click.Path(file_okay=False),
-    help="Keep the data in this directory; without it they are deleted at the end.",
+    help="Keep the data in this directory. By default, it is deleted on exit.",
 )
 def dev(nodes: int, port: int, any_port: bool, data_dir: str | None) -> int:
-    """Run a real broker for coding, in this one process, until Ctrl-C. Kafka clients connect to 127.0.0.1:7001."""
+    """Run a development broker in this process until Ctrl-C. Kafka clients connect to 127.0.0.1:7001."""
     require_posix("`nebula dev`")
     began = time.monotonic()
     from nebula.broker.process.reactor import install
@@ -72,7 +72,9 @@ def dev(nodes: int, port: int, any_port: bool, data_dir: str | None) -> int:
     def ready(_cluster: Any) -> None:
         pages = open_pages(cluster, reactor)
         click.echo(f"ready after {time.monotonic() - began:.2f} s: {cluster.bootstrap}")
-        click.echo(f"data in {cluster.directory}{'' if data_dir else ' (removed at the end)'}; Ctrl-C stops", err=True)
+        click.echo(
+            f"data in {cluster.directory}{'' if data_dir else ' (deleted on exit)'}; press Ctrl-C to stop", err=True
+        )
         if pages:
             click.echo(f"console and schema registry: {' '.join(pages)}", err=True)
 

@@ -67,13 +67,13 @@ class Finding(NamedTuple):
 
 
 @click.command()
-@click.option("-v", "--verbose", is_flag=True, help="Show everything that was checked, also what is well.")
+@click.option("-v", "--verbose", is_flag=True, help="Show all checks, including those that passed.")
 @ignored_http
 @brokers_option
 @output_option
 def doctor(verbose: bool, brokers: Any, output: str) -> int:
-    """Say in a sentence whether the cluster is well, and what to do. Exits with code 10 if something is wrong."""
-    with slowly("the nodes answer slowly; still asking ..."), connect(brokers) as client:
+    """Check the cluster's health, and suggest what to do. Exits with status 10 if there is a problem."""
+    with slowly("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
         first, levels = cluster_report(client), upgrade_levels(client)
         upgrading = list(_upgrade(levels))
         if levels is not None and FIRST in levels["nodes"].values():
@@ -103,8 +103,8 @@ def _upgrade(levels: dict[str, Any] | None) -> Iterator[Finding]:
         text = upgrade_in_progress(older)
         todo = NEXT_UPGRADE_STEP
     else:
-        text = "An upgrade is not finished: each node can still go back to the older release, and new features wait."
-        todo = f"Start {' and '.join(away)}." if away else "Finish it with `nebula upgrade`."
+        text = "An upgrade is not finalized: each node can still be rolled back, and new features are not enabled yet."
+        todo = f"Start {' and '.join(away)}." if away else "Finalize it with `nebula upgrade`."
     yield Finding("warn", "upgrade", None, text, todo)
 
 
@@ -158,8 +158,8 @@ def consistent(findings: list[Finding]) -> list[Finding]:
     first, *others = findings
     if first.status != "ok" or all(finding.status != "bad" for finding in others):
         return findings
-    text = "Something is changing: a moment ago everything worked, and now not all nodes are well."
-    return [Finding("warn", first.check, None, text, "Ask again in some seconds."), *others]
+    text = "The cluster's state is changing: it was healthy a moment ago, but some nodes now have problems."
+    return [Finding("warn", first.check, None, text, "Rerun this command in a few seconds."), *others]
 
 
 def lasting(before: list[Finding], now: list[Finding]) -> list[Finding]:
@@ -170,7 +170,7 @@ def lasting(before: list[Finding], now: list[Finding]) -> list[Finding]:
     if consistent(now) is now or not same:
         return consistent(now)
     names = sorted({finding.node or finding.check for finding in same})
-    text = f"The nodes work together, but {' and '.join(names)} {'needs' if len(names) == 1 else 'need'} you."
+    text = f"The cluster has quorum, but {' and '.join(names)} {'needs' if len(names) == 1 else 'need'} attention."
     return [Finding("warn", first.check, None, text, same[0].do), *others]
 
 
@@ -209,7 +209,7 @@ def _findings(
     for each in report.get("troubles", ()):
         yield Finding(each["status"], each["kind"], None, each["text"], each["todo"])
     yield clock
-    text = f"{counted(counts['total'], 'partition')}, {counts['leaderless']} without a leader, {counts['behind']} with replicas behind"
+    text = f"{counted(counts['total'], 'partition')}, {counts['leaderless']} without a leader, {counts['behind']} under-replicated"
     yield Finding("bad" if counts["leaderless"] else "warn" if counts["behind"] else "ok", "partitions", None, text)
 
     yield from _security(
@@ -235,7 +235,7 @@ def _clock(ahead_s: float) -> Finding:
         "clock",
         None,
         text,
-        "Set the clocks that are wrong, and turn on NTP: retention and publishes go by them.",
+        "Correct the clocks and enable NTP: retention and timestamp validation depend on them.",
     )
 
 
@@ -258,9 +258,9 @@ def _placement(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:
                 if node["replicas"]
                 else "is drained"
             )
-            step = f"Finish with `nebula members drain {name}`" if node["replicas"] else "Stop and remove it"
+            step = f"Finish with `nebula members drain {name}`" if node["replicas"] else "Stop and remove the node"
             yield Finding(
-                "warn", "drained", name, text, f"{step}, or put it back with `nebula members undrain {name}`."
+                "warn", "drained", name, text, f"{step}, or return it to service with `nebula members undrain {name}`."
             )
     active = [node for node in nodes if not node.get("drained")]
     if not active or any(node["state"] != "up" for node in active):
@@ -303,24 +303,28 @@ def _node(
 ) -> Iterator[Finding]:
     name, at = node["node"], text_of(address) if address else "no address"
     if node["state"] != "up":
-        what = "does not answer" if node["state"] == "silent" else "does not run, or cannot be reached"
+        what = "does not respond" if node["state"] == "silent" else "is down or unreachable"
         yield Finding("bad", "runs", name, f"{what} ({at})", node.get("todo") or f"Start {name}.")
         return
     yield Finding("ok", "runs", name, f"{at}, leads {node['leads']} of {counted(node['replicas'], 'partition')}")
     if why is not None:
         yield _unreached(name, why)
         return
-    yield Finding("ok", "address", name, "clients reach it as advertised")
+    yield Finding("ok", "address", name, "reachable at its advertised address")
     yield _ready(client, node)
     sync, stall = node["sync_ms"] or 0.0, node["stall_ms"] or 0.0
-    syncs = "no disk syncs lately" if node["sync_ms"] is None else f"99 of 100 disk syncs take at most {sync:.1f} ms"
-    text = f"{syncs}; longest stall lately {stall:.0f} ms"
+    syncs = "no recent fsyncs" if node["sync_ms"] is None else f"fsync p99 {sync:.1f} ms"
+    text = f"{syncs}; longest recent stall {stall:.0f} ms"
     yield Finding("ok" if sync < SLOW_SYNC_MS and stall < SLOW_MS else "unknown", "pace", name, text)
     if node.get("long_turns"):
-        turns = f"computed for more than 50 ms at once {counted(node['long_turns'], 'time')} in ten minutes"
-        yield Finding("unknown", "turns", name, f"{turns}; at most {node['longest_turn']}")
+        turns = (
+            f"the event loop stalled for more than 50 ms {counted(node['long_turns'], 'time')} in the last ten minutes"
+        )
+        yield Finding("unknown", "turns", name, f"{turns}; longest: {node['longest_turn']}")
     yield _fast_path(node)
-    stop = "may be stopped" if node["may_stop"] else "must not be stopped now: partitions would lose their majority"
+    stop = (
+        "can be stopped safely" if node["may_stop"] else "must not be stopped now: partitions would lose their quorum"
+    )
     yield Finding("ok" if node["may_stop"] else "unknown", "stopping", name, stop)
 
 
@@ -328,19 +332,19 @@ def _unreached(name: str, why: ClientError) -> Finding:
     """A node that runs, and does not answer this command at the address that clients use."""
     text = why.text or why.what
     if isinstance(why, CertificateRefused) and why.untimely:
-        return Finding("bad", "address", name, f"{text}. Clients refuse its certificate", why.remedy)
+        return Finding("bad", "address", name, f"{text}. Clients reject its certificate", why.remedy)
     if isinstance(why, CertificateRefused):
-        do = f"Set NEBULA_CA to a file with the authority that signed the certificate of {name}. Clients must trust it, too."
+        do = f"Set NEBULA_CA to a file with the CA certificate that signed the certificate of {name}. Clients must trust that CA too."
         return Finding("bad", "address", name, f"{text}. This command does not trust its certificate", do)
     if "has not caught up" in text:
         return Finding(
             "bad",
             "ready",
             name,
-            "serves no clients, because it has not caught up with the cluster",
-            f"Read /readyz of {name}.",
+            "does not serve clients yet, because it has not caught up with the cluster",
+            f"Check /readyz on {name}.",
         )
-    text = f"{text}. Clients use this address: is --advertise right?"
+    text = f"{text}. Clients use this address, so --advertise may be wrong"
     return Finding("bad", "address", name, text, f"Correct --advertise of {name}.")
 
 
@@ -380,22 +384,22 @@ def how_secured(reports: Mapping[str, Any]) -> Finding:
         return _open(reports)
     bare = sorted(reports.keys() - having.keys())
     if bare:
-        text = f"{listed(bare)} {'has' if len(bare) == 1 else 'have'} no secret yet, so the cluster is open still"
+        text = f"{listed(bare)} {'has' if len(bare) == 1 else 'have'} no secret yet, so the cluster is not secured"
         return _warn(text, f"Restart {bare[0]} with --secret-file, and wait until it is ready.")
     unsecured = sorted({other for each in having.values() if each["stage"] < CLOSED for other in each["without"]})
     if unsecured:
         known = {each["secret"] for each in having.values()}
         if len(known) > 1:
             return _warn(
-                "the nodes have different secrets, so the cluster is open still",
-                f"Give {listed(unsecured)} the same file, and restart.",
+                "the nodes have different secrets, so the cluster is not secured",
+                f"Give {listed(unsecured)} the same secret file as the other nodes, and restart.",
             )
-        text = f"the cluster is open still, for {listed(unsecured)} may have no secret"
+        text = f"the cluster is not secured yet, because {listed(unsecured)} may have no secret"
         return _warn(
-            text, f"Start {unsecured[0]} with --secret-file, or take it off: nebula members remove {unsecured[0]}."
+            text, f"Start {unsecured[0]} with --secret-file, or remove it: nebula members remove {unsecured[0]}."
         )
     if any(each["stage"] < CLOSED for each in having.values()):
-        return _warn("all nodes have the secret, and will insist on it in some seconds", "Wait.")
+        return _warn("all nodes have the secret, and will start to require it in a few seconds", "Wait.")
     if any(each["accepts"] for each in having.values()):
         return _replaced(having)
     return _clients(having)
@@ -405,22 +409,22 @@ def _replaced(reports: Mapping[str, Any]) -> Finding:
     """Several secrets count."""
     waits = {name: why for each in reports.values() for name, why in each["waits"].items()}
     if not waits:
-        text = "the secret is being replaced by hand, and the old one counts still"
-        return _warn(text, "Finish it, or type: nebula secret rotate --yes")
-    text = f"the secret is being replaced, and the old one counts still: the nodes wait for {listed(sorted(waits))}"
+        text = "a manual secret rotation is in progress, and the old secret is still accepted"
+        return _warn(text, "Finish the rotation, or run: nebula secret rotate --yes")
+    text = f"a secret rotation is in progress, and the old secret is still accepted: the nodes are waiting for {listed(sorted(waits))}"
     away = sorted(name for name, why in waits.items() if why and name not in reports)
-    return _warn(text, f"Start {away[0]}, or take it off: nebula members remove {away[0]}." if away else "Wait.")
+    return _warn(text, f"Start {away[0]}, or remove it: nebula members remove {away[0]}." if away else "Wait.")
 
 
 def _open(reports: Mapping[str, Any]) -> Finding:
     reached = sorted({each["reached_at"] for each in reports.values()} - {""})
     if reached:
-        text = f"whoever reaches {reached[0]} can read, change and erase everything (--insecure)"
-        return _warn(text, f"To secure the cluster without a stop: {PAGE}")
+        text = f"anyone who can reach {reached[0]} can read, change and delete all data (--insecure)"
+        return _warn(text, f"To secure the cluster without downtime, see {PAGE}")
     if any(each["guarded"] for each in reports.values()):
-        text = "clients log in, and yet everybody on this machine can do everything by the port between nodes"
+        text = "clients must authenticate, but any user of this machine has full access through the inter-node port"
         return _warn(text, "Restart each node with --secret-file.")
-    return Finding("ok", "security", None, "open, on this machine only")
+    return Finding("ok", "security", None, "not secured, but reachable only from this machine")
 
 
 def _clients(reports: Mapping[str, Any]) -> Finding:
@@ -431,11 +435,11 @@ def _clients(reports: Mapping[str, Any]) -> Finding:
     bare = sum(reports[name]["open_clients"] for name in lax)
     if bare:
         at = listed(sorted({address for name in lax for address in reports[name]["from"]})[:3])
-        text = f"the nodes are secured. {counted(bare, 'connection')} of clients from {at} {'is' if bare == 1 else 'are'} not"
+        text = f"the nodes are secured, but {counted(bare, 'client connection')} from {at} {'is' if bare == 1 else 'are'} not"
         return _warn(
-            text, f"Give these clients a certificate and a login ({PAGE}), then restart each node with --auth on."
+            text, f"Configure TLS and credentials on these clients ({PAGE}), then restart each node with --auth on."
         )
-    return _warn("the nodes are secured, and clients need no login", f"Restart {lax[0]} with --auth on.")
+    return _warn("the nodes are secured, but clients do not have to authenticate", f"Restart {lax[0]} with --auth on.")
 
 
 def _warn(text: str, todo: str) -> Finding:
@@ -454,16 +458,16 @@ def examine(client: Any, foreign: bool = True) -> Iterator[Finding]:
     nodes = client.nodes()
     seconds = time.monotonic() - began
     answers = f"{counted(len(nodes), 'node')}, after {seconds * 1000:.0f} ms"
-    yield Finding("ok" if seconds < SLOW_S else "bad", "the cluster answers", None, answers)
+    yield Finding("ok" if seconds < SLOW_S else "bad", "the cluster responds", None, answers)
     try:
-        yield Finding("ok", "a controller leads", None, f"node {client.leader(timeout=ELECTION_S).id}")
+        yield Finding("ok", "a controller is elected", None, f"node {client.leader(timeout=ELECTION_S).id}")
     except ClientError:
-        yield Finding("bad", "a controller leads", None, "none does: most nodes must run, see below")
+        yield Finding(
+            "bad", "a controller is elected", None, "no controller: a majority of the nodes must be running; see below"
+        )
     yield from together(_advertised, nodes)
     if foreign:
-        text = (
-            "these nodes are not Nebula's, or run its first release: only what every Kafka broker answers was checked"
-        )
+        text = "these brokers are not Nebula, or run its first release, so only the standard Kafka checks were run"
         yield Finding("unknown", "readiness", None, text)
     yield from _topics(client)
 
@@ -476,7 +480,7 @@ def _advertised(node: Any) -> Finding:
             "bad",
             "address",
             str(node.id),
-            f"{why}. Clients use this address: is the broker up, and does it advertise the right one?",
+            f"{why}. Clients use this address: check that the broker is running and advertises the right address",
         )
     return Finding("ok", "address", str(node.id), f"{at} is reachable as advertised")
 
@@ -491,11 +495,11 @@ def _topics(client: Any) -> Iterator[Finding]:
             elif len(each.isr) < len(each.replicas):
                 behind.append(f"{name}-{each.partition}")
     yield Finding("bad" if leaderless else "ok", "every partition has a leader", None, _some(leaderless, count))
-    yield Finding("bad" if behind else "ok", "every replica is in step", None, _some(behind, count))
+    yield Finding("bad" if behind else "ok", "every replica is in sync", None, _some(behind, count))
 
 
 def _some(names: list[str], count: int) -> str:
     if not names:
         return counted(count, "partition")
     more = f" and {len(names) - 5} more" if len(names) > 5 else ""
-    return f"{len(names)} of {count} not: {', '.join(names[:5])}{more}; look with `nebula explain {names[0]}`"
+    return f"{len(names)} of {count} failed this check: {', '.join(names[:5])}{more}; run `nebula explain {names[0]}`"

@@ -15,7 +15,7 @@ from nebula.errors.registry import BY_KAFKA, REGISTRY, ErrorEntry, find
 @click.argument("code", required=False, shell_complete=names.codes)
 @output_option
 def errors(code: str | None, output: str) -> None:
-    """Explain an error, by its CODE (NEB-...), or by its name here or in Kafka, and what to do. Without CODE, list all errors."""
+    """Explain an error and its remedy. CODE is a code (NEB-...), or the error's name in Nebula or Kafka. Without CODE, list all errors."""
     if code is None:
         show([{"code": e.code, "name": e.name, "what": e.what} for e in REGISTRY.values()], output)
         return

@@ -35,7 +35,7 @@ SHOWN = 10
 @click.argument("name", shell_complete=names.either)
 @brokers_option
 def explain(name: str, brokers: Any) -> None:
-    """Describe the state of NAME, a partition (such as alerts-0), a topic or a consumer group, and what it means."""
+    """Explain the state of NAME: a topic, a partition (such as alerts-0) or a consumer group."""
     with connect(brokers) as client:
         topics = client.topics(internal=True)
         topic, number = place_of(client, name)
@@ -45,13 +45,15 @@ def explain(name: str, brokers: Any) -> None:
             if lines is None and topic in topics:
                 lines = _topic(client, topic, called)
             if lines is not None and _waits_for_restore(client, topic):
-                click.echo(f"{topic} takes no records until its restore is finished: `nebula doctor` says what to do.")
+                click.echo(
+                    f"{topic} accepts no records until its restore is finished. Run `nebula doctor` for the next step."
+                )
             for line in lines or _group(client, name):
                 click.echo(line)
         except InvalidGroup as none:
             near = difflib.get_close_matches(name, [*topics, *(each.name for each in client.groups())], 1, 0.6)
             hint = f" Did you mean {near[0]!r}?" if near else ""
-            raise click.UsageError(f"there is no topic, no partition and no group {name!r}.{hint}") from none
+            raise click.UsageError(f"there is no topic, partition or group {name!r}.{hint}") from none
 
 
 def _waits_for_restore(client: Any, topic: str) -> bool:
@@ -73,14 +75,17 @@ def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:
     well = len(partitions) - len(ill)
     if well:
         which = f"{well} of {len(partitions)} partitions of {topic} are" if ill else f"{topic} is"
-        how = "whole" if _waits_for_restore(client, topic) else "well"
-        yield f"{which} {how}: every partition has a leader, and every replica is in step."
+        how = "intact" if _waits_for_restore(client, topic) else "healthy"
+        yield f"{which} {how}: every partition has a leader, and every replica is in sync."
     if not ill and all(min(each.low, each.high) >= 0 for each in partitions):
         held = sum(each.high - each.low for each in partitions)
-        yield f"It holds {counted(held, 'record')} in {counted(well, 'partition')}. `nebula explain {topic}-0` tells more of one."
+        yield (
+            f"It holds {counted(held, 'record')} in {counted(well, 'partition')}. "
+            f"For the details of one partition, run `nebula explain {topic}-0`."
+        )
     late = {frozenset(each.replicas) - set(each.isr) for each in ill}
     if len(ill) > 1 and len(late) == 1 and all(each.leader >= 0 for each in ill):
-        yield f"{len(ill)} of {len(partitions)} partitions of {topic} lack the same replicas. This is the first of them:"
+        yield f"{len(ill)} of {len(partitions)} partitions of {topic} have the same replicas out of sync. The first of them:"
         yield from _partition(client, topic, ill[0].partition, called)
         return
     for each in ill[:SHOWN]:
@@ -89,7 +94,7 @@ def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:
         yield from _partition(client, topic, each.partition, called)
     if len(ill) > SHOWN:
         yield ""
-        yield f"{len(ill) - SHOWN} more partitions are not well either: `nebula topic describe {topic}` lists them."
+        yield f"{len(ill) - SHOWN} more partitions are unhealthy. `nebula topic describe {topic}` lists them."
 
 
 def _partition(client: Any, topic: str, number: int, called: _Names) -> Iterator[str]:
@@ -106,10 +111,10 @@ def _partition(client: Any, topic: str, number: int, called: _Names) -> Iterator
     needing = f"{needed} of them" if many else "it"
     yield f"{name} is stored on {called[each.replicas]}; {needing} must have a record {on_disk}before it is acknowledged."
     if each.leader < 0:
-        yield "It has no leader, so nothing can be published or read."
+        yield "It has no leader, so it can be neither written nor read."
         yield _lost(client, name) or _leaderless(each, nodes, needed, ours, called)
         return
-    yield f"{called[[each.leader]]} leads it, in term {each.term} (each election begins a new term)."
+    yield f"Its leader is {called[[each.leader]]}, in term {each.term} (each election begins a new term)."
     if each.low >= 0:
         yield (
             f"It holds {counted(each.high - each.low, 'record')}, offsets {each.low} to {each.high - 1}."
@@ -120,17 +125,19 @@ def _partition(client: Any, topic: str, number: int, called: _Names) -> Iterator
     late = [node for node in each.replicas if node not in each.isr]
     if late:
         gone = [node for node in late if node not in known]
-        yield f"Behind or down: {called[late]}" + (f"; not registered as running: {called[gone]}." if gone else ".")
+        yield f"Out of sync or down: {called[late]}" + (
+            f"; not registered as running: {called[gone]}." if gone else "."
+        )
         left = len(each.isr) - needed
         yield (
-            f"{left} more may fail before publishing stops." if left > 0
-            else "One more failure stops publishing: bring them back before you touch another node."
+            f"It can lose {left} more of its replicas and still accept writes." if left > 0
+            else "One more failure would stop writes. Bring these nodes back before you stop another one."
         )  # fmt: skip
     else:
-        yield "Every replica is in step" + ("." if _waits_for_restore(client, topic) else ": all is well.")
+        yield "Every replica is in sync" + ("." if _waits_for_restore(client, topic) else ": the partition is healthy.")
     preferred = each.replicas[0]
     if preferred != each.leader:
-        yield f"Its preferred leader is {called[[preferred]]}; leadership goes back to it once it has caught up."
+        yield f"Its preferred leader is {called[[preferred]]}; leadership returns to it once it has caught up."
 
 
 def _held_up(client: Any, place: TopicPartition) -> Iterator[str]:
@@ -144,15 +151,15 @@ def _held_up(client: Any, place: TopicPartition) -> Iterator[str]:
     except (UnsupportedByBroker, NotAuthorised):
         return
     except ClientError as silent:  # this command is needed most when nodes are down
-        yield f"Whether readers wait for an open transaction is not known: {silent.text or silent.what}."
+        yield f"Open transactions could not be checked: {silent.text or silent.what}."
         return
     for each in sorted(found, key=lambda each: each.partitions[place])[:SHOWN]:
         name, first = typed_name(each), each.partitions[place]
         if each.name:
-            state = f"transaction {name} has been open for {span(age(each))}, and is aborted after {span(each.timeout_ms / 1000)}"
+            state = f"transaction {name} has been open for {span(age(each))}, and times out after {span(each.timeout_ms / 1000)}"
         else:
-            state = f"a transaction of producer {name} hangs: nobody will end it"
-        yield f"Readers of committed records wait at offset {first}: {state}. `nebula txn abort {name} --yes` aborts it now."
+            state = f"a transaction of producer {name} is hanging, and no coordinator will end it"
+        yield f"read_committed consumers are blocked at offset {first}: {state}. To abort it now, run `nebula txn abort {name} --yes`."
 
 
 def _lost(client: Any, name: str) -> str:
@@ -174,25 +181,28 @@ def _lost(client: Any, name: str) -> str:
 def _leaderless(each: Any, nodes: list[Any], needed: int, ours: bool, called: _Names) -> str:
     """Advice on how to get a leader for the partition."""
     if not ours:
-        return f"Start a node that was in step: {called[each.isr]}."
+        return f"Start a node that was in the ISR: {called[each.isr]}."
     mine = [node for node in nodes if node.id in each.replicas]
     reasons = together(why_silent, [(node.host, node.port) for node in mine])
     silent = [node.id for node, why in zip(mine, reasons, strict=True) if why is not None]
     if len(each.replicas) - len(silent) < needed:
-        return f"Start {called[silent]}: they do not answer, and {needed} of {len(each.replicas)} must. If they run, see `nebula doctor`."
-    return "Enough of its nodes answer, so an election is in progress. If it does not end within seconds, run `nebula doctor`."
+        return (
+            f"Start {called[silent]}: a quorum needs {needed} of {len(each.replicas)} replicas, and too few respond. "
+            "If these nodes are running, run `nebula doctor`."
+        )
+    return "A quorum of its nodes responds, so an election is in progress. If it does not end within seconds, run `nebula doctor`."
 
 
 def _group(client: Any, name: str) -> Iterator[str]:
     info = client.describe_group(name)
     lags = client.group_lag(name, seconds=True)
     states = {
-        "Stable": "Its members have their partitions and read.",
-        "PreparingRebalance": "A rebalance is under way: it waits for its members to join again.",
-        "CompletingRebalance": "A rebalance is under way: it waits for its leader to hand out the partitions.",
-        "Assigning": "Its coordinator decides anew who reads what. Until then its members read on.",
-        "Reconciling": "Partitions move between its members. All others are read meanwhile.",
-        "Empty": "It has no members; its offsets are kept for when one comes back.",
+        "Stable": "Its members have their assignments and are consuming.",
+        "PreparingRebalance": "A rebalance is in progress: the group is waiting for its members to rejoin.",
+        "CompletingRebalance": "A rebalance is in progress: the group is waiting for its leader to assign the partitions.",
+        "Assigning": "Its coordinator is computing a new assignment. The members keep consuming meanwhile.",
+        "Reconciling": "Some partitions are moving between members. All other partitions are still being consumed.",
+        "Empty": "It has no members. Its committed offsets are retained.",
     }
     yield f"Group {name} is {info.state}. {states.get(info.state, '')}".rstrip()
     portrait = client.group_portrait(name)
@@ -200,16 +210,18 @@ def _group(client: Any, name: str) -> Iterator[str]:
         yield from describe_problems(portrait, {m.id: [str(place) for place in m.assignment] for m in info.members})
     if info.members and info.state == "Stable":
         idle = [m.client_id for m in info.members if not m.assignment]
-        shared = f"{len(info.members)} members share the work by {info.assignor or 'their own rule'}."
-        yield shared if len(info.members) > 1 else "Its one member reads all partitions."
+        shared = (
+            f"{len(info.members)} members share the partitions, assigned by {info.assignor or 'their own assignor'}."
+        )
+        yield shared if len(info.members) > 1 else "Its only member consumes all partitions."
         if idle:
-            yield f"{len(idle)} of them have nothing to read: there are more members than partitions."
+            yield f"{len(idle)} of them are idle, because there are more members than partitions."
     known = [each for each in lags if each.lag >= 0]
     if known:
         worst = max(known, key=lambda each: each.lag)
         total = sum(each.lag for each in known)
-        yield f"It is {counted(total, 'record')} behind in all" + (
-            f", most in {worst.topic}-{worst.partition} ({worst.lag})." if total else "."
+        yield f"Its total lag is {counted(total, 'record')}" + (
+            f", and the highest lag is in {worst.topic}-{worst.partition} ({worst.lag})." if total else "."
         )
         waiting = max((each.seconds or 0.0 for each in known), default=0.0)
         if waiting:
@@ -219,9 +231,9 @@ def _group(client: Any, name: str) -> Iterator[str]:
         }  # members of a share group have them together
         stuck = [each for each in known if each.lag and (each.topic, each.partition) not in read]
         if stuck:
-            yield f"Nobody reads {_list(f'{each.topic}-{each.partition}' for each in stuck)}, though records wait there."
+            yield f"No member is consuming {_list(f'{each.topic}-{each.partition}' for each in stuck)}, although records are waiting."
     else:
-        yield "It has committed nothing yet."
+        yield "It has not committed any offsets yet."
     if portrait is not None and portrait["rebalances"]:
         yield "Its latest rebalances:"
         yield from (f"  {line}" for line in rebalances(portrait))

@@ -31,11 +31,11 @@ class FirstStart:
         path = os.path.abspath(secret_path(s))
         at = ("127.0.0.1" if s.host in ("0.0.0.0", "::") else s.host, Ports.of(s.port).clients)
         try:
-            hint = f"The nebula command finds its login in {login.keep(read_secrets(path), (text_of(at),))}."
+            hint = f"Credentials for the nebula command were saved in {login.keep(read_secrets(path), (text_of(at),))}."
         except OSError:
-            hint = f"Type `nebula login {path} -b {text_of(at)}` to reach it."
+            hint = f"To connect to it, run `nebula login {path} -b {text_of(at)}`."
         self.log.warn("{node} is secured. {told}", node=s.node, hint=hint)
-        self.log.warn("To add a node, type `nebula token create`. It says what to type on the new machine.")
+        self.log.warn("To add a node, run `nebula token create`. It prints the command to run on the new machine.")
 
     def stopping(self) -> None:
         """Nothing runs."""

@@ -22,20 +22,23 @@ def describe_problems(portrait: GroupDescription, reads: Mapping[str, Sequence[s
     names = {member["member"]: named(member) for member in portrait["members"]}
     if portrait["waits_s"] is not None:
         missing = [names[each] for each in portrait["waits_for"] if each in names]
-        whom, left_s = ", ".join(missing) or "more members to join", f"{portrait['waits_s']:.0f} s more at most"
+        whom, left_s = ", ".join(missing) or "more members to join", f"at most {portrait['waits_s']:.0f} s more"
         if portrait.get("protocol", "classic") == "classic":
-            yield f"The rebalance waits for {whom}: {left_s}. Until then nobody reads."
+            yield f"The rebalance is waiting for {whom} ({left_s}). No member consumes until then."
         else:
-            yield f"Others wait for partitions that {whom} still has: {left_s}. All members read what they keep."
+            yield (
+                f"Other members are waiting for {whom} to release partitions ({left_s}). "
+                "All members keep consuming their remaining partitions."
+            )
     for member in portrait["members"]:
         if member["joining"] or (member["connected"] is not False and member["heard_s"] < SILENT_S):
             continue
         closed = " and its connection is closed" if member["connected"] is False else ""
         left = reads.get(member["member"], ())
-        stands = f" Until then nobody reads {', '.join(left)}." if left and portrait["waits_s"] is None else ""
+        stands = f" Until then, no member consumes {', '.join(left)}." if left and portrait["waits_s"] is None else ""
         yield (
-            f"{names[member['member']]} has been silent for {member['heard_s']:.0f} s{closed}: "
-            f"the group goes on without it in {member['given_up_in_s']:.0f} s, if it stays silent.{stands}"
+            f"{names[member['member']]} has sent no heartbeat for {member['heard_s']:.0f} s{closed}. "
+            f"It will be removed from the group in {member['given_up_in_s']:.0f} s unless it sends one.{stands}"
         )
 
 
@@ -52,5 +55,5 @@ def rebalances(portrait: GroupDescription) -> Iterator[str]:
             took = f"{row['seconds']:.1f} s, then {counted(row['members_after'], 'member')}"
         else:
             goes_on = portrait["waits_s"] is not None or portrait.get("protocol", "classic") != "classic"
-            took = "not over yet" if number == 0 and goes_on else "another one began meanwhile"
+            took = "in progress" if number == 0 and goes_on else "superseded by another rebalance"
         yield f"{when}  {row['text']} ({took})"

@@ -25,25 +25,25 @@ MEASURED_S, AGAIN_S = 5.0, 0.3
 AT = "nebula.cli.groups:"
 COMMANDS = {
     "list": (AT + "list_", "List the groups and their states."),
-    "describe": (AT + "describe", "Show the members of a group and what they read."),
-    "alter": (AT + "alter", "Change the configs of a group."),
-    "lag": (AT + "lag", "Show how far a group is behind."),
-    "reset": (AT + "reset", "Set the offsets where a group goes on reading."),
+    "describe": (AT + "describe", "Show a group's members and their assignments."),
+    "alter": (AT + "alter", "Change a group's configs."),
+    "lag": (AT + "lag", "Show a group's consumer lag."),
+    "reset": (AT + "reset", "Reset a group's committed offsets."),
     "delete": (AT + "delete", "Delete a group and its offsets."),
-    "remove-member": (AT + "remove_member", "Remove a member that hangs or is gone."),
+    "remove-member": (AT + "remove_member", "Remove a stuck or dead member."),
 }
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS)
 def group() -> None:
-    """List, describe, configure, reset and delete consumer groups; show how far they are behind."""
+    """List, describe, configure, reset and delete consumer groups, and show their lag."""
 
 
 @click.command("list")
 @brokers_option
 @output_option
 def list_(brokers: Any, output: str) -> int:
-    """List the groups and their states. Exits with code 10 if some may be missing, because they have no coordinator now."""
+    """List the groups and their states. Exits with status 10 if the list may be incomplete because a coordinator is unavailable."""
     with connect(brokers) as client:
         rows = [
             {"group": g.name, "state": g.state or None, "kind": g.kind, "protocol": g.protocol or None}
@@ -52,7 +52,7 @@ def list_(brokers: Any, output: str) -> int:
         lost = OFFSETS in client.topics(internal=True) and sum(
             each.leader < 0 for each in client.describe_topic(OFFSETS, offsets=False).partitions
         )
-    show(rows, output, "no groups" if lost else "no groups yet; a group begins with its first consumer")
+    show(rows, output, "no groups" if lost else "no groups yet; a group is created when its first consumer joins")
     if lost:
         click.echo(f"groups may be missing: {counted(lost, 'partition')} of {OFFSETS} without a leader", err=True)
     return UNHEALTHY if lost else 0
@@ -60,11 +60,13 @@ def list_(brokers: Any, output: str) -> int:
 
 @click.command()
 @click.argument("name", shell_complete=names.groups)
-@click.option("-c", "--configs", "with_configs", is_flag=True, help="Show the configs in force instead of the members.")
+@click.option(
+    "-c", "--configs", "with_configs", is_flag=True, help="Show the effective configs instead of the members."
+)
 @brokers_option
 @output_option
 def describe(name: str, with_configs: bool, brokers: Any, output: str) -> None:
-    """Show the members of NAME: what they read, their last sign of life, and whether they are connected. Then the latest rebalances."""
+    """Show the members of the group NAME with their assignments, last heartbeats and connection states, and the latest rebalances."""
     with connect(brokers) as client:
         if with_configs:
             configs = sorted(client.group_configs(name).values(), key=lambda each: (each.default, each.name))
@@ -98,10 +100,10 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> None:
 @click.argument("name", required=False, shell_complete=names.groups)
 @click.option("-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Set a config; may be repeated.")
 @click.option("--unset", multiple=True, metavar="NAME", help="Reset a config to its default; may be repeated.")
-@click.option("--defaults", is_flag=True, help="Change the defaults and bounds of all share groups instead.")
+@click.option("--defaults", is_flag=True, help="Change the defaults and limits of all share groups instead.")
 @brokers_option
 def alter(name: str | None, configs: tuple[str, ...], unset: tuple[str, ...], defaults: bool, brokers: Any) -> None:
-    """Change configs of the group NAME, which need not exist yet. Running members follow at once."""
+    """Change the configs of the group NAME, which does not have to exist yet. The changes apply to running members immediately."""
     from nebula.cli.topics import parse_configs
 
     if defaults == (name is not None):
@@ -116,21 +118,25 @@ def alter(name: str | None, configs: tuple[str, ...], unset: tuple[str, ...], de
 
 @click.command()
 @click.argument("name", required=False, shell_complete=names.groups)
-@click.option("-w", "--watch", is_flag=True, help="Show it again every two seconds, until Ctrl-C.")
+@click.option("-w", "--watch", is_flag=True, help="Refresh every two seconds until Ctrl-C.")
 @brokers_option
 @output_option
 def lag(name: str | None, watch: bool, brokers: Any, output: str) -> None:
-    """Show how far NAME is behind in each partition: in records, and in seconds since its next record was published.
+    """Show the lag of the group NAME in each partition: in records, and as the age in seconds of the next record to consume.
 
-    Without NAME, show the sum for every group; with more than 20 groups it is up to ten seconds old. A member that is up to date may lag
-    a little, since most clients commit every 5 s.
+    Without NAME, show the total lag of every group. With more than 20 groups, these totals may be up to ten seconds old. A consumer
+    that has caught up can still show a small lag, because most clients commit every 5 s.
     """
     with connect(brokers) as client:
         while True:
             rows = _lags(client, name) if name else sums(client)
             if watch and sys.stdout.isatty():
                 click.clear()
-            show(rows, output, f"group {name} has committed nothing and reads nothing" if name else "no groups yet")
+            show(
+                rows,
+                output,
+                f"group {name} has no committed offsets and no assigned partitions" if name else "no groups yet",
+            )
             if not watch:
                 return
             time.sleep(WATCH_S)
@@ -180,7 +186,7 @@ def _lags(client: Any, name: str) -> list[dict[str, Any]]:
 
 @click.command()
 @click.argument("name", shell_complete=names.groups)
-@click.option("-t", "--topic", required=True, help="The topic whose offsets are set.")
+@click.option("-t", "--topic", required=True, help="The topic whose offsets are reset.")
 @click.option(
     "--to",
     required=True,
@@ -194,11 +200,11 @@ def _lags(client: Any, name: str) -> list[dict[str, Any]]:
     type=click.IntRange(0, (1 << 31) - 1),
     help="Only this partition; may be repeated.",
 )
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be set.")
+@click.option("--yes", is_flag=True, help="Reset the offsets. Without --yes, only show the new offsets.")
 @brokers_option
 @output_option
 def reset(name: str, topic: str, to: str, partitions: tuple[int, ...], yes: bool, brokers: Any, output: str) -> None:
-    """Set the offsets where NAME goes on reading. Stop its members first."""
+    """Reset the committed offsets of the group NAME. Stop its members first."""
     from nebula.cli.records import parse_start
 
     with connect(brokers) as client:
@@ -210,19 +216,21 @@ def reset(name: str, topic: str, to: str, partitions: tuple[int, ...], yes: bool
     ]
     show(rows, output)
     if isinstance(start, int) and start >= 0 and any(offset != start for offset in after.values()):
-        click.echo(f"offset {start} is not in every partition: there it is the nearest one that is", err=True)
+        click.echo(
+            f"offset {start} is out of range in some partitions; the nearest valid offset is used there", err=True
+        )
     if not before:
         click.echo(f"{name} is a new group: it had no offsets", err=True)
     if not yes:
-        click.echo("nothing was changed; add --yes to do it", err=True)
+        click.echo("nothing was changed; add --yes to reset the offsets", err=True)
 
 
 @click.command()
 @click.argument("name", shell_complete=names.groups)
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be deleted.")
+@click.option("--yes", is_flag=True, help="Delete the group. Without --yes, only show what would be deleted.")
 @brokers_option
 def delete(name: str, yes: bool, brokers: Any) -> None:
-    """Delete NAME and its offsets. Stop its members first."""
+    """Delete the group NAME and its committed offsets. Stop its members first."""
     with connect(brokers) as client:
         offsets = client.group_offsets(name)
         if yes:
@@ -234,12 +242,12 @@ def delete(name: str, yes: bool, brokers: Any) -> None:
 @click.command("remove-member")
 @click.argument("name", shell_complete=names.groups)
 @click.argument("member")
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be removed.")
+@click.option("--yes", is_flag=True, help="Remove the member. Without --yes, only show what would be removed.")
 @brokers_option
 def remove_member(name: str, member: str, yes: bool, brokers: Any) -> None:
-    """Remove MEMBER from group NAME, so that others read its partitions at once. A program that still runs joins again.
+    """Remove MEMBER from the group NAME, so that its partitions are reassigned immediately. A consumer that is still running rejoins.
 
-    MEMBER is its id, client id or static name, as `nebula group describe` shows them.
+    MEMBER is a member id, client id or group instance id, as shown by `nebula group describe`.
     """
     with connect(brokers) as client:
         found = client.remove_group_member(name, member, dry_run=not yes)

@@ -27,11 +27,11 @@ PROBE_TIMEOUT_S = 5.0
 @click.argument("secret_file", type=click.Path(exists=True, dir_okay=False))
 @brokers_option
 def login(secret_file: str, brokers: list[tuple[str, int]]) -> None:
-    """Let the commands reach a secured cluster as its administrator.
+    """Save administrator credentials for a secured cluster.
 
-    SECRET_FILE is the file that the nodes were given with --secret-file, or `secret` in the data directory of a node that secured itself.
-    The password of `admin` and the certificate to trust go into the context `admin`, which is used from now on. If NEBULA_CA is set,
-    because the nodes show certificates of another authority, the context has that one.
+    SECRET_FILE is the file that the nodes were given with --secret-file, or the file `secret` in the data directory of a node that
+    generated its own. The password of `admin` and the CA certificate are saved in the context `admin`, which becomes the current
+    context. If the nodes use certificates from another CA, set NEBULA_CA, and the context uses that CA instead.
     """
     from nebula.broker.trust.secret import read_secrets
     from nebula.model import StartRefused
@@ -42,14 +42,14 @@ def login(secret_file: str, brokers: list[tuple[str, int]]) -> None:
         raise click.ClickException(str(refused)) from refused
     secrets = _of_cluster(secrets, brokers)
     for what in _surprising(secrets[0].reveal().encode("ascii", "surrogateescape")):
-        click.echo(f"{secret_file}: {what} of the secret; the nodes' files must have the same", err=True)
+        click.echo(f"{secret_file}: {what} of the secret; the nodes' secret files must match", err=True)
     given = os.environ.get("NEBULA_CA", "")
     ca = os.path.abspath(given) if given not in ("", "system") else given
     path = keep(secrets, tuple(map(text_of, brokers[:1] if brokers == USUAL else brokers)), ca)
     contexts.choose(contexts.ADMIN)
-    click.echo(f"the commands use {path} from now on", err=True)
+    click.echo(f"commands now use {path}", err=True)
     if problem := _connection_problem(secrets, brokers, given):
-        click.echo(f"but the cluster does not let them in now: {problem}", err=True)
+        click.echo(f"but connecting to the cluster with these credentials failed: {problem}", err=True)
 
 
 def _connection_problem(secrets: tuple[Secret, ...], brokers: list[tuple[str, int]], ca: str) -> str:
@@ -62,8 +62,8 @@ def _connection_problem(secrets: tuple[Secret, ...], brokers: list[tuple[str, in
         return unusable.message
     if isinstance(refusal, CertificateRefused) and not ca:
         return (
-            f"{refusal.text}. The nodes' certificates were not made from this secret. Log in with the cluster's own secret or, if"
-            " another authority signs the certificates, with NEBULA_CA=FILE"
+            f"{refusal.text}. The nodes' certificates were not derived from this secret. "
+            "Use the cluster's own secret or, if another CA signs the certificates, set NEBULA_CA=FILE"
         )
     return str(refusal or "")
 
@@ -114,9 +114,9 @@ def _refusal(
 def _surprising(secret: bytes) -> Iterator[str]:
     """Warn of characters that count as part of a secret although an editor or a shell may have added them."""
     if marked(secret)[0]:
-        yield "the byte-order mark counts as a part"
+        yield "the byte-order mark is treated as part"
     if secret[:1] == secret[-1:] and secret[:1] in b"\"'":
-        yield "the quotes count as a part"
+        yield "the quotes are treated as part"
 
 
 def keep(secrets: tuple[Secret, ...], brokers: tuple[str, ...], ca: str = "") -> str:

@@ -29,7 +29,7 @@ from nebula.records.lines import as_text
 AT = "nebula.cli.logs:"
 COMMANDS = {
     "ls": (AT + "ls", "List the partitions of a node."),
-    "verify": (AT + "verify", "Check every byte for damage."),
+    "verify": (AT + "verify", "Check every byte for corruption."),
     "dump": (AT + "dump", "Print the records of a partition."),
     "rescue": (AT + "rescue", "Publish a node's records to another cluster."),
 }
@@ -37,7 +37,7 @@ COMMANDS = {
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS)
 def log() -> None:
-    """Read the files of a node, running or stopped."""
+    """Inspect the data files of a running or stopped node."""
 
 
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False))
@@ -88,9 +88,9 @@ def _state(files: PartitionFiles) -> str:
 @DIRECTORY
 @output_option
 def verify(directory: str, output: str) -> int:
-    """Read and check every byte of the partitions in DIRECTORY. Exits with code 10 if something is damaged.
+    """Verify every byte of the partitions in DIRECTORY. Exits with status 10 if any data is corrupt.
 
-    An unfinished batch at the end is not damage: a crash leaves it, and the next start removes it.
+    An incomplete batch at the end of a log is not corruption: a crash can leave one, and the next start removes it.
     """
     rows, bad = [], False
     found = _partitions(directory)
@@ -106,27 +106,25 @@ def verify(directory: str, output: str) -> int:
 
 
 def _verdict(files: PartitionFiles) -> dict[str, Any]:
-    where = "; ".join(f"{d.segment} at byte {d.at}, behind {d.place}: {d.why}" for d in files.corruptions)
+    where = "; ".join(f"{d.segment} at byte {d.at}, after {d.place}: {d.why}" for d in files.corruptions)
     return {"partition": files.name, "end": str(files.end), "state": _state(files), "where": where or None}
 
 
 @click.command()
 @DIRECTORY
-@click.option("--offset", default=0, type=click.IntRange(0), help="Begin at this offset.")
-@click.option("-n", "--count", type=click.IntRange(1), help="Print at most this many.")
-@click.option(
-    "--batches", is_flag=True, help="Print batches as they are stored, control batches too, instead of records."
-)
+@click.option("--offset", default=0, type=click.IntRange(0), help="Start at this offset.")
+@click.option("-n", "--count", type=click.IntRange(1), help="Maximum number to print.")
+@click.option("--batches", is_flag=True, help="Print batches as stored, including control batches, instead of records.")
 @output_option
 def dump(directory: str, offset: int, count: int | None, batches: bool, output: str) -> None:
-    """Print the records of one partition's DIRECTORY, a line each.
+    """Print the records in one partition's DIRECTORY, one per line.
 
-    Those that consumers do not get have a state: deleted, aborted, or undecided if the end of their transaction is not there.
+    Records that consumers do not receive are marked as deleted, aborted, or undecided (their transaction has no end marker in the log).
     """
     found = _partitions(directory)
     if len(found) != 1:
         names = ", ".join(files.name for files in found[:8])
-        raise click.UsageError(f"{directory} holds {len(found)} partitions: name one ({names} ...)")
+        raise click.UsageError(f"{directory} contains {len(found)} partitions; specify one of them ({names} ...)")
     rows = _batches(found[0], offset) if batches else _records(found[0], offset)
     for number, row in enumerate(rows, 1):
         if output == "json":
@@ -187,12 +185,14 @@ def _time(timestamp_ms: int) -> str | None:
 @click.option(
     "-t", "--topic", "topics", multiple=True, help="Only this topic, without users, ACLs and quotas; may be repeated."
 )
-@click.option("--to", "target", metavar="TOPIC", help="Publish to this topic instead; for a single topic.")
-@click.option("--undecided", is_flag=True, help="Also the records of transactions whose end is not in the files.")
+@click.option("--to", "target", metavar="TOPIC", help="Publish to this topic instead. Requires a single source topic.")
 @click.option(
-    "-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Another value for a config of the topics."
+    "--undecided", is_flag=True, help="Include the records of transactions that have no end marker in the files."
 )
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be published.")
+@click.option(
+    "-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Override a config of the created topics."
+)
+@click.option("--yes", is_flag=True, help="Publish the records. Without --yes, only show what would be published.")
 @brokers_option
 def rescue(
     directory: str,
@@ -205,9 +205,9 @@ def rescue(
 ) -> None:
     """Publish the records in DIRECTORY (the --data-dir of a stopped node, or one partition's directory) to a running cluster.
 
-    Every record keeps its topic, partition, order, key, headers and time, and gets a new offset. Records that were deleted, and
-    those of aborted transactions, are left out. Topics are created with their configs and partition counts. Groups, users, ACLs
-    and quotas are restored as far as DIRECTORY has them. Running this twice publishes every record twice.
+    Every record keeps its topic, partition, order, key, headers and timestamp, and gets a new offset. Records that were deleted, and
+    those of aborted transactions, are skipped. Topics are created with their configs and partition counts. Groups, users, ACLs
+    and quotas are restored if DIRECTORY contains them. Running this twice publishes every record twice.
     """
     from nebula.backup.catalog import BackupFailed
     from nebula.backup.checking import listed
@@ -218,23 +218,27 @@ def rescue(
     work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs))
     names = {place.topic for place, _files in work.partitions}
     if not names:
-        raise click.UsageError(f"{directory} holds no partition of {', '.join(topics) or 'a topic'}")
+        raise click.UsageError(f"{directory} contains no partition of {', '.join(topics) or 'a topic'}")
     if target is not None and len(names) > 1:
-        raise click.UsageError(f"{directory} holds several topics: name one with --topic")
+        raise click.UsageError(f"{directory} contains several topics; select one with --topic")
     _mention_journal(files for _place, files in work.partitions)
     with connect(brokers) as client:
         cluster = ClusterAccess(client)
         work.plan(cluster)
         for state, count in work.left_out.items():
-            more = ": the files do not say how they ended. --undecided publishes them" if state == UNDECIDED else ""
-            click.echo(f"left out: {counted(count, 'record')} of {state} transactions{more}", err=True)
+            more = (
+                ": the files do not contain their outcome. Add --undecided to publish them"
+                if state == UNDECIDED
+                else ""
+            )
+            click.echo(f"skipped: {counted(count, 'record')} of {state} transactions{more}", err=True)
         for note in work.notes:
             click.echo(note, err=True)
         if not yes:
             places = [work.into(place) for place, _files in work.partitions]
             held = {topic: client.offsets(topic) for topic in {place.topic for place in places} & set(client.topics())}
             show([_row(held, *place, count) for place, count in zip(places, work.counts, strict=True)], "table")
-            click.echo("nothing was done; add --yes to publish these records", err=True)
+            click.echo("nothing was changed; add --yes to publish these records", err=True)
             return
         with progress("publishing", sum(work.counts), "records") as done:
             work.run(cluster, done)
@@ -243,7 +247,7 @@ def rescue(
     click.echo(f"{counted(sum(work.counts), 'record')} of {counted(len(work.counts), 'partition')} published", err=True)
     if work.missing:
         raise BackupFailed(
-            f"all records are published, so do not run this again. The cluster refused {listed(list(work.missing))}"
+            f"all records were published, so do not rerun this command. The cluster rejected {listed(list(work.missing))}"
         )
 
 

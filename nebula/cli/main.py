@@ -11,35 +11,35 @@ from nebula.cli.examples import with_examples
 from nebula.cli.running import open_streams, run
 
 COMMANDS = {
-    "demo": ("nebula.cli.demo:demo", "Run three real nodes, kill -9 the leader, check that nothing is lost."),
-    "storm": ("nebula.cli.storm:storm", "Break four new nodes in many ways, and check that nothing is lost."),
-    "dev": ("nebula.cli.dev:dev", "Run a broker for coding, in this one process."),
-    "node": ("nebula.cli.node:node", "Run one node (what `twistd -n nebula` does)."),
+    "demo": ("nebula.cli.demo:demo", "Start three nodes, kill the leader, verify that nothing is lost."),
+    "storm": ("nebula.cli.storm:storm", "Run a chaos test against a temporary four-node cluster."),
+    "dev": ("nebula.cli.dev:dev", "Run a development broker in a single process."),
+    "node": ("nebula.cli.node:node", "Run one node (the same as `twistd -n nebula`)."),
     "topic": ("nebula.cli.topic:topic", "Create, list, change and delete topics; produce and consume records."),
     "group": ("nebula.cli.groups:group", "List, describe, reset and delete consumer groups; show their lag."),
-    "sql": ("nebula.cli.sql:sql", "Ask topics in SQL; write the answer as Parquet or CSV."),
-    "schema": ("nebula.cli.schemas:schema", "Register, check and list the schemas of records."),
-    "txn": ("nebula.cli.transactions:txn", "List open transactions, and abort those that hold readers up."),
-    "backup": ("nebula.cli.backup:backup", "Copy a running cluster, and put it back."),
-    "acl": ("nebula.cli.acl:acl", "Say who may do what, and check it."),
-    "quota": ("nebula.cli.quotas:quota", "Limit how much users, client ids and addresses may do."),
-    "bench": ("nebula.cli.bench:bench", "Measure publishing, consuming and latency."),
-    "members": ("nebula.cli.members:members", "List the nodes, and whether they can be reached."),
-    "leader": ("nebula.cli.members:leader", "Show which node leads the cluster, or a partition."),
-    "raft": ("nebula.cli.raft:raft", "Show role, term and commit of every Raft group, node by node."),
-    "doctor": ("nebula.cli.doctor:doctor", "Check the cluster; say what is wrong and what to do."),
-    "upgrade": ("nebula.cli.upgrade:upgrade", "Finish an upgrade: let the nodes use all that their release can do."),
-    "explain": ("nebula.cli.explain:explain", "Describe the state of a partition or group in sentences."),
-    "log": ("nebula.cli.logs:log", "Read the files of a node, running or stopped."),
+    "sql": ("nebula.cli.sql:sql", "Query topics with SQL; export to Parquet or CSV."),
+    "schema": ("nebula.cli.schemas:schema", "Register, check and list schemas."),
+    "txn": ("nebula.cli.transactions:txn", "List and abort open transactions."),
+    "backup": ("nebula.cli.backup:backup", "Back up a running cluster, and restore it."),
+    "acl": ("nebula.cli.acl:acl", "Manage and test ACLs."),
+    "quota": ("nebula.cli.quotas:quota", "Manage quotas for users, client ids and IP addresses."),
+    "bench": ("nebula.cli.bench:bench", "Measure throughput and latency."),
+    "members": ("nebula.cli.members:members", "List, drain, balance and remove nodes."),
+    "leader": ("nebula.cli.members:leader", "Show the controller, or a partition's leader."),
+    "raft": ("nebula.cli.raft:raft", "Show the role, term and commit offset of each Raft replica."),
+    "doctor": ("nebula.cli.doctor:doctor", "Check the cluster's health, and suggest what to do."),
+    "upgrade": ("nebula.cli.upgrade:upgrade", "Finalize a rolling upgrade, and enable the new features."),
+    "explain": ("nebula.cli.explain:explain", "Explain the state of a topic, partition or group."),
+    "log": ("nebula.cli.logs:log", "Inspect the data files of a running or stopped node."),
     "user": ("nebula.cli.users:user", "Add, list and remove users; change their passwords."),
-    "secret": ("nebula.cli.secret:secret", "Replace the secret of a secured cluster."),
-    "token": ("nebula.cli.tokens:token", "Let new nodes join a secured cluster."),
-    "context": ("nebula.cli.context:context", "Give clusters names, and choose the one that commands use."),
-    "login": ("nebula.cli.login:login", "Reach a secured cluster as its administrator."),
-    "errors": ("nebula.cli.errors:errors", "Explain the error codes NEB-..., and what to do."),
-    "config": ("nebula.cli.config:config", "List and explain the settings of nodes and topics."),
-    "generate": ("nebula.cli.generate.command:generate", "Write files for systemd, Prometheus and Grafana."),
-    "completion": ("nebula.cli.completion:completion", "Print a script that completes commands in your shell."),
+    "secret": ("nebula.cli.secret:secret", "Rotate the secret of a secured cluster."),
+    "token": ("nebula.cli.tokens:token", "Manage the join tokens of a secured cluster."),
+    "context": ("nebula.cli.context:context", "Manage named clusters, and select the current one."),
+    "login": ("nebula.cli.login:login", "Save administrator credentials for a secured cluster."),
+    "errors": ("nebula.cli.errors:errors", "Explain the NEB error codes and their remedies."),
+    "config": ("nebula.cli.config:config", "List and explain node settings and topic configs."),
+    "generate": ("nebula.cli.generate.command:generate", "Generate files for systemd, Prometheus and Grafana."),
+    "completion": ("nebula.cli.completion:completion", "Print a shell completion script."),
 }
 """Name → where the command is, and its line in the help, which must be known without importing it."""
 
@@ -71,7 +71,7 @@ def _version(context: click.Context, _option: click.Parameter, asked: bool) -> N
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
 )
 @click.option(
-    "--version", is_flag=True, is_eager=True, expose_value=False, callback=_version, help="Show the version, and exit."
+    "--version", is_flag=True, is_eager=True, expose_value=False, callback=_version, help="Show the version and exit."
 )
 def root() -> None:
     """Nebula: a distributed event-streaming server that speaks Apache Kafka's wire protocol."""

@@ -30,11 +30,11 @@ if TYPE_CHECKING:
 AT = "nebula.cli.members:"
 COMMANDS = {
     "list": (AT + "list_", "List the nodes."),
-    "balance": (AT + "balance", "Spread replicas and leaders evenly over all nodes."),
-    "drain": (AT + "drain", "Move all replicas of a node to the others, and keep it empty."),
-    "undrain": (AT + "undrain", "Put a drained node back into service."),
-    "spread": (AT + "spread", "Move replicas so that no rack or machine has two of a partition."),
-    "remove": (AT + "remove", "Take a node off the cluster."),
+    "balance": (AT + "balance", "Balance replicas and leaders across all nodes."),
+    "drain": (AT + "drain", "Move all replicas off a node, and keep it empty."),
+    "undrain": (AT + "undrain", "Return a drained node to service."),
+    "spread": (AT + "spread", "Spread each partition's replicas across racks and machines."),
+    "remove": (AT + "remove", "Remove a node from the cluster."),
 }
 ALIASES = {
     "ls": "list",
@@ -51,11 +51,11 @@ ALIASES = {
 @output_option
 @click.pass_context
 def members(context: click.Context, brokers: list[tuple[str, int]], output: str) -> int:
-    """List the nodes of the cluster, and which can be reached from here. Exits with code 10 if no node leads the cluster."""
+    """List the cluster's nodes, and whether each is reachable from here. Exits with status 10 if there is no controller."""
     if context.invoked_subcommand is None:
         return _list(brokers, output)
     if any(context.get_parameter_source(name) is ParameterSource.COMMANDLINE for name in ("brokers", "output")):
-        raise click.UsageError(f"-b and -o belong behind the word {context.invoked_subcommand!r}")
+        raise click.UsageError(f"-b and -o must come after {context.invoked_subcommand!r}")
     return 0
 
 
@@ -63,7 +63,7 @@ def members(context: click.Context, brokers: list[tuple[str, int]], output: str)
 @brokers_option
 @output_option
 def list_(brokers: list[tuple[str, int]], output: str) -> int:
-    """List the nodes of the cluster, and which can be reached from here. Exits with code 10 if no node leads the cluster."""
+    """List the cluster's nodes, and whether each is reachable from here. Exits with status 10 if there is no controller."""
     return _list(brokers, output)
 
 
@@ -90,7 +90,10 @@ def _list(brokers: list[tuple[str, int]], output: str) -> int:
     show(rows, output)
     if controller < 0:
         answer = sum(row["reachable"] is True for row in rows)
-        click.echo(f"no node leads the cluster: {answer} of {counted(len(rows), 'node')} answer, most must", err=True)
+        click.echo(
+            f"the cluster has no controller: {answer} of {counted(len(rows), 'node')} respond, and a majority is required",
+            err=True,
+        )
     return UNHEALTHY if controller < 0 else 0
 
 
@@ -103,7 +106,8 @@ def _list(brokers: list[tuple[str, int]], output: str) -> int:
 def drain(node: str, fewer: bool, brokers: Any) -> int:
     """Move all replicas of NODE, and its vote for the controller, to the other nodes. Producers and consumers keep working.
 
-    NODE gets no new replicas until it is removed, or put back with `nebula members undrain`. You may interrupt the command and rerun it.
+    NODE gets no new replicas until it is removed, or returned to service with `nebula members undrain`. You may interrupt the command
+    and rerun it.
     """
     with connect(brokers) as client:
         known = replica_moves.members(client)
@@ -126,7 +130,7 @@ def drain(node: str, fewer: bool, brokers: Any) -> int:
                 f"{which.name} has no replicas, but is one of the controller's two voters, and stopping it would stop the cluster."
                 " Rerun this command as an administrator after `nebula upgrade`"
             )
-    then = "stop it, then" if which.up else "now you may type"
+    then = "stop it, then" if which.up else "to remove it, run"
     click.echo(f"{which.name} has no replicas; {then}: nebula members remove {which.name} --yes", err=True)
     return 0
 
@@ -138,8 +142,8 @@ def _moves_off(client: Any, known: list[NamedNode], which: NamedNode, fewer: boo
     if stuck:
         more = f" and {len(stuck) - 3:,} more" if len(stuck) > 3 else ""
         raise click.ClickException(
-            f"{counted(len(stuck), 'partition')} of {which.name} cannot move, because every other running node is drained or has them "
-            f"already: {', '.join(map(str, stuck[:3]))}{more}. Start another node first, or add --fewer"
+            f"{counted(len(stuck), 'partition')} of {which.name} cannot move, because every other running node is drained or already has "
+            f"a replica: {', '.join(map(str, stuck[:3]))}{more}. Start another node first, or add --fewer"
         )
     return moves
 
@@ -164,7 +168,7 @@ def _controller_voters(client: Any) -> list[int]:
 
 def _wait_for_vote_to_move(client: Any, which: NamedNode) -> None:
     with slowly(
-        f"{which.name} still votes for the controller. Its vote moves once all other voters are running; waiting ..."
+        f"{which.name} is still a controller voter. Its vote moves once all other voters are running; waiting ..."
     ):
         while True:
             with suppress(ClientError):
@@ -177,13 +181,13 @@ def _wait_for_vote_to_move(client: Any, which: NamedNode) -> None:
 @click.argument("node", shell_complete=names.nodes)
 @brokers_option
 def undrain(node: str, brokers: Any) -> None:
-    """Put the drained NODE back into service, so that it gets replicas of new topics. `nebula members balance` gives it existing ones."""
+    """Return the drained NODE to service, so that it gets replicas of new topics. `nebula members balance` moves existing ones to it."""
     with connect(brokers) as client:
         known = replica_moves.members(client)
         which = replica_moves.member(known, node)
         if which.drained:
             replica_moves.order(client, known, "undrain", which.name)
-    state = "takes replicas again" if which.drained else "is not drained"
+    state = "accepts replicas again" if which.drained else "is not drained"
     click.echo(f"{which.name} {state}. To give it its share of the partitions: nebula members balance --yes", err=True)
 
 
@@ -202,7 +206,7 @@ def _rate(_context: click.Context, _parameter: click.Parameter, text: str | None
     "--throttle",
     metavar="BYTES",
     callback=_rate,
-    help="Start moves so that this much is copied per second on average: 50m.",
+    help="Limit the average copy rate to this many bytes per second, such as 50m.",
 )
 @click.option(
     "--max-moves",
@@ -211,11 +215,11 @@ def _rate(_context: click.Context, _parameter: click.Parameter, text: str | None
     show_default=True,
     help="Maximum number of partitions that move at a time.",
 )
-@click.option("--yes", is_flag=True, help="Move the replicas; without it, only show the plan.")
+@click.option("--yes", is_flag=True, help="Move the replicas. Without --yes, only show the plan.")
 @brokers_option
 @output_option
 def balance(throttle: int | None, max_moves: int, yes: bool, brokers: Any, output: str) -> None:
-    """Spread replicas and leaders evenly over all nodes that are not drained, for example after adding a node.
+    """Balance replicas and leaders across all nodes that are not drained, for example after adding a node.
 
     Producers and consumers keep working. If you interrupt the command, the moves in progress finish; rerun it to continue.
     """
@@ -239,7 +243,7 @@ def balance(throttle: int | None, max_moves: int, yes: bool, brokers: Any, outpu
         if yes:
             replica_moves.run_paced(client, moves, copied, replica_moves.Pacer(max_moves, throttle))
     if yes or not moves:
-        click.echo("the cluster is balanced" + ("; leaders follow within seconds" if moves else ""), err=True)
+        click.echo("the cluster is balanced" + ("; the leaders will change within seconds" if moves else ""), err=True)
 
 
 def _bytes_to_copy(client: Any, now: WantedReplicas, moves: WantedReplicas) -> dict[TopicPartition, int]:
@@ -266,20 +270,19 @@ def _balance_rows(known: list[NamedNode], before: WantedReplicas, after: WantedR
 
 
 @click.command()
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be done.")
+@click.option("--yes", is_flag=True, help="Move the replicas. Without --yes, only show the plan.")
 @brokers_option
 def spread(yes: bool, brokers: Any) -> int:
-    """Move replicas so that no rack, and no machine with workers, has two of a partition while there are others. New topics are spread by
-    themselves.
+    """Spread each partition's replicas across racks, and across machines that run workers. New topics are spread automatically.
 
-    Nodes name their racks by --rack. Records can be published and read meanwhile. You may interrupt it, and type it again.
+    Set a node's rack with --rack. Producers and consumers keep working. You may interrupt the command and rerun it.
     """
     with connect(brokers) as client:
         where, known = racks(client), replica_moves.members(client)
         on = machines(known)
         if not where and len({*on.values()}) == len(on):
             raise click.ClickException(
-                "no node says in which rack it stands, and no machine has workers. Start the nodes with --rack, one after the other"
+                "no node has a rack, and no machine runs workers. Restart the nodes with --rack, one at a time"
             )
         running = [each.id for each in known if each.up]
         moves = spread_over_racks(replica_moves.places(client), running, where, on)
@@ -296,13 +299,13 @@ def spread(yes: bool, brokers: Any) -> int:
 
 @click.command()
 @click.argument("node", shell_complete=names.nodes)
-@click.option("--expel", is_flag=True, help="Lock it out first: the other nodes get a new secret.")
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be done.")
+@click.option("--expel", is_flag=True, help="Lock the node out first, by giving the other nodes a new secret.")
+@click.option("--yes", is_flag=True, help="Move the replicas. Without --yes, only show the plan.")
 @brokers_option
 def remove(node: str, expel: bool, yes: bool, brokers: Any) -> int:
-    """Take NODE off the cluster for good. It must be stopped, and have no replicas: `nebula members drain` moves them.
+    """Remove NODE from the cluster permanently. It must be stopped and have no replicas; `nebula members drain` moves them.
 
-    If somebody else may have got hold of NODE, add --expel. It is locked out within seconds, whatever it does, and cannot come back.
+    If NODE may be compromised, add --expel. The node is then locked out within seconds, and cannot rejoin.
     """
     if expel:
         return _expel(node, yes, brokers)
@@ -311,10 +314,10 @@ def remove(node: str, expel: bool, yes: bool, brokers: Any) -> int:
         left = [place for place, nodes in replica_moves.places(client).items() if which.id in nodes]
         if left:
             raise click.ClickException(
-                f"{which.name} has replicas of {counted(len(left), 'partition')} still. First: nebula members drain {which.name}"
+                f"{which.name} still has replicas of {counted(len(left), 'partition')}. First run: nebula members drain {which.name}"
             )
         if which.up and not yes:
-            raise click.ClickException(f"{which.name} runs. First stop it")
+            raise click.ClickException(f"{which.name} is still running. Stop it first")
         if yes:
             client.remove_node(which.id)
     click.echo(f"removed {which.name}" if yes else f"would remove {which.name}; add --yes to do it", err=True)
@@ -332,9 +335,9 @@ def _expel(node: str, yes: bool, brokers: Any) -> int:
         click.echo(f"would expel {which.name}; add --yes to do it", err=True)
         return 0
     replace(brokers, which.id)
-    click.echo(f"{which.name} is expelled: no other node speaks to it. Stop it if you can.", err=True)
+    click.echo(f"{which.name} is expelled: the other nodes reject its connections. Stop it if you can.", err=True)
     steps = [f"nebula members drain {which.name} (add --fewer if no other node can take its replicas)"] if left else []
-    click.echo(f"To forget it: {', then '.join([*steps, f'nebula members remove {which.name} --yes'])}", err=True)
+    click.echo(f"To remove it: {', then '.join([*steps, f'nebula members remove {which.name} --yes'])}", err=True)
     return 0
 
 
@@ -344,7 +347,7 @@ def _expel(node: str, yes: bool, brokers: Any) -> int:
 @brokers_option
 @output_option
 def leader(topic: str | None, partition: int | None, brokers: list[tuple[str, int]], output: str) -> None:
-    """Show the node that leads the cluster or, if TOPIC is given, one PARTITION of it (default 0). `orders-2` works too."""
+    """Show the controller or, if TOPIC is given, the leader of one PARTITION (default: 0). `orders-2` is the same as `orders 2`."""
     with connect(brokers) as client:
         name, number = place_of(client, topic, partition) if topic else (None, 0)
         node = client.leader(name, number or 0, timeout=ELECTION_S)

@@ -24,7 +24,7 @@ def output_option(command: F) -> F:
     """`-o table|json`, as the parameter `output`."""
     return click.option(
         "-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True,
-        help="A table for people, JSON for programs.",
+        help="Output format.",
     )(command)  # fmt: skip
 
 

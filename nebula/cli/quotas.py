@@ -15,8 +15,8 @@ from nebula.cluster.configs import BadConfig
 AT = "nebula.cli.quotas:"
 COMMANDS = {
     "list": (AT + "list_", "List all quotas."),
-    "set": (AT + "set_", "Limit what a user, a client id or an address may do."),
-    "remove": (AT + "remove", "Take quotas away."),
+    "set": (AT + "set_", "Set quotas for a user, client id or IP address."),
+    "remove": (AT + "remove", "Remove quotas."),
 }
 ANY = "*"
 """Stands for all that have no quota of their own."""
@@ -24,15 +24,15 @@ ANY = "*"
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS)
 def quota() -> None:
-    """Limit how much users, client ids and addresses may do on each node."""
+    """Manage quotas for users, client ids and IP addresses. Each node enforces a quota separately."""
 
 
 def entity_options(command: Any) -> Any:
     """Options that say whom a quota is for."""
-    command = click.option("--ip", metavar="ADDRESS", help="Clients at this address.")(command)
-    command = click.option("--client", metavar="ID", help="Clients with this client id.")(command)
+    command = click.option("--ip", metavar="ADDRESS", help="Apply to clients at this IP address.")(command)
+    command = click.option("--client", metavar="ID", help="Apply to clients with this client id.")(command)
     return click.option(
-        "--user", metavar="NAME", help="Clients of this user. * stands for all that have no quota of their own."
+        "--user", metavar="NAME", help="Apply to this user. * is the default for users without their own quota."
     )(command)
 
 
@@ -40,9 +40,7 @@ def _entity(user: str | None, client: str | None, ip: str | None) -> dict[str, s
     said = {"user": user, "client-id": client, "ip": ip}
     entity = {kind: None if name == ANY else name for kind, name in said.items() if name is not None}
     if not entity:
-        raise click.UsageError(
-            "Say whom the quota is for: --user, --client or --ip. '*' is all without one of their own."
-        )
+        raise click.UsageError("Specify --user, --client or --ip. '*' selects the default quota.")
     return entity
 
 
@@ -59,7 +57,7 @@ def list_(brokers: Any, output: str) -> None:
         for quota in found
         for key, value in sorted(quota.values.items())
     ]  # fmt: skip
-    show(rows, output, "no quotas: every client may do as much as it can")
+    show(rows, output, "no quotas: clients are not throttled")
 
 
 @click.command("set")
@@ -67,8 +65,13 @@ def list_(brokers: Any, output: str) -> None:
 @entity_options
 @brokers_option
 def set_(values: tuple[str, ...], user: str | None, client: str | None, ip: str | None, brokers: Any) -> None:
-    """Set quotas: producer_byte_rate and consumer_byte_rate (bytes a second, also as 10m), request_percentage (of a node's time),
-    controller_mutation_rate (partitions created and deleted a second); for addresses connection_creation_rate (a second)."""
+    """Set one or more quotas as QUOTA=NUMBER.
+
+    For users and client ids: producer_byte_rate and consumer_byte_rate (bytes per second, such as 10m), request_percentage (of a
+    node's time) and controller_mutation_rate (partitions created or deleted per second).
+
+    For IP addresses: connection_creation_rate (connections per second).
+    """
     changes: dict[str, float | None] = {}
     for text in values:
         key, equals, number = text.partition("=")
@@ -88,13 +91,13 @@ def set_(values: tuple[str, ...], user: str | None, client: str | None, ip: str 
 @entity_options
 @brokers_option
 def remove(names: tuple[str, ...], user: str | None, client: str | None, ip: str | None, brokers: Any) -> None:
-    """Take quotas away, or all of that user, client id or address."""
+    """Remove the named quotas, or all quotas, of a user, client id or IP address."""
     entity = _entity(user, client, ip)
     with connect(brokers) as connected:
         known = next((quota.values for quota in connected.quotas() if quota.entity == entity), {})
         missing = [name for name in names if name not in known]
         if missing or not known:
             raise click.UsageError(
-                f"There is no such quota{': ' + missing[0] if missing else ''}. `nebula quota list` has all."
+                f"There is no such quota{': ' + missing[0] if missing else ''}. `nebula quota list` lists all quotas."
             )
         connected.alter_quota(entity, dict.fromkeys(names or known))

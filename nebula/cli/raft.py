@@ -23,24 +23,22 @@ PAGE = 500
 
 @click.command()
 @click.argument("group", required=False, shell_complete=names.topics)
-@click.option(
-    "-w", "--watch", is_flag=True, help="Print what happens, until Ctrl-C: nodes lost and back, leaders that move."
-)
-@click.option("-a", "--all", "internal", is_flag=True, help="Include the cluster's own topics.")
+@click.option("-w", "--watch", is_flag=True, help="Print node failures, recoveries and leader changes until Ctrl-C.")
+@click.option("-a", "--all", "internal", is_flag=True, help="Include internal topics.")
 @ignored_http
 @brokers_option
 @output_option
 def raft(group: str | None, watch: bool, internal: bool, brokers: Any, output: str) -> int:
-    """Show role, term and commit offset of GROUP (such as alerts-0, or alerts; default: all), node by node."""
+    """Show the role, term and commit offset of each replica of GROUP (a partition such as alerts-0, or a topic; default: all)."""
     with connect(brokers) as client:
         if client.report("map") is None:
             raise click.ClickException(
-                "these nodes are not Nebula's and have no Raft groups to show; `nebula topic describe` shows the leaders"
+                "these brokers are not Nebula, and have no Raft groups; `nebula topic describe` shows the leaders"
             )
         if watch:
             follow(client, group, output == "json")
         rows = list(replicas(client, group, internal))
-    show(rows, output, f"no group {group}" if group else "no groups; --all shows the cluster's own")
+    show(rows, output, f"no Raft group {group}" if group else "no Raft groups; --all includes the internal ones")
     return 0
 
 
@@ -123,12 +121,12 @@ def follow(client: Any, group: str | None, as_json: bool, sleep: Callable[[float
             news = client.report(f"events?after={quote(place)}")
         except ClientError as failed:
             if not lost:
-                click.echo(f"no node answers; still trying ({failed.text or failed.what})", err=True)
+                click.echo(f"no node responds; retrying ({failed.text or failed.what})", err=True)
             lost = True
             sleep(PAUSE_S)
             continue
         if lost:
-            click.echo("the cluster answers again", err=True)
+            click.echo("the cluster is responding again", err=True)
         lost, place = False, news["last_event"]
         for line in changes(states, report["nodes"]):
             click.echo(line, err=True)
@@ -151,4 +149,4 @@ def changes(states: dict[str, str], nodes: list[dict[str, Any]]) -> Iterator[str
         name, state = node["node"], node["state"]
         before, states[name] = states.get(name, "up"), state
         if (before == "up") != (state == "up"):
-            yield f"{name}: {'heard again' if state == 'up' else 'not heard any more, nothing of it is shown'}"
+            yield f"{name}: {'reachable again' if state == 'up' else 'unreachable; its events are not shown'}"

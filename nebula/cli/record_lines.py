@@ -129,16 +129,16 @@ class LinePublisher:
         self.count += len(rows) - len(failed)
         if failed:
             unknown = sum(isinstance(outcomes[index], DeliveryUnknown) for index in failed)
-            more = f" {counted(unknown, 'other')} may be stored." if unknown else ""
+            more = f" {counted(unknown, 'other record')} may have been stored." if unknown else ""
             after = len(rows) - len(failed) - failed[0]
-            more += f" {counted(after, 'record')} of them stood behind that line." if after else ""
+            more += f" {counted(after, 'record')} of them came after that line." if after else ""
             if self._line > 1:
                 click.echo(f"stopped at line {numbers[failed[0]]:,}. {self.stored()}.{more}", err=True)
             raise outcomes[failed[0]]
 
     def stored(self) -> str:
         """How many records are published, as a sentence without its end."""
-        return f"{counted(self.count, 'record')} {'is' if self.count == 1 else 'are'} published"
+        return f"{counted(self.count, 'record')} {'was' if self.count == 1 else 'were'} published"
 
 
 class TextForm(NamedTuple):
@@ -198,8 +198,8 @@ class JsonPublisher(LinePublisher):
             return record._replace(partition=self._partition)
         if record.partition is not None and record.partition >= self._count and not self._new:
             raise ValueError(
-                f"it belongs to partition {record.partition}, and {self._topic} has {counted(self._count, 'partition')}: "
-                f"add some with `nebula topic alter {self._topic} -p {record.partition + 1}`, or let the keys choose with --by-key"
+                f"the record belongs to partition {record.partition}, but {self._topic} has {counted(self._count, 'partition')}. "
+                f"Add partitions with `nebula topic alter {self._topic} -p {record.partition + 1}`, or partition by key with --by-key"
             )
         return record
 
@@ -308,7 +308,7 @@ def lines_of_table(lines: Iterable[bytes], null: bool = False, whole_rows: bool 
             yield from repeat(b"\n", above + rows.line_num - read - 1)
             read = above + rows.line_num
     except csv.Error as wrong:
-        raise UnclearText(f"line {read + 1:,} is no row of a table: {wrong}") from wrong
+        raise UnclearText(f"line {read + 1:,} is not a valid CSV row: {wrong}") from wrong
 
 
 def _beginning(texts: Iterator[str]) -> tuple[int, list[str], str]:
@@ -330,7 +330,7 @@ def _beginning(texts: Iterator[str]) -> tuple[int, list[str], str]:
         ahead.append(text)
         if "value" in cells and (len(ahead) == 1 or len(FIELDS.intersection(cells)) > 1):
             if len(ahead) > 1:
-                click.echo(f"the table begins in line {above + len(ahead)}; what stands above is left out", err=True)
+                click.echo(f"the table starts at line {above + len(ahead)}; the lines above it are skipped", err=True)
             return above + len(ahead) - 1, [text], declared or _separator(text)
         filled += any(cells)
         if (len(cells) > 1 and cells[-1]) or filled > TITLE_LINES:
@@ -370,29 +370,31 @@ def _names(names: list[str], whole_rows: bool) -> list[str]:
         names = [name.lower() for name in names]
     twice = sorted(name for name, count in Counter(names).items() if name and count > 1)
     if twice:
-        raise UnclearText(f"the first line names {twice[0]!r} twice")
+        raise UnclearText(f"the header row names the column {twice[0]!r} twice")
     if whole_rows:
         return names
     if "value" not in names:
-        click.echo("no column is called value, so each row is published as JSON", err=True)
+        click.echo("no column is named value, so each row is published as JSON", err=True)
     elif not FIELDS.issuperset(filter(None, names)):
-        click.echo("the column value is each record's value; --whole-rows publishes all columns as JSON", err=True)
+        click.echo(
+            "the value column is used as each record's value; --whole-rows publishes all columns as JSON", err=True
+        )
     return names
 
 
 def _row(names: list[str], cells: list[str], line: int) -> dict[str, str]:
     """A row's cells by their names. Columns without one are empty, or the first, where pandas writes its row numbers."""
     if any(names[len(cells) :]) or any(cell.strip() for cell in cells[len(names) :]):
-        advice = "Delete a title above the names. " if len(names) == 1 else ""
+        advice = "Delete any title above the header row. " if len(names) == 1 else ""
         raise UnclearText(
-            f"line {line:,} has {counted(len(cells), 'column')}, and the first line names {len(names)}. "
-            f"{advice}A cell with the separator in it stands in double quotes"
+            f"line {line:,} has {counted(len(cells), 'column')}, but the header row has {len(names)}. "
+            f"{advice}Put double quotes around a cell that contains the separator"
         )
     for number, (name, cell) in enumerate(zip(names, cells, strict=False)):
         if not name and cell.strip() and (number or not cell.strip().isdigit()):
             raise UnclearText(
                 f"line {line:,} has {cell[:30]!r} in column {number + 1}, which has no name. "
-                "Name the column in the first line, or delete a title above the names"
+                "Name the column in the header row, or delete any title above that row"
             )
     return {name: cell for name, cell in zip(names, cells, strict=False) if name}
 

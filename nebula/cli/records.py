@@ -64,27 +64,36 @@ class RecordsFile(click.File):
 @click.option(
     "-m", "--message", "messages", multiple=True, help="Publish this text instead of a file; may be repeated."
 )
-@click.option("-J", "--json", "as_json", is_flag=True, help="Each line is a record as JSON, as `consume -J` prints it.")
+@click.option(
+    "-J", "--json", "as_json", is_flag=True, help="Read each line as a JSON record, in the format of `consume -J`."
+)
 @click.option(
     "--csv", "as_table", is_flag=True,
-    help="FILE is a table whose first line names the columns: value, and as in -J key, headers, timestamp, partition. Without the "
-         "column value each row is published as JSON.",
+    help="Read FILE as CSV with a header row. The columns are value, key, headers, timestamp and partition, as with -J. "
+    "Without a value column, each row is published as JSON.",
 )  # fmt: skip
 @click.option(
-    "--whole-rows", is_flag=True, help="With --csv: publish each row as JSON even if a column is called value."
+    "--whole-rows", is_flag=True, help="With --csv: publish each row as JSON even if a column is named value."
 )
-@click.option("-K", "--key-delimiter", help="Separates key and value in each line; without it records have no keys.")
-@click.option("-k", "--key", help="The key of every record.")
 @click.option(
-    "-p", "--partition", type=click.IntRange(0, (1 << 31) - 1), help="Publish to this partition, whatever the key."
+    "-K",
+    "--key-delimiter",
+    help="Separator between the key and the value in each line. Without it, records have no key.",
 )
-@click.option("-H", "--header", "headers", multiple=True, metavar="NAME=VALUE", help="A header of every record.")
+@click.option("-k", "--key", help="Use this key for every record.")
+@click.option(
+    "-p", "--partition", type=click.IntRange(0, (1 << 31) - 1), help="Publish to this partition, regardless of the key."
+)
+@click.option("-H", "--header", "headers", multiple=True, metavar="NAME=VALUE", help="Add this header to every record.")
 @click.option("-z", "--compression", type=click.Choice(["gzip", "snappy", "lz4", "zstd"]), help="Compress the records.")
 @click.option(
-    "-Z", "--null", is_flag=True, help="Publish empty values as null: that deletes the key in a compacted topic."
+    "-Z",
+    "--null",
+    is_flag=True,
+    help="Publish empty values as null (tombstones), which deletes their keys in a compacted topic.",
 )
 @click.option(
-    "--by-key", is_flag=True, help="With -J or --csv: let the keys choose partitions anew, whatever the lines say."
+    "--by-key", is_flag=True, help="With -J or --csv: partition by key, and ignore the partitions in the input."
 )
 @brokers_option
 def produce(
@@ -103,14 +112,14 @@ def produce(
     by_key: bool,
     brokers: list[tuple[str, int]],
 ) -> None:
-    """Publish each line of FILE (default: standard input) to TOPIC. Ends once a majority of replicas has all records on disk.
+    """Publish each line of FILE (default: standard input) to TOPIC. Exits once a quorum has all records on disk.
 
-    With -J, records keep the time and the partition that their lines name. So `consume -J` and `produce -J` copy a topic.
+    With -J, records keep the timestamp and partition given in their lines, so `consume -J` piped into `produce -J` copies a topic.
     """
     if as_table and (as_json or key_delimiter or key is not None or headers):
-        raise click.UsageError("with --csv the columns say what a record has: leave out -J, -K, -k and -H")
+        raise click.UsageError("with --csv, the columns define each record: omit -J, -K, -k and -H")
     if as_json and (key_delimiter or key is not None or headers or null):
-        raise click.UsageError("with -J each line says what its record has: leave out -K, -k, -H and -Z")
+        raise click.UsageError("with -J, each line defines its whole record: omit -K, -k, -H and -Z")
     if whole_rows and not as_table:
         raise click.UsageError("--whole-rows applies to CSV files: add --csv")
     pairs = [_header(text) for text in headers]
@@ -118,9 +127,9 @@ def produce(
     if messages:
         file = io.BytesIO(b"".join(typed(text) + b"\n" for text in messages))
     elif file.isatty():
-        click.echo("one record a line; Ctrl-D ends", err=True)
+        click.echo("enter one record per line; press Ctrl-D to finish", err=True)
     elif not as_table and not as_json and str(getattr(file, "name", "")).endswith(".csv"):
-        click.echo("each line is published as it stands, the first one too; --csv reads a table", err=True)
+        click.echo("each line is published unchanged, including the first; add --csv to read the file as CSV", err=True)
     every = None if key is None else typed(key)
     with connect(brokers, compression=compression) as client, progress("publishing", size_of(file), "B") as done:
         topic, partition = place_of(client, topic, partition)
@@ -140,49 +149,53 @@ def produce(
     click.echo(f"{counted(publisher.count, 'record')} published to {topic}", err=True)
     if isinstance(publisher, JsonPublisher) and publisher.strange:
         left_out = ", ".join(printable(name.encode("utf-8", "replace")) for name in sorted(publisher.strange))
-        click.echo(f"left out: {left_out}. A record has key, value, headers, timestamp and partition", err=True)
+        click.echo(f"ignored: {left_out}. A record's fields are key, value, headers, timestamp and partition", err=True)
 
 
 def _header(text: str) -> tuple[str, bytes]:
     name, equals, value = text.partition("=")
     if not equals or not name:
-        raise click.UsageError(f"-H {printable(typed(text))}: a header is NAME=VALUE")
+        raise click.UsageError(f"-H {printable(typed(text))}: a header must be NAME=VALUE")
     return named(name), typed(value)
 
 
 @click.command()
 @click.argument("topics", nargs=-1, required=True, metavar="TOPIC...", shell_complete=names.topics)
 @click.option("-n", "--count", "--max-messages", "count", type=click.IntRange(1), help="Stop after this many records.")
-@click.option("-e", "--exit-at-end", is_flag=True, help="Stop at the present end of the topic.")
+@click.option("-e", "--exit-at-end", is_flag=True, help="Stop at the current end of the topic.")
 @click.option("-s", "--from", "start", default="earliest", show_default=True,
-              help="Where to begin: earliest, latest, an offset, -10 (the last ten records), 10m (ten minutes ago), a time such "
-                   "as 2026-11-25T10:00:00, @SECONDS or @MILLISECONDS.")  # fmt: skip
+              help="Where to start: earliest, latest, an offset, -10 (the last ten records), 10m (ten minutes ago), a time such "
+              "as 2026-11-25T10:00:00, @SECONDS or @MILLISECONDS.")  # fmt: skip
 @click.option("--from-beginning", is_flag=True, help="The same as --from earliest, which is the default.")
 @click.option(
     "-u",
     "--until",
-    help="Where to stop, in these forms too; the record there is left out. The future is the present end.",
+    help="Where to stop, in the same forms as --from. The record at that position is excluded. A future time means the current end.",
 )
 @click.option("-p", "--partition", "partitions", multiple=True, type=click.IntRange(0, (1 << 31) - 1),
               help="Read only this partition; may be repeated.")  # fmt: skip
 @click.option(
-    "-g", "--group", shell_complete=names.groups, help="Read as a member of this group, and commit what was printed."
+    "-g",
+    "--group",
+    shell_complete=names.groups,
+    help="Consume as a member of this group, and commit the offsets of the printed records.",
 )
 @click.option(
     "--protocol", type=click.Choice(["classic", "consumer", "share"]), default="classic", show_default=True,
-    help="With -g: who assigns partitions, the members or the cluster (consumer). share: the group is a queue, and each record goes "
-         "to one member.",
+    help="With -g: the group protocol. classic: the members assign partitions. consumer: the broker assigns them. "
+    "share: a share group (queue), in which each record goes to one member.",
 )  # fmt: skip
-@click.option("--key", help="Only records whose key contains this regular expression.")
-@click.option("--grep", help="Only records whose value contains this regular expression.")
+@click.option("--key", help="Print only records whose key matches this regular expression.")
+@click.option("--grep", help="Print only records whose value matches this regular expression.")
 @click.option("-f", "--format", "text", default=r"%s\n", show_default=True,
-              help="What to print: %s value, %k key, %o offset, %p partition, %t topic, %T timestamp, %D date and time, %h headers, "
-                   "%S %K sizes, %% a %.")  # fmt: skip
+              help="Output format: %s value, %k key, %o offset, %p partition, %t topic, %T timestamp, %D date and time, %h "
+              "headers, %S value size, %K key size, %% a percent sign.")  # fmt: skip
 @click.option("-J", "--json", "as_json", is_flag=True, help="Print each record as a line of JSON.")
-@click.option("-r", "--raw", is_flag=True, help="Print control characters to a terminal as they are, too.")
+@click.option("-r", "--raw", is_flag=True, help="Do not escape control characters when printing to a terminal.")
 @click.option("--decode/--no-decode", default=None,
-              help="Print keys and values that name a registered schema as JSON. That is the default, except with -J or -r; in a "
-                   "pipe, only for schemas that Nebula's registry has registered.")  # fmt: skip
+              help="Decode keys and values that refer to a registered schema, and print them as JSON. "
+              "This is the default, except with -J or -r. In a pipe, the default applies only to schemas that were "
+              "registered in Nebula's registry.")  # fmt: skip
 @brokers_option
 def consume(
     topics: tuple[str, ...],
@@ -202,24 +215,26 @@ def consume(
     decode: bool | None,
     brokers: list[tuple[str, int]],
 ) -> None:
-    """Print the records of one or more TOPICs, then wait for new ones until Ctrl-C. -n and -e end it sooner.
+    """Print the records of one or more TOPICs, then wait for new ones until Ctrl-C. Use -n or -e to stop earlier.
 
     `orders-2` is partition 2 of orders.
     """
     if from_beginning and start != "earliest":
-        raise click.UsageError(f"--from-beginning contradicts --from {start}: leave out one of them")
+        raise click.UsageError(f"--from-beginning contradicts --from {start}: omit one of them")
     if group and (partitions or exit_at_end or until):
-        raise click.UsageError("a group assigns partitions itself and has no end: leave out -p, -u and -e, or -g")
+        raise click.UsageError(
+            "-g cannot be combined with -p, -u or -e: a group assigns its own partitions and has no end offset"
+        )
     if protocol != "classic" and not group:
-        raise click.UsageError(f"--protocol {protocol} is for members of a group: add -g")
+        raise click.UsageError(f"--protocol {protocol} applies only to groups: add -g")
     if until and exit_at_end:
-        raise click.UsageError("-e is --until latest: leave out one of them")
+        raise click.UsageError("-e is the same as --until latest: omit one of them")
     last = newest_of(start)
     if group and last is not None:
-        raise click.UsageError("a group goes on where it was: leave out -s, or -g")
+        raise click.UsageError("-g cannot be combined with -s: a group resumes from its committed offsets")
     pieces, begin = None if as_json else parse_format(text), "latest" if last is not None else parse_start(start)
     if last is not None and until:
-        raise click.UsageError(f"-s {start} is about the present end: leave out --until")
+        raise click.UsageError(f"-s {start} is relative to the current end: omit --until")
     end = "latest" if exit_at_end else until and parse_start(until, "--until")
     wanted, topics = matching(key, grep), tuple(map(named, topics))
     with connect(brokers) as client:
@@ -322,7 +337,9 @@ def parse_format(text: str) -> list[tuple[str, bytes]]:
         elif letter and letter in "skoptTDhSK":
             pieces.append((letter, b""))
         else:
-            raise click.UsageError(f"-f: %{letter} is unknown; there are %s %k %o %p %t %T %D %h %S %K and %%")
+            raise click.UsageError(
+                f"-f: %{letter} is unknown; the valid fields are %s %k %o %p %t %T %D %h %S %K and %%"
+            )
     return pieces
 
 
@@ -391,7 +408,7 @@ def matching(key: str | None, value: str | None) -> Callable[[Message], bool]:
             (name, re.compile(typed(text))) for name, text in (("key", key), ("value", value)) if text is not None
         ]
     except re.error as wrong:
-        raise click.UsageError(f"{wrong.pattern!r} is no regular expression: {wrong}") from wrong
+        raise click.UsageError(f"{wrong.pattern!r} is not a valid regular expression: {wrong}") from wrong
     return lambda record: all(pattern.search(getattr(record, name) or b"") for name, pattern in wanted)
 
 

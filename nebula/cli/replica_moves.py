@@ -63,7 +63,7 @@ def member(known: Sequence[NamedNode], text: str) -> NamedNode:
     for each in known:
         if text in (each.name, str(each.id)):
             return each
-    raise click.UsageError(f"there is no node {text!r}; there are: {', '.join(each.name for each in known)}")
+    raise click.UsageError(f"there is no node {text!r}. Nodes: {', '.join(each.name for each in known)}")
 
 
 def places(client: Any) -> WantedReplicas:
@@ -111,7 +111,9 @@ def watch(left: Callable[[], int], label: str) -> None:
 
     total = now = left()
     if total:
-        click.echo(f"{counted(total, 'partition')} on the way; Ctrl-C ends only the watching", err=True)
+        click.echo(
+            f"moving {counted(total, 'partition')}; Ctrl-C stops the progress display, but not the moves", err=True
+        )
     with progress(label, total, "partitions") as done:
         while now:
             time.sleep(PAUSE_S)

@@ -63,7 +63,7 @@ def run(command: click.Command, arguments: Sequence[str]) -> int:
 
 def _not_utf8(error: UnicodeEncodeError) -> int:
     shown = str(error.object).encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
-    click.echo(f"nebula: {shown[:200]}: this must be UTF-8", err=True)
+    click.echo(f"nebula: {shown[:200]}: this is not valid UTF-8", err=True)
     return USAGE
 
 
@@ -124,13 +124,13 @@ def sentence(error: NebulaError) -> str:
 
 CLUSTER = ("-b", "--brokers", "--bootstrap-server", "--bootstrap-servers", "--broker-list")
 HERE = {
-    "--offset": ("-s", "It is called -s"),
-    "--since": ("-s", "It is called -s, as in -s 10m"),
-    "--max-messages": ("-n", "It is called -n"),
-    "--retention": ("-c", "That is a config: -c retention.ms=3d"),
-    "--to-earliest": ("--to", "It is called --to earliest"),
-    "--to-latest": ("--to", "It is called --to latest"),
-    "--to-datetime": ("--to", "It is called --to, as in --to 2026-11-25T10:00:00"),
+    "--offset": ("-s", "Use -s"),
+    "--since": ("-s", "Use -s, as in -s 10m"),
+    "--max-messages": ("-n", "Use -n"),
+    "--retention": ("-c", "Set it as a config: -c retention.ms=3d"),
+    "--to-earliest": ("--to", "Use --to earliest"),
+    "--to-latest": ("--to", "Use --to latest"),
+    "--to-datetime": ("--to", "Use --to, as in --to 2026-11-25T10:00:00"),
 }
 """Their option → ours, and what to say where a command has ours."""
 
@@ -141,11 +141,11 @@ def no_such_option(wrong: click.NoSuchOption) -> str:
     known = [option for each in command.params for option in each.opts] if command is not None else []
     ours, hint = HERE.get(name, ("", ""))
     if name in CLUSTER and isinstance(command, click.Group):
-        hint = f"It stands behind the command, as in `nebula members {CLUSTER[0]} host:port`"
+        hint = f"Put it after the command, as in `nebula members {CLUSTER[0]} host:port`"
     elif name in CLUSTER and CLUSTER[0] in known:
-        hint = f"It is called {CLUSTER[0]}"
+        hint = f"Use {CLUSTER[0]}"
     elif name in ("-t", "--topic") and command is not None and _topic(command):
-        hint = "The topic's name stands alone"
+        hint = "Give the topic name as a positional argument"
     elif ours not in known:  # the wording of click differs between its versions
         near = " or ".join(map(repr, sorted(wrong.possibilities or ())))
         return f"No such option {name!r}.{f' Did you mean {near}?' if near else ''}"

@@ -36,9 +36,9 @@ AT = "nebula.cli.schemas:"
 COMMANDS = {
     "list": (AT + "list_", "List the subjects, or the versions of one."),
     "show": (AT + "show_", "Print a schema."),
-    "register": (AT + "register", "Add a schema to a subject."),
-    "check": (AT + "check", "Say whether a schema could be added, and why not."),
-    "compatibility": (AT + "compatibility", "Show or set which changes of schemas are allowed."),
+    "register": (AT + "register", "Register a schema under a subject."),
+    "check": (AT + "check", "Check a schema's compatibility with a subject."),
+    "compatibility": (AT + "compatibility", "Show or set the compatibility level."),
     "delete": (AT + "delete", "Delete a subject, or one of its versions."),
 }
 ALIASES = {"ls": "list", "add": "register", "create": "register", "get": "show", "describe": "show", "rm": "delete"}
@@ -49,7 +49,7 @@ AskRegistry = Callable[..., Any]
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES)
 def schema() -> None:
-    """Work with the schema registry. The values of the topic `orders` have their schemas in the subject `orders-value`."""
+    """Manage the schema registry. The schemas for the values of the topic `orders` are in the subject `orders-value`."""
 
 
 class NoRedirects(HTTPRedirectHandler):
@@ -64,13 +64,13 @@ def asks_registry(command: Callable[..., None]) -> Callable[..., None]:
 
     @click.option(
         "--registry", metavar="URL", envvar="NEBULA_REGISTRY", show_envvar=True,
-        help="Where the registry is, if not at the usual HTTP port of the nodes that -b names.",
+        help="URL of the registry (default: the HTTP port of the nodes given with -b).",
     )  # fmt: skip
     @brokers_option
     @wraps(command)
     def with_ask(registry: str | None, brokers: list[tuple[str, int]], **more: Any) -> None:
         if registry and not re.match(r"https?://[!-~]+$", registry):
-            raise click.UsageError(f"--registry {registry}: it is a URL such as http://127.0.0.1:8001")
+            raise click.UsageError(f"--registry {registry}: expected a URL such as http://127.0.0.1:8001")
         if not registry:
             _adopt_context(brokers)
         context = trusted()
@@ -112,19 +112,22 @@ def _ask(urls: list[str], context: ssl.SSLContext | None, method: str, path: str
                 text = json.loads(text)["message"]
             except (ValueError, KeyError, TypeError):
                 if text.startswith("<"):
-                    text = f"{url} answers {refused.code} with a page, and is no registry. A node has one from Nebula 0.2.0 on."
+                    text = (
+                        f"{url} returned status {refused.code} with a web page, so it is not a schema registry. "
+                        "Nodes serve a registry since Nebula 0.2.0."
+                    )
             raise click.ClickException(f"{RegistryRefusal.code} {printable(text)}") from None
         except (OSError, ValueError, HTTPException) as error:
             failures.append(f"{url}: {getattr(error, 'reason', error)}")
             if method == "DELETE" and not isinstance(getattr(error, "reason", None), ConnectionRefusedError):
                 break
-    hint = "A node serves HTTP only to its own machine unless listen_http says otherwise; --registry names another address."
-    raise click.ClickException(f"no registry answers ({'; '.join(failures)}). {hint}")
+    hint = "A node serves HTTP only on loopback unless listen_http is set. Use --registry to specify another address."
+    raise click.ClickException(f"no schema registry responds ({'; '.join(failures)}). {hint}")
 
 
 def _path(subject: str) -> str:
     if not subject:
-        raise click.UsageError("the subject's name is empty")
+        raise click.UsageError("the subject name is empty")
     return quote(named(subject), safe="")
 
 
@@ -134,9 +137,9 @@ def takes_schema(command: Callable[..., None]) -> Callable[..., None]:
     @click.argument("subject")
     @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
     @click.option("-t", "--type", "kind", type=click.Choice(["avro", "json", "protobuf"], case_sensitive=False),
-                  help="Without it: protobuf for .proto, json for .json, and else avro.")  # fmt: skip
+                  help="Schema type (default: protobuf for .proto files, json for .json files, otherwise avro).")  # fmt: skip
     @click.option("-r", "--reference", "references", multiple=True, metavar="NAME=SUBJECT[:VERSION]",
-                  help="A schema that this one imports or names; may be repeated.")  # fmt: skip
+                  help="A schema that this one imports or references; may be repeated.")  # fmt: skip
     @wraps(command)
     def with_body(ask: AskRegistry, subject: str, file: str, kind: str | None, references: tuple[str, ...]) -> None:
         try:
@@ -152,12 +155,12 @@ def takes_schema(command: Callable[..., None]) -> Callable[..., None]:
         for each in references:
             found = re.fullmatch(r"([^=]+)=(.+?)(?::([0-9]+))?", each)
             if found is None:
-                raise click.UsageError(f"-r {each}: a reference is NAME=SUBJECT, or NAME=SUBJECT:VERSION")
+                raise click.UsageError(f"-r {each}: a reference must be NAME=SUBJECT or NAME=SUBJECT:VERSION")
             rows.append({"name": found[1], "subject": found[2], "version": int(found[3] or -1)})
         ending = file.rpartition(".")[2].lower()
         kind = kind or {"proto": "protobuf", "json": "json"}.get(ending, "avro")
         if kind == "json" and re.search(r'"type"\s*:\s*"record"', text) and '"fields"' in text:
-            click.echo("this looks like Avro: add -t avro if it is", err=True)
+            click.echo("the file looks like an Avro schema; if it is, add -t avro", err=True)
         command(ask, subject, {"schema": text, "schemaType": kind.upper(), "references": rows})
 
     return with_body
@@ -167,9 +170,9 @@ def takes_schema(command: Callable[..., None]) -> Callable[..., None]:
 @asks_registry
 @takes_schema
 def register(ask: AskRegistry, subject: str, body: dict[str, Any]) -> None:
-    """Add the schema in FILE to SUBJECT as its next version, unless it is there already. Prints its id."""
+    """Register the schema in FILE as the next version of SUBJECT, unless it is already registered. Prints the schema id."""
     found = ask("POST", f"subjects/{_path(subject)}/versions", body)
-    click.echo(f"{subject} has it as version {found.get('version', '?')}, with the id", err=True)
+    click.echo(f"{subject} has this schema as version {found.get('version', '?')}, with the id", err=True)
     click.echo(found["id"])
 
 
@@ -177,7 +180,7 @@ def register(ask: AskRegistry, subject: str, body: dict[str, Any]) -> None:
 @asks_registry
 @takes_schema
 def check(ask: AskRegistry, subject: str, body: dict[str, Any]) -> None:
-    """Say whether the schema in FILE is compatible with the versions of SUBJECT. Ends with 1 if it is not."""
+    """Check whether the schema in FILE is compatible with the versions of SUBJECT. Exits with status 1 if it is not."""
     found = ask("POST", f"compatibility/subjects/{_path(subject)}/versions?verbose=true", body)
     if not found["is_compatible"]:
         reasons = [re.fullmatch(r"\{errorType:'(\w+)', description:'(.*)'\}", each, re.S) for each in found["messages"]]
@@ -210,7 +213,7 @@ def list_(ask: AskRegistry, subject: str | None, output: str) -> None:
         }
         for each in found
     ]
-    show(rows, output, "no schemas yet; `nebula schema register SUBJECT FILE` adds one")
+    show(rows, output, "no schemas yet; add one with `nebula schema register SUBJECT FILE`")
 
 
 @click.command("show")
@@ -227,10 +230,10 @@ def show_(ask: AskRegistry, subject: str, version: str) -> None:
 
 @click.command()
 @click.argument("level", required=False, type=click.Choice([each.lower() for each in LEVELS], case_sensitive=False))
-@click.option("-s", "--subject", help="For this subject alone.")
+@click.option("-s", "--subject", help="Apply to this subject only.")
 @asks_registry
 def compatibility(ask: AskRegistry, level: str | None, subject: str | None) -> None:
-    """Show which changes of schemas are allowed, or set that to a level."""
+    """Show the compatibility level, which determines the allowed schema changes, or set it to LEVEL."""
     path = "config" if subject is None else f"config/{_path(subject)}"
     if level is not None:
         ask("PUT", path, {"compatibility": level.upper()})
@@ -240,13 +243,17 @@ def compatibility(ask: AskRegistry, level: str | None, subject: str | None) -> N
 @click.command()
 @click.argument("subject")
 @click.argument("version", required=False, type=click.IntRange(1))
-@click.option("--permanent", is_flag=True, help="Forget what was deleted before. Its records cannot be decoded then.")
+@click.option(
+    "--permanent",
+    is_flag=True,
+    help="Permanently delete a soft-deleted schema. Records that use it can no longer be decoded.",
+)
 @asks_registry
 def delete(ask: AskRegistry, subject: str, version: int | None, permanent: bool) -> None:
-    """Delete SUBJECT, or its VERSION. Records that name a deleted schema can still be decoded."""
+    """Soft-delete SUBJECT, or one VERSION of it. Records that use a soft-deleted schema can still be decoded."""
     path = f"subjects/{_path(subject)}{f'/versions/{version}' if version else ''}"
     gone = ask("DELETE", f"{path}?permanent={str(permanent).lower()}")
-    click.echo(f"deleted of {subject}: version {', '.join(map(str, [gone] if version else gone))}", err=True)
+    click.echo(f"deleted from {subject}: version {', '.join(map(str, [gone] if version else gone))}", err=True)
 
 
 def decoded_records(
@@ -285,7 +292,7 @@ def decoded_records(
         except (UndecodableValue, RegistryRefusal, ClientError, RecursionError) as error:
             if type(error).__name__ not in warned:
                 warned.add(type(error).__name__)
-                click.echo(f"the {part} at offset {record.offset} is not decoded: {printable(error)}", err=True)
+                click.echo(f"the {part} at offset {record.offset} could not be decoded: {printable(error)}", err=True)
         return data
 
     decoder = SchemaDecoder(read)

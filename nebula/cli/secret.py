@@ -20,40 +20,40 @@ if TYPE_CHECKING:
 
 AT = "nebula.cli.secret:"
 COMMANDS = {
-    "rotate": (AT + "rotate", "Replace the secret on all nodes, while they work."),
-    "certificate": (AT + "certificate", "Print the certificate that clients are to trust."),
+    "rotate": (AT + "rotate", "Rotate the secret on all nodes without downtime."),
+    "certificate": (AT + "certificate", "Print the CA certificate that clients must trust."),
 }
 ALIASES = {"replace": "rotate", "renew": "rotate", "ca": "certificate", "cert": "certificate"}
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES)
 def secret() -> None:
-    """Replace the secret of a secured cluster."""
+    """Rotate the secret of a secured cluster, or print its CA certificate."""
 
 
 @click.command()
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be done.")
+@click.option("--yes", is_flag=True, help="Rotate the secret. Without --yes, only show what would be done.")
 @brokers_option
 def rotate(yes: bool, brokers: Any) -> None:
-    """Replace the secret on all nodes, while they work. Keys, certificates and tokens change with it.
+    """Rotate the secret on all nodes without downtime. Keys, certificates and tokens change with it.
 
-    You may interrupt it, and type it again: the nodes go on by themselves.
+    You may interrupt the command and rerun it: the nodes continue the rotation by themselves.
     """
     if not yes:
-        click.echo("would replace the secret on all nodes; add --yes to do it", err=True)
+        click.echo("would rotate the secret on all nodes; add --yes to do it", err=True)
         return
     replace(brokers)
-    click.echo("all nodes have a new secret, and take no other", err=True)
+    click.echo("all nodes have the new secret, and no longer accept the old one", err=True)
 
 
 @click.command()
 @brokers_option
 def certificate(brokers: Any) -> None:
-    """Print the certificate that clients are to trust. It is no secret."""
+    """Print the CA certificate that clients must trust. The certificate is not confidential."""
     with connect(brokers) as client:
         said = client.report("security")
     if not said or not said.get("certificate"):
-        raise click.ClickException("this cluster has no secret, and so no certificate of its own")
+        raise click.ClickException("this cluster has no secret, so it has no CA certificate of its own")
     click.echo(said["certificate"], nl=False)
 
 
@@ -98,7 +98,7 @@ def _expect(new: Secret) -> None:
     mine = _mine()
     if mine is None or not mine.password_file:
         click.echo(
-            "The password of admin changes with the secret. Type nebula login with a node's secret afterwards.",
+            "The password of admin changes with the secret. Afterwards, run `nebula login` with a node's secret file.",
             err=True,
         )
     else:
@@ -132,7 +132,7 @@ def _order(client: Any, path: str, expelled: int | None) -> Secret:
 
     reports = _standing(client, expelled, REPORT_TIMEOUT_S) or _standing(client, expelled, TIMES["timeout"])
     if not reports:
-        raise click.ClickException("no node answers that could do it")
+        raise click.ClickException("no node that could start the rotation responds")
     known, begun = _names(reports), _begun(path)
     goes_on = begun is not None and begun.name in known and (len(known) > 1 or not expelled)  # a node may come back
     new = begun if begun is not None and goes_on else successor(said["number"] for said in reports.values())
@@ -176,10 +176,10 @@ def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
             missing = ", ".join(f"{name} ({why})" if why else name for name, why in sorted(waits.items()))
             pause = PAUSE_S
         except ClientError as error:  # perhaps a login too early or too late: who fails too often is made to wait
-            missing, pause = f"an answer ({error})", min(2 * pause, MAX_PAUSE_S)
+            missing, pause = f"a response ({error})", min(2 * pause, MAX_PAUSE_S)
     raise click.ClickException(
-        f"the old secret may still count: this command waits for {missing or 'an answer'}. The nodes go on by themselves. Type this again"
-        " to see how far they are"
+        f"the old secret may still be accepted: this command is waiting for {missing or 'a response'}. "
+        "The nodes continue the rotation by themselves. Rerun the command to see their progress"
     )
 
 
@@ -190,6 +190,6 @@ def _again(client: Any, new: Secret, expelled: int | None, reports: Mapping[int,
     """
     if max(said["number"] for said in reports.values()) >= new.number:
         raise click.ClickException(
-            "somebody else replaces the secret at the same time. When that is done, type nebula login with the secret of a node"
+            "another secret rotation is in progress. When it has finished, run `nebula login` with a node's secret file"
         )
     client.order(next(iter(reports)), f"rotate/{expelled or ''}", new.reveal())

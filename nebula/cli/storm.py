@@ -13,23 +13,30 @@ from nebula.platforms import require_linux
 
 
 @click.command()
-@click.option("--seed", default=1, show_default=True, type=click.IntRange(0), help="Another seed is another storm.")
 @click.option(
-    "--minutes", default=1.0, show_default=True, type=click.FloatRange(0.1, 10_000), help="How long it lasts."
+    "--seed",
+    default=1,
+    show_default=True,
+    type=click.IntRange(0),
+    help="Random seed, which determines the sequence of faults.",
 )
-@click.option("--faults", help="Draw only from these kinds of faults, as in kill,cut. An empty text: no faults.")
+@click.option(
+    "--minutes", default=1.0, show_default=True, type=click.FloatRange(0.1, 10_000), help="Duration in minutes."
+)
+@click.option("--faults", help="Inject only these kinds of faults, such as kill,cut. An empty string disables faults.")
 @click.option(
     "--upgrade-from",
     type=click.Path(exists=True, file_okay=False, resolve_path=True),
     default="",
-    help="Begin with an earlier version of Nebula, which pip has put here with --target, and upgrade it during the storm.",
+    help="Start with an earlier version of Nebula, installed in this directory with `pip install --target`, and upgrade it during the "
+    "test.",
 )
-@click.option("--directory", type=click.Path(file_okay=False), help="Keep the nodes' logs and files here.")
+@click.option("--directory", type=click.Path(file_okay=False), help="Keep the nodes' logs and files in this directory.")
 def storm(seed: int, minutes: float, faults: str | None, upgrade_from: str, directory: str | None) -> int:
-    """Break a cluster of four new nodes in many ways while clients use it, and check that no record is lost.
+    """Run a chaos test: inject faults into a temporary four-node cluster under load, and verify that no record is lost.
 
-    It touches no other cluster, and leaves nothing behind but the files of a storm that found something. The exit code is 0 only if no rule
-    was broken.
+    No other cluster is affected. The test's files are kept only if it finds a violation. Exits with status 0 only if no invariant
+    was violated.
     """
     require_linux("`nebula storm`")
     from nebula.testing.storm.playing import Order, known_faults, play
@@ -37,7 +44,7 @@ def storm(seed: int, minutes: float, faults: str | None, upgrade_from: str, dire
     chosen = None if faults is None else tuple(name.strip() for name in faults.split(",") if name.strip())
     unknown = sorted(set(chosen or ()) - set(known_faults()))
     if unknown:
-        raise click.BadParameter(f"{unknown[0]!r} is none of {', '.join(known_faults())}", param_hint="--faults")
+        raise click.BadParameter(f"{unknown[0]!r} is not one of {', '.join(known_faults())}", param_hint="--faults")
     place = os.path.abspath(directory) if directory else tempfile.mkdtemp(prefix="nebula-storm-")
     if directory and os.path.exists(place) and os.listdir(place):
         raise click.BadParameter(f"{directory} is not empty", param_hint="--directory")
@@ -49,5 +56,5 @@ def storm(seed: int, minutes: float, faults: str | None, upgrade_from: str, dire
         if not directory and code in (0, INTERRUPTED):
             shutil.rmtree(place, ignore_errors=True)
         else:
-            click.echo(f"The logs and files of the nodes are in {place}")
+            click.echo(f"The nodes' logs and files are in {place}")
     return code

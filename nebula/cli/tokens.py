@@ -16,16 +16,16 @@ from nebula.errors.client import ClientError
 
 AT = "nebula.cli.tokens:"
 COMMANDS = {
-    "create": (AT + "create", "Make a token, with which new nodes join within the hour."),
-    "list": (AT + "list_", "List the tokens that are valid."),
-    "revoke": (AT + "revoke", "Make a token invalid before its time."),
+    "create": (AT + "create", "Create a join token that is valid for one hour."),
+    "list": (AT + "list_", "List the valid tokens."),
+    "revoke": (AT + "revoke", "Revoke a token before it expires."),
 }
 ALIASES = {"ls": "list", "add": "create", "new": "create", "rm": "revoke", "remove": "revoke", "delete": "revoke"}
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES)
 def token() -> None:
-    """Let new nodes join a secured cluster. With a token a node gets the cluster's secret by itself."""
+    """Manage the join tokens of a secured cluster. A new node uses a token to obtain the cluster secret."""
 
 
 def security_reports(client: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
@@ -42,7 +42,7 @@ def security_reports(client: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
 @click.command()
 @brokers_option
 def create(brokers: Any) -> None:
-    """Make a token. Whoever has it can run a node, and so read and change everything: show it to nobody else."""
+    """Create a join token. Keep it confidential: anyone who has it can add a node, and so read and change all data."""
     from nebula.broker.trust.token import JoinToken
 
     with connect(brokers) as client:
@@ -50,9 +50,9 @@ def create(brokers: Any) -> None:
         authorities = {said["authority"] for _node, said in nodes}
         if len(authorities) != 1 or None in authorities:
             raise click.ClickException(
-                "the cluster is open, so new nodes need no token"
+                "the cluster is not secured, so new nodes need no token"
                 if authorities == {None}
-                else "the nodes have different secrets just now: see nebula doctor"
+                else "the nodes currently have different secrets. Run `nebula doctor`"
             )
         made, failed = JoinToken.make(authorities.pop()), []
         for node, _said in nodes:
@@ -64,7 +64,7 @@ def create(brokers: Any) -> None:
             raise failed[0]
         names = {row["id"]: row["node"] for row in client.report("cluster")["nodes"]}
     peers = ",".join(f"{names.get(node.id, node.id)}:{text_of((node.host, said['port']))}" for node, said in nodes)
-    click.echo("On a new machine, within the hour:", err=True)
+    click.echo("Within one hour, run this on the new machine:", err=True)
     click.echo(f"  twistd -n nebula --id NAME --host ADDRESS --peers {peers} --join TOKEN", err=True)
     keep_private(sys.stdout)
     click.echo(made)
@@ -74,23 +74,23 @@ def create(brokers: Any) -> None:
 @brokers_option
 @output_option
 def list_(brokers: Any, output: str) -> None:
-    """List the tokens that are valid. The tokens themselves are shown only when they are made."""
+    """List the valid tokens. A full token is shown only when it is created."""
     with connect(brokers) as client:
         found = {row["id"]: row["left_s"] for _node, said in security_reports(client) for row in said["tokens"]}
     rows = [{"token": number, "minutes_left": -(-left // 60)} for number, left in found.items()]
-    show(rows, output, "no tokens; `nebula token create` makes one")
+    show(rows, output, "no tokens; create one with `nebula token create`")
 
 
 @click.command()
 @click.argument("number", metavar="TOKEN")
 @brokers_option
 def revoke(number: str, brokers: Any) -> None:
-    """Make TOKEN invalid: the whole token, or its eight letters in `nebula token list`. Nodes that have joined with it stay."""
+    """Revoke TOKEN: the full token, or its eight-character id from `nebula token list`. Nodes that joined with it are not affected."""
     number = number.split(".")[2] if number.count(".") == 3 else number
     with connect(brokers) as client:
         knowing = [node for node, said in security_reports(client) if number in {row["id"] for row in said["tokens"]}]
         for node in knowing:
             client.order(node.id, f"revoke/{number}")
     if not knowing:
-        raise click.ClickException(f"there is no token {number!r}; `nebula token list` shows those that there are")
+        raise click.ClickException(f"there is no token {number!r}; `nebula token list` lists the valid tokens")
     click.echo(f"revoked {number}", err=True)

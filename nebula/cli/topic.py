@@ -9,16 +9,16 @@ from nebula.cli.command_groups import LazyGroup
 AT = "nebula.cli.topics:"
 COMMANDS = {
     "create": (AT + "create", "Create a topic."),
-    "list": (AT + "list_", "List the topics, and how many records they hold."),
-    "describe": (AT + "describe", "Show leaders, replicas and offsets of a topic, or its configs."),
+    "list": (AT + "list_", "List the topics and their sizes."),
+    "describe": (AT + "describe", "Show a topic's leaders, replicas and offsets, or its configs."),
     "alter": (AT + "alter", "Change configs, or add partitions."),
     "delete": (AT + "delete", "Delete a topic."),
-    "trim": (AT + "trim", "Delete old records of a partition."),
-    "move": (AT + "move", "Choose the nodes that have the replicas."),
-    "recreate": (AT + "recreate", "Let partitions whose replicas are all lost continue empty."),
+    "trim": (AT + "trim", "Delete a partition's oldest records."),
+    "move": (AT + "move", "Reassign replicas to other nodes."),
+    "recreate": (AT + "recreate", "Recreate partitions that have lost all their replicas."),
     "produce": ("nebula.cli.records:produce", "Publish lines of text."),
     "consume": ("nebula.cli.records:consume", "Print records."),
-    "resend": (AT + "resend", "Send dead letters back to where they came from."),
+    "resend": (AT + "resend", "Republish dead letters to their original topics."),
 }
 
 

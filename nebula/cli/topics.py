@@ -35,7 +35,7 @@ def parse_configs(texts: tuple[str, ...]) -> dict[str, str]:
     pairs = [text.partition("=") for text in texts]
     for name, equals, value in pairs:
         if not name or not equals:
-            raise click.UsageError(f"-c {name}{equals}{value}: a config is NAME=VALUE, as retention.ms=3d")
+            raise click.UsageError(f"-c {name}{equals}{value}: a config must be NAME=VALUE, such as retention.ms=3d")
     try:
         return {name: plain_number(name, value) for name, _, value in pairs}
     except BadConfig as wrong:
@@ -45,7 +45,10 @@ def parse_configs(texts: tuple[str, ...]) -> dict[str, str]:
 @click.command()
 @click.argument("name")
 @click.option(
-    "-p", "--partitions", type=click.IntRange(1, 10_000), help="Number of partitions (default: the cluster's, 3)."
+    "-p",
+    "--partitions",
+    type=click.IntRange(1, 10_000),
+    help="Number of partitions (default: the cluster's default, normally 3).",
 )
 @click.option(
     "-r",
@@ -53,7 +56,7 @@ def parse_configs(texts: tuple[str, ...]) -> dict[str, str]:
     "--replication-factor",
     "replicas",
     type=click.IntRange(1, 1000),
-    help="Replicas of each partition (default: up to 3).",
+    help="Replication factor (default: up to 3).",
 )
 @CONFIG
 @brokers_option
@@ -70,11 +73,11 @@ def create(name: str, partitions: int | None, replicas: int | None, configs: tup
 
 
 @click.command("list")
-@click.option("-a", "--all", "internal", is_flag=True, help="Include the cluster's own topics.")
+@click.option("-a", "--all", "internal", is_flag=True, help="Include internal topics.")
 @brokers_option
 @output_option
 def list_(internal: bool, brokers: Any, output: str) -> None:
-    """List the topics: how many records and bytes they hold, how many records a second come, and how old the last one is."""
+    """List the topics with their record counts, sizes, produce rates and the age of their newest record."""
     with connect(brokers) as client:
         more = _topic_reports(client)
         topics = client.describe_topics(internal=internal, offsets=False)
@@ -120,12 +123,12 @@ def _row(info: Any, more: Mapping[str, Any]) -> dict[str, Any]:
 @click.command()
 @click.argument("name", shell_complete=names.topics)
 @click.option(
-    "-c", "--configs", "with_configs", is_flag=True, help="Show the configs in force instead of the partitions."
+    "-c", "--configs", "with_configs", is_flag=True, help="Show the effective configs instead of the partitions."
 )
 @brokers_option
 @output_option
 def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
-    """Show the partitions of NAME: leader, term, replicas, offsets. Exits with code 10 if one has no leader."""
+    """Show the leader, term, replicas and offsets of each partition of NAME. Exits with status 10 if a partition has no leader."""
     with connect(brokers) as client:
         if with_configs:
             rows = [
@@ -156,18 +159,18 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
         output,
     )  # fmt: skip
     if own:
-        click.echo(f"set for this topic: {', '.join(sorted(own))}", err=True)
+        click.echo(f"overridden for this topic: {', '.join(sorted(own))}", err=True)
     return UNHEALTHY if any(each.leader < 0 for each in info.partitions) else 0
 
 
 @click.command()
 @click.argument("name", shell_complete=names.topics)
-@click.option("-p", "--partitions", type=click.IntRange(1), help="New number of partitions; it can only grow.")
+@click.option("-p", "--partitions", type=click.IntRange(1), help="New number of partitions; it can only be increased.")
 @CONFIG
 @click.option("--unset", multiple=True, metavar="NAME", help="Reset a config to its default; may be repeated.")
 @brokers_option
 def alter(name: str, partitions: int | None, configs: tuple[str, ...], unset: tuple[str, ...], brokers: Any) -> None:
-    """Change configs of NAME, or give it more partitions. New records of a key may then go to another partition than before."""
+    """Change the configs of the topic NAME, or add partitions. Adding partitions can change which partition a key maps to."""
     changes: dict[str, str | None] = {**parse_configs(configs), **dict.fromkeys(unset)}
     if not changes and partitions is None:
         raise click.UsageError("nothing to change: give -c NAME=VALUE, --unset NAME or -p NUMBER")
@@ -181,10 +184,10 @@ def alter(name: str, partitions: int | None, configs: tuple[str, ...], unset: tu
 
 @click.command()
 @click.argument("name", shell_complete=names.topics)
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be deleted.")
+@click.option("--yes", is_flag=True, help="Delete the data. Without --yes, only show what would be deleted.")
 @brokers_option
 def delete(name: str, yes: bool, brokers: Any) -> None:
-    """Delete NAME with all its records, for good."""
+    """Permanently delete the topic NAME and all its records."""
     with connect(brokers) as client:
         row = _row(client.describe_topic(name), {})
         if yes:
@@ -198,19 +201,19 @@ def delete(name: str, yes: bool, brokers: Any) -> None:
 @click.argument("name", shell_complete=names.topics)
 @click.argument("partition")
 @click.argument("before", required=False)
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be deleted.")
+@click.option("--yes", is_flag=True, help="Delete the data. Without --yes, only show what would be deleted.")
 @brokers_option
 @output_option
 def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Any, output: str) -> None:
-    """Delete the records of one PARTITION of NAME below the offset BEFORE (`end`: all of them), for good.
+    """Permanently delete the records before the offset BEFORE in one PARTITION of NAME. `end` deletes all of them.
 
-    `orders-0 1500` means the same as `orders 0 1500`.
+    `orders-0 1500` is the same as `orders 0 1500`.
     """
     if before is None:
         name, _, number = name.rpartition("-")
         partition, before = number, partition
     if not partition.isdecimal() or not name:
-        raise click.UsageError(f"{partition!r} is no partition", click.get_current_context())
+        raise click.UsageError(f"{partition!r} is not a partition number", click.get_current_context())
     if not before.isdecimal() and before != "end":
         raise click.UsageError(f"{before!r} is neither an offset nor `end`", click.get_current_context())
     goal = int(before) if before.isdecimal() else -1
@@ -219,17 +222,19 @@ def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Any,
         there = client.offsets(name)
         if index not in there:
             raise click.ClickException(
-                f"{name} has {counted(len(there), 'partition')}, and so no {partition}: they count from 0"
+                f"{name} has {counted(len(there), 'partition')}, numbered from 0, so partition {partition} does not exist"
             )
         low, high = there[index]
         if 0 <= high < goal:
             raise OffsetOutOfRange(
-                f"{name}-{index} ends at {high}, before {goal}; `end` means all of it", low=low, high=high
+                f"{name}-{index} ends at offset {high}, before {goal}; use `end` to delete all its records",
+                low=low,
+                high=high,
             )
         if not yes:
             count = max(0, (high if goal < 0 else goal) - low)
             many = (
-                counted(count, "record") if min(low, high) >= 0 else "an unknown number of records (no leader answers)"
+                counted(count, "record") if min(low, high) >= 0 else "an unknown number of records (no leader responds)"
             )
             click.echo(f"would delete {many} of {name}-{index}; add --yes to do it", err=True)
             return
@@ -246,19 +251,20 @@ def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Any,
     "--replication-factor",
     "replicas",
     type=click.IntRange(1, 1000),
-    help="Give each partition this many of the NODEs (default: all of them).",
+    help="Replication factor: the number of NODEs that each partition gets (default: all of them).",
 )
 @click.option("--cancel", is_flag=True, help="Cancel a move that is in progress.")
 @brokers_option
 def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Any) -> None:
-    """Move the replicas of NAME (a topic, or a partition such as orders-0) to these NODEs, and wait until they are there.
+    """Reassign the replicas of NAME (a topic, or a partition such as orders-0) to these NODEs, and wait until they have moved.
 
-    The first node leads. If NAME is a topic, its partitions take turns. You may interrupt the command, and type it again.
+    The first node is the preferred leader. For a whole topic, the list is rotated for each partition. You may interrupt the command
+    and rerun it.
     """
     from nebula.model import TopicPartition
 
     if bool(nodes) == cancel:
-        raise click.UsageError("name the nodes, or say --cancel", click.get_current_context())
+        raise click.UsageError("specify the nodes, or --cancel", click.get_current_context())
     with connect(brokers) as client:
         topic, partition = place_of(client, name)
         if cancel:
@@ -272,7 +278,9 @@ def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Any
         chosen = [each.partition for each in info.partitions] if partition is None else [partition]
         turns = {TopicPartition(topic, each): goal[each % len(goal) :] + goal[: each % len(goal)] for each in chosen}
         if replicas is not None and replicas > len(goal):
-            raise click.UsageError(f"{replicas} replicas need {replicas} nodes, but {len(goal)} are named")
+            raise click.UsageError(
+                f"a replication factor of {replicas} needs {replicas} nodes, but only {len(goal)} were given"
+            )
         before = {len(each.replicas) for each in info.partitions if each.partition in chosen} - {len(goal)}
         if replicas is None and before:
             click.echo(
@@ -288,13 +296,13 @@ def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Any
 
 @click.command()
 @click.argument("name", shell_complete=names.topics)
-@click.option("--yes", is_flag=True, help="Recreate the partitions; without it, only list them.")
+@click.option("--yes", is_flag=True, help="Recreate the partitions. Without --yes, only list them.")
 @brokers_option
 def recreate(name: str, yes: bool, brokers: Any) -> int:
-    """Let the partitions of NAME (a topic, or a partition such as orders-0) whose replicas are all lost continue empty.
+    """Recreate the partitions of NAME (a topic, or a partition such as orders-0) that have lost all their replicas, as empty partitions.
 
     Their nodes must be running with new disks. Offsets begin at 0 again, so consumer groups are reset to the beginning of these
-    partitions. Other partitions of the topic are not touched. Exits with code 1 if a group could not be reset.
+    partitions. Other partitions of the topic are not affected. Exits with status 1 if a group could not be reset.
     """
     with connect(brokers) as client:
         topic, partition = place_of(client, name)
@@ -351,24 +359,26 @@ def _rewind(client: Any, group: str, topic: str, partitions: list[int]) -> bool:
 
 @click.command()
 @click.argument("topic", shell_complete=names.topics)
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would go where.")
+@click.option("--yes", is_flag=True, help="Republish the records. Without --yes, only show their destinations.")
 @brokers_option
 def resend(topic: str, yes: bool, brokers: list[tuple[str, int]]) -> None:
-    """Publish the dead letters in TOPIC again, each to the topic and partition where it was.
+    """Republish the dead letters in TOPIC, each to its original topic and partition.
 
-    A worker that uses `dead_letters` sets records aside, to orders-dead for orders. Mend what they failed with first. Each goes back once:
-    the group TOPIC-resent keeps in mind how far this has come, and `nebula group lag TOPIC-resent` shows how many wait.
+    A consumer that uses `dead_letters` moves failed records to a dead-letter topic, such as orders-dead for orders. Fix the cause of
+    the failures first. Each record is resent once: the group TOPIC-resent tracks the progress, and `nebula group lag TOPIC-resent`
+    shows how many records remain.
     """
     with connect(brokers) as client:
         done = client.resend_dead_letters(topic, dry_run=not yes)
     for where, count in sorted(done.topics.items()):
-        click.echo(f"{counted(count, 'record')} {'sent' if yes else 'would go'} back to {where}", err=True)
+        click.echo(f"{counted(count, 'record')} {'sent' if yes else 'would be sent'} back to {where}", err=True)
     if done.left:
         click.echo(
-            f"{counted(done.left, 'record')} of {topic} left alone: no header dead.topic, or the letter of a job that is deleted",
+            f"{counted(done.left, 'record')} of {topic} skipped: the dead.topic header is missing, or the original record of the job was "
+            "deleted",
             err=True,
         )
     if not done.topics and not done.left:
-        click.echo(f"there are no dead letters in {topic} that were not sent back yet", err=True)
+        click.echo(f"{topic} has no dead letters left to resend", err=True)
     elif done.topics and not yes:
-        click.echo("nothing was changed; add --yes to do it", err=True)
+        click.echo("nothing was changed; add --yes to resend them", err=True)

@@ -16,14 +16,14 @@ if TYPE_CHECKING:
 
 AT = "nebula.cli.transactions:"
 COMMANDS = {
-    "list": (AT + "list_", "List the open transactions, and where readers wait for them."),
+    "list": (AT + "list_", "List open transactions and the partitions that they block."),
     "abort": (AT + "abort", "Abort an open transaction."),
 }
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS)
 def txn() -> None:
-    """List open transactions, and abort those that hold readers up."""
+    """List and abort open transactions."""
 
 
 def age(each: OpenTransaction) -> float:
@@ -40,9 +40,9 @@ def typed_name(each: OpenTransaction) -> str:
 @brokers_option
 @output_option
 def list_(brokers: Any, output: str) -> None:
-    """List the open transactions, the oldest first. Readers of committed records wait in the partitions that it names.
+    """List open transactions, oldest first, with the partitions in which they block read_committed consumers.
 
-    One that is Hanging has no coordinator any more: nobody ends it but `nebula txn abort`.
+    A transaction in the state Hanging has no coordinator, and only `nebula txn abort` can end it.
     """
     with connect(brokers) as client:
         found = client.open_transactions()
@@ -54,19 +54,22 @@ def list_(brokers: Any, output: str) -> None:
         }
         for each in found
     ]  # fmt: skip
-    show(rows, output, "no transaction is open")
+    show(rows, output, "no open transactions")
 
 
 @click.command()
 @click.argument("name")
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be aborted.")
+@click.option("--yes", is_flag=True, help="Abort the transaction. Without --yes, only show what would be aborted.")
 @brokers_option
 def abort(name: str, yes: bool, brokers: Any) -> None:
-    """Abort the transaction NAME, as `nebula txn list` has it. Its records are never read, and its producer has to begin anew."""
+    """Abort the transaction NAME, as shown by `nebula txn list`.
+
+    read_committed consumers never receive its records, and its producer must start a new transaction.
+    """
     with connect(brokers) as client:
         found = [each for each in client.open_transactions() if typed_name(each) == name]
         if not found:
-            raise click.UsageError(f"no transaction {name!r} is open; `nebula txn list` has those that are")
+            raise click.UsageError(f"no transaction {name!r} is open; `nebula txn list` lists the open transactions")
         if yes:
             for each in found:
                 client.abort_transaction(each)

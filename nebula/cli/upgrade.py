@@ -37,30 +37,30 @@ def upgrade_levels(client: Any) -> dict[str, Any] | None:
 
 
 @click.command()
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be done.")
+@click.option("--yes", is_flag=True, help="Finalize the upgrade. Without --yes, only show what would be done.")
 @brokers_option
 def upgrade(yes: bool, brokers: Any) -> int:
-    """Finish an upgrade, once all nodes run the new release: from then on they use all that it can do.
+    """Finalize a rolling upgrade once all nodes run the new release. This enables the release's new features.
 
-    Until then each node can go back to the release that it ran before. Afterwards none can.
+    Until then, each node can be rolled back to its previous release. Afterwards, a rollback is not possible.
     """
     with connect(brokers) as client:
         levels = upgrade_levels(client)
         if levels is None:
             raise click.ClickException(
-                "no node runs a release that can be finalized. First upgrade the nodes, one at a time"
+                "no node runs a release that can be finalized. Upgrade the nodes first, one at a time"
             )
         older, away = behind(levels)
         if older:
             raise click.ClickException(
-                f"{older[0]} still runs an older release. First upgrade it"
+                f"{older[0]} still runs an older release. Upgrade it first"
                 if len(older) == 1
-                else f"{', '.join(older)} still run an older release. First upgrade them, one at a time"
+                else f"{', '.join(older)} still run an older release. Upgrade them first, one at a time"
             )
         if away:
             them = "it" if len(away) == 1 else "them"
             raise click.ClickException(
-                f"{', '.join(away)} cannot be reached. Start {them}, or take {them} off: nebula members remove"
+                f"{', '.join(away)} cannot be reached. Start {them}, or remove {them} with `nebula members remove`"
             )
         before, after = levels["finalized"], levels["newest"]
         if before == after:
@@ -68,6 +68,6 @@ def upgrade(yes: bool, brokers: Any) -> int:
             return 0
         if yes:
             client.order(levels["id"], "finalize", str(after))
-    question = f"the cluster from level {before} to {after}. No node can go back to an older release"
+    question = f"the cluster from level {before} to {after}. No node can be rolled back to an older release"
     click.echo(f"finalized {question} now" if yes else f"would finalize {question} then; add --yes to do it", err=True)
     return 0

@@ -19,7 +19,7 @@ AT = "nebula.cli.users:"
 COMMANDS = {
     "list": (AT + "list_", "List the users."),
     "add": (AT + "add", "Add a user with a password."),
-    "passwd": (AT + "passwd", "Give a user another password."),
+    "passwd": (AT + "passwd", "Change a user's password."),
     "remove": (AT + "remove", "Remove a user."),
 }
 ALIASES = {"ls": "list", "create": "add", "new": "add", "password": "passwd", "rm": "remove", "delete": "remove"}
@@ -30,16 +30,20 @@ NAME = click.argument("name", shell_complete=names.users)
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES)
 def user() -> None:
-    """Manage who may log in to a secured cluster, or to nodes with `--auth on`. The manual's page "Users and logins" shows how clients do.
+    """Manage the users of a secured cluster, or of nodes with `--auth on`. The manual's page "Authentication" shows how to configure
+    clients.
 
-    A password is typed, read from a file or generated. It is never given on a command line, where others on the machine would see it.
+    A password is entered at a prompt, read from a file or generated. It is never passed as an argument, where other users of the
+    machine could see it.
     """
 
 
 def password_options(command: Any) -> Any:
     """`--password-file` and `--generate`, as the parameters `password_file` and `generate`."""
     generate = click.option(
-        "--generate", is_flag=True, help="Print a new password. If it goes to a file, only you can read that."
+        "--generate",
+        is_flag=True,
+        help="Generate a password and print it. If the output is a file, it is made readable only by you.",
     )
     file = click.option("--password-file", type=click.File("rb"), help="Read the password from this file's first line.")
     return generate(file(command))
@@ -47,7 +51,7 @@ def password_options(command: Any) -> Any:
 
 def _password(name: str, password_file: BinaryIO | None, generate: bool) -> str:
     if generate and password_file:
-        raise click.UsageError("either --generate or --password-file")
+        raise click.UsageError("give either --generate or --password-file, not both")
     if generate:
         return secrets.token_urlsafe(GENERATED)
     if password_file:
@@ -60,16 +64,16 @@ def _password(name: str, password_file: BinaryIO | None, generate: bool) -> str:
         return given
     if not sys.stdin.isatty():
         raise click.UsageError("there is no terminal to ask for the password: use --password-file or --generate")
-    return click.prompt(f"Password of {name}", hide_input=True, confirmation_prompt=True, err=True)
+    return click.prompt(f"Password for {name}", hide_input=True, confirmation_prompt=True, err=True)
 
 
 def _set(name: str, brokers: Any, password_file: BinaryIO | None, generate: bool, there: bool) -> None:
     with connect(brokers) as client:
         if any(each.name == name for each in client.users()) != there:
             help_ = (
-                f"there is no user {name!r}; `nebula user add` adds one"
+                f"there is no user {name!r}; add it with `nebula user add`"
                 if there
-                else (f"there is a user {name!r} already; `nebula user passwd {name}` changes the password")
+                else (f"user {name!r} already exists; to change the password, run `nebula user passwd {name}`")
             )
             raise click.ClickException(help_)
         password = _password(name, password_file, generate)
@@ -84,10 +88,10 @@ def _set(name: str, brokers: Any, password_file: BinaryIO | None, generate: bool
 @brokers_option
 @output_option
 def list_(brokers: Any, output: str) -> None:
-    """List the users, and how they can prove their passwords."""
+    """List the users and their SASL mechanisms."""
     with connect(brokers) as client:
         rows = [{"user": each.name, "mechanisms": list(each.mechanisms)} for each in client.users()]
-    show(rows, output, "no users yet; `nebula user add NAME` adds one")
+    show(rows, output, "no users yet; add one with `nebula user add NAME`")
 
 
 @click.command()
@@ -104,18 +108,18 @@ def add(name: str, brokers: Any, password_file: BinaryIO | None, generate: bool)
 @password_options
 @brokers_option
 def passwd(name: str, brokers: Any, password_file: BinaryIO | None, generate: bool) -> None:
-    """Give NAME another password. Clients with the old password have to log in again."""
+    """Change the password of the user NAME. Clients that use the old password must reauthenticate with the new one."""
     _set(name, brokers, password_file, generate, there=True)
 
 
 @click.command()
 @NAME
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be removed.")
+@click.option("--yes", is_flag=True, help="Remove the user. Without --yes, only show what would be removed.")
 @brokers_option
 def remove(name: str, yes: bool, brokers: Any) -> None:
-    """Remove the user NAME. Its clients are served no longer."""
+    """Remove the user NAME. Clients that authenticated as this user lose access."""
     with connect(brokers) as client:
         known = any(each.name == name for each in client.users())
         if not known or (yes and not client.remove_user(name)):
-            raise click.ClickException(f"there is no user {name!r}; `nebula user list` shows those that there are")
+            raise click.ClickException(f"there is no user {name!r}; `nebula user list` lists the users")
     click.echo(f"removed {name}" if yes else f"would remove {name}; add --yes to do it", err=True)

@@ -145,7 +145,8 @@ class CertificateRefused(ConnectError):
     @property
     def remedy(self) -> str:
         if self.untimely:
-            return "Replace the certificate's file on that node; no restart is needed. If it is valid today, set this machine's clock."
+            return ("Replace the certificate file on that node; no restart is needed. "
+            "If the certificate is currently valid, correct this machine's clock.")
         return super().remedy
 
 
@@ -270,7 +271,7 @@ def from_kafka(kafka_code: int, text: str = "") -> ClientError:
     entry = BY_KAFKA.get(kafka_code)
     made = _CLASSES.get(entry.code, UnknownKafkaError) if entry is not None else UnknownKafkaError
     if made is UnknownKafkaError:
-        text = f"{text or 'an answer'}: Kafka's error {kafka_code}"
+        text = f"{text or 'a response'}: Kafka error code {kafka_code}"
     error = made(text.replace(f"{LEVEL_TOO_LOW} ", ""), kafka_code=kafka_code)
     if LEVEL_TOO_LOW in text:
         error.code = LEVEL_TOO_LOW

@@ -27,7 +27,7 @@ def install_hint(extra: str) -> str:
     packages = " ".join(f'"{each}"' for each in requirements_of(extra))
     python = f'"{sys.executable}"' if " " in sys.executable else sys.executable
     if not packages:
-        return f'{python} -m pip install ".[{extra}]" (in the checkout of Nebula)'
+        return f'{python} -m pip install ".[{extra}]" (in a checkout of Nebula)'
     if os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")):
         return f"pipx inject {os.path.basename(sys.prefix)} {packages}"
     if find_spec("pip") is None:  # uv's environments, including those of `uv tool`

@@ -8,15 +8,15 @@ KINDS = {
 }  # fmt: skip
 """Kafka's kinds of resources, as the command has them."""
 OPERATION_PHRASES = {
-    "ALL": "do everything with", "READ": "read", "WRITE": "write", "CREATE": "create", "DELETE": "delete", "ALTER": "alter",
-    "DESCRIBE": "see", "CLUSTER_ACTION": "act as a node of", "DESCRIBE_CONFIGS": "see the configs of",
-    "ALTER_CONFIGS": "change the configs of", "IDEMPOTENT_WRITE": "publish idempotently to", "CREATE_TOKENS": "create tokens for",
-    "DESCRIBE_TOKENS": "see the tokens of", "TWO_PHASE_COMMIT": "commit in two phases with",
+    "ALL": "perform any operation on", "READ": "read", "WRITE": "write", "CREATE": "create", "DELETE": "delete", "ALTER": "alter",
+    "DESCRIBE": "describe", "CLUSTER_ACTION": "act as a node of", "DESCRIBE_CONFIGS": "describe the configs of",
+    "ALTER_CONFIGS": "alter the configs of", "IDEMPOTENT_WRITE": "publish idempotently to", "CREATE_TOKENS": "create tokens for",
+    "DESCRIBE_TOKENS": "describe the tokens of", "TWO_PHASE_COMMIT": "use two-phase commit with",
 }  # fmt: skip
 """Kafka's operations, as they read in a sentence."""
 CLUSTER_OPERATION_PHRASES = {
-    "CREATE": "create topics", "ALTER": "change users, rights and nodes", "DESCRIBE_CONFIGS": "see the cluster's configs",
-    "ALTER_CONFIGS": "change the cluster's configs", "IDEMPOTENT_WRITE": "publish idempotently", "CLUSTER_ACTION": "act as a node",
+    "CREATE": "create topics", "ALTER": "alter users, ACLs and nodes", "DESCRIBE_CONFIGS": "describe the cluster's configs",
+    "ALTER_CONFIGS": "alter the cluster's configs", "IDEMPOTENT_WRITE": "publish idempotently", "CLUSTER_ACTION": "act as a node",
 }  # fmt: skip
 """The wording of each operation on the cluster resource."""
 
@@ -50,4 +50,7 @@ def command(principal: str, operation: str, resource: str, name: str) -> str:
 def missing(principal: str, operation: str, resource: str, name: str) -> str:
     """The message for a denied operation, with the command that grants it."""
     denied = describe_operation(operation, resource, name)
-    return f"{user(principal)} has no right to {denied}. Ask for: {command(principal, operation, resource, name)}"
+    return (
+        f"{user(principal)} is not authorized to {denied}. "
+        f"To allow it, run: {command(principal, operation, resource, name)}"
+    )

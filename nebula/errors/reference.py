@@ -5,16 +5,16 @@ from __future__ import annotations
 from nebula.errors.registry import FORMER_NAMES, REGISTRY
 
 PARTS = {
-    "NEB-0": "Nebula itself",
+    "NEB-0": "Internal errors",
     "NEB-10": "Records and producers",
     "NEB-11": "Topics",
-    "NEB-12": "The start of a node",
+    "NEB-12": "Node startup",
     "NEB-13": "Disks",
     "NEB-14": "Consumer groups",
-    "NEB-2": "Between nodes",
-    "NEB-30": "Reaching a node",
-    "NEB-31": "What a node answers",
-    "NEB-32": "Publishing",
+    "NEB-2": "Replication, console and HTTP",
+    "NEB-30": "Connections",
+    "NEB-31": "Broker responses",
+    "NEB-32": "Producing",
     "NEB-33": "Consuming",
     "NEB-34": "Backups",
     "NEB-35": "Tables",
@@ -24,9 +24,9 @@ PARTS = {
 """How codes begin → title of their part."""
 HEAD = """# Errors
 
-Every error of Nebula: what happened, and what to do. `nebula errors CODE` shows one of them in the terminal. "Kafka" lists the codes of
-Kafka's protocol that clients report as this error. "again" means that trying again can help; Nebula's own clients have already done so,
-within their timeout.
+This page lists the cause and the remedy of every error. `nebula errors CODE` shows one of them in the terminal. "Kafka" lists the Kafka
+error codes that the Python client reports as this error. "Retriable" means that a retry can succeed; the Python client has already retried
+until its timeout.
 """
 
 
@@ -37,7 +37,7 @@ def page() -> str:
         for entry in REGISTRY.values():
             if entry.code.startswith(start):
                 kafka = f" · Kafka {', '.join(map(str, entry.kafka))}" if entry.kafka else ""
-                again = " · again" if entry.retriable else ""
+                again = " · retriable" if entry.retriable else ""
                 former = f" Formerly `{FORMER_NAMES[entry.code]}`." if entry.code in FORMER_NAMES else ""
                 lines += [
                     f"### {entry.code} {entry.name}{kafka}{again}",

@@ -10,381 +10,381 @@ nodes, 24xx the console · 30xx reaching a node · 31xx what a node answers · 3
 
 TEXT = """
 NEB-0000 NebulaError
-  what: Any error that Nebula raises on purpose.
-  do: Read the message. If it has no other code, report it together with the traceback.
+  what: The base class of all errors that Nebula raises.
+  do: Read the message. If it has no more specific code, report it together with the traceback.
 NEB-0001 InvariantBroken
-  what: A check inside Nebula failed. It stopped the partition concerned; the others go on.
-  do: Keep a copy of the node's directory and of its log, restart the node, and report it: this is a bug, or a broken disk or memory.
+  what: An internal consistency check failed. The affected partition was stopped; other partitions keep running.
+  do: Copy the node's data directory and log, restart the node, and report the error. The cause is a bug, or a faulty disk or memory.
 NEB-1001 InvalidBatch kafka 2 again
-  what: A record batch is not valid: its length, magic byte, checksum or compression is wrong.
-  do: If it repeats for one offset, run `nebula log verify` on the leader's directory. If a producer sent it, check its client library.
+  what: A record batch is invalid: its length, magic byte, checksum or compression is wrong.
+  do: If it recurs at one offset, run `nebula log verify` on the leader's directory. If a producer sent it, check its client library.
 NEB-1002 DecodeError
-  what: Bytes from the network could not be decoded.
-  do: Check that host and port are those of a Kafka or Nebula client listener, and that no proxy changes the bytes.
+  what: Data received from the network could not be decoded.
+  do: Check that the host and port belong to a Kafka or Nebula client listener, and that no proxy alters the traffic.
 NEB-1003 RefusedBatch kafka 87 43
-  what: The broker refused a producer's batch: it is two batches in one, or a control batch, or a compacted topic's record has no key.
-  do: Read the reason in the message. Records of a compacted topic need keys.
+  what: The broker rejected produced data: it has more than one batch, a control batch, or a record without a key for a compacted topic.
+  do: Read the reason in the message. Every record in a compacted topic needs a key.
 NEB-1007 InvalidTimestamp kafka 32
-  what: A record's timestamp lies further from the broker's clock than the topic allows.
-  do: Set the clock that is wrong, the producer's or the node's. Or raise the topic's message.timestamp.before.max.ms or .after.max.ms.
+  what: A record's timestamp differs from the broker's clock by more than the topic allows.
+  do: Correct the producer's or the node's clock, or raise the topic's message.timestamp.before.max.ms or message.timestamp.after.max.ms.
 NEB-1010 ProducerError
-  what: A batch's producer id, epoch or sequence number does not fit what the log has seen from that producer; nothing was stored.
-  do: Nothing, if the client is Nebula's: it takes a new producer id by itself. Otherwise restart the producer.
+  what: A batch's producer id, epoch or sequence number conflicts with the producer's earlier batches. The batch was not stored.
+  do: The Python client requests a new producer id automatically. With another client, restart the producer.
 NEB-1011 OutOfOrderSequence kafka 45 59
-  what: An earlier batch of this producer is missing in the log, so this one was refused; it was not stored.
-  do: Publish the failed records again if their order allows it. If it repeats, check whether the topic was deleted and created again.
+  what: An earlier batch from this producer is missing from the log, so this batch was not stored.
+  do: Publish the failed records again if their order allows it. If the error recurs, check whether the topic was deleted and recreated.
 NEB-1012 InvalidProducerEpoch kafka 47 90
-  what: A newer producer with the same id has taken over; this one may not publish any more.
-  do: Make sure that no second producer runs with the same transactional id, then restart this one.
+  what: This producer was fenced by a newer producer with the same id, and can no longer publish.
+  do: Make sure that no other producer uses the same transactional id, then restart this producer.
 NEB-1013 TransactionMismatch kafka 48
-  what: A batch does not fit its producer's transaction: none is open in this partition, or one is, and the batch does not belong to it.
-  do: Abort the transaction, and publish its records again in a new one.
+  what: A batch does not match its producer's transaction state: no transaction is open in this partition, or the batch is outside it.
+  do: Abort the transaction, and publish its records again in a new transaction.
 NEB-1014 CoordinatorFenced kafka 52
-  what: A transaction was to be ended by a coordinator that another one has replaced.
-  do: Nothing. The new coordinator ends the transaction.
+  what: A transaction coordinator tried to end a transaction after a newer coordinator had replaced it.
+  do: No action is needed. The new coordinator ends the transaction.
 NEB-1015 TransactionRefused kafka 49 50 55 120
-  what: The coordinator of a transactional id refused a request: the producer does not have the id, or the transaction is not open.
-  do: Read the reason in the message. Abort the transaction, or restart the producer; its timeout may be too long for the cluster.
+  what: The transaction coordinator rejected a request: the producer does not own the transactional id, or the transaction is not open.
+  do: Read the reason in the message. Abort the transaction or restart the producer. Its transaction timeout may exceed the maximum.
 NEB-1101 TopicRefused
-  what: The controller refuses to create, change or delete a topic as asked.
-  do: Read the reason in the message; `nebula topic describe TOPIC` shows what exists.
+  what: The controller rejected a request to create, alter or delete a topic.
+  do: Read the reason in the message. `nebula topic describe TOPIC` shows the topic's current state.
 NEB-1102 InvalidConfig kafka 40
-  what: A config does not exist, or cannot have this value.
-  do: Read the message: it names the config and what it accepts. `nebula config topic` lists the configs of topics.
+  what: A config is unknown, or its value is invalid.
+  do: Correct the config that the message names. `nebula config topic` lists all topic configs and their valid values.
 NEB-1103 InvalidTopic kafka 17
-  what: The topic's name is not valid.
+  what: The topic name is invalid.
   do: Choose a name of 1 to 249 letters, digits, '.', '_' or '-', other than '.' and '..'.
 NEB-1104 TopicExists kafka 36
-  what: A topic of this name exists already.
-  do: Use it, or delete it first: `nebula topic delete TOPIC --yes`.
+  what: A topic with this name already exists.
+  do: Use the existing topic, or delete it first with `nebula topic delete TOPIC --yes`.
 NEB-1105 InvalidPartitions kafka 37
-  what: The number of partitions is below 1, too high for the topic or the cluster, or not more than the topic has.
-  do: Ask for a number that the message allows. A topic that exists can get more partitions, never fewer.
+  what: The partition count is below 1, exceeds the limit of the topic or the cluster, or is not higher than the current count.
+  do: Choose a count within the range in the message. The partition count of an existing topic can only be increased.
 NEB-1106 InvalidReplication kafka 38 39
-  what: The topic would need more replicas than there are nodes, or replicas on nodes that do not exist.
-  do: Ask for no more replicas than there are nodes, or for no number, or start more nodes: `nebula members`.
+  what: The replication factor exceeds the number of nodes, or the replica assignment names a node that does not exist.
+  do: Lower the replication factor, omit it to use the default, or start more nodes. `nebula members` lists the nodes.
 NEB-1107 NoSuchTopic kafka 3 100 103 again
-  what: The topic or partition does not exist, or this broker has not heard of it yet.
-  do: Check the spelling with `nebula topic list`, which counts partitions too. `nebula topic create` makes a topic; publishing may do so.
+  what: The topic or partition does not exist, or this broker does not have its metadata yet.
+  do: Check the name and the partition count with `nebula topic list`. To create the topic, run `nebula topic create`.
 NEB-1108 ConfigRefused
-  what: Configs cannot be changed as asked: the topic or broker does not exist, a config is named twice, or it cannot be set for one broker.
-  do: Read the reason in the message. Defaults of all topics are set for the whole cluster (`--entity-default`), not for one broker.
+  what: The configs cannot be altered: the topic or broker does not exist, a config is repeated, or it cannot be set per broker.
+  do: Read the reason in the message. Set topic defaults for the whole cluster (`--entity-default`), not for one broker.
 NEB-1109 NoReassignment kafka 85
-  what: There is no reassignment of this partition to cancel.
-  do: Nothing. `kafka-reassign-partitions --list` shows the reassignments under way.
+  what: The partition has no reassignment to cancel.
+  do: No action is needed. `kafka-reassign-partitions --list` shows the reassignments in progress.
 NEB-1110 LeaderNotMoved kafka 80 83 84 again
-  what: Leadership was not moved: the preferred replica leads already, is down, or has not caught up.
-  do: See which nodes are up with `nebula members`. Leadership returns to the preferred replica by itself once that has caught up.
+  what: Leadership was not transferred: the preferred replica is already the leader, is down, or has not caught up.
+  do: Check the nodes with `nebula members`. Leadership returns to the preferred replica automatically once it has caught up.
 NEB-1111 OlderNodes
-  what: The change needs a newer release of Nebula on all nodes, and the cluster's upgrade is not finished.
-  do: Run the new release on all nodes, then `nebula upgrade`. `nebula doctor` says which nodes are behind.
+  what: The change requires a newer release of Nebula on all nodes, and the cluster's upgrade is not finalized.
+  do: Upgrade all nodes, then run `nebula upgrade`. `nebula doctor` lists the nodes that still run an older release.
 NEB-1200 StartRefused
-  what: The node cannot start with these settings; nothing was changed.
-  do: Read the message: it names the cause and the way out.
+  what: The node cannot start with these settings. Nothing was changed.
+  do: Read the message, which names the cause and how to fix it.
 NEB-1201 DirectoryUnusable
   what: The data directory cannot be created or written.
-  do: Give the user who runs the node permission to write there, or name another directory with --data-dir.
+  do: Give the node's user write permission on the directory, or choose another directory with --data-dir.
 NEB-1202 PortInUse
-  what: A port that the node needs (P, P+1000, P+2000, P+3000, or that of a --listen flag) is taken.
+  what: A port that the node needs (P, P+1000, P+2000, P+3000, or the port of a --listen flag) is already in use.
   do: Stop the other process (`ss -ltnp` shows it) or choose another --port.
 NEB-1203 WrongDirectory
   what: The data directory belongs to another node or cluster.
-  do: Start the node under the name in the message, or name another --data-dir.
+  do: Start the node with the id in the message, or choose another --data-dir.
 NEB-1204 IdentityLost
-  what: The directory holds partitions, but identity.json, which says which node they belong to, is missing.
-  do: Restore identity.json from a backup, or start with an empty directory: the node then copies everything from the others.
+  what: The data directory contains partitions, but identity.json, which identifies their node, is missing.
+  do: Restore identity.json from a backup, or start with an empty directory. The node then replicates its data from the other nodes.
 NEB-1205 ForeignCluster
-  what: A peer belongs to another cluster than this node, so it was refused. If all peers do, the node does not start.
+  what: A peer was rejected because it belongs to a different cluster. If all peers do, the node does not start.
   do: Correct --peers. To move a node to another cluster, start it with an empty data directory.
 NEB-1206 BadSetting
-  what: A flag, an environment variable or a key of the configuration file is unknown, or its value is not valid.
-  do: Correct the setting that the message names. `nebula config node` lists them all.
+  what: A flag, environment variable or configuration file key is unknown, or its value is invalid.
+  do: Correct the setting that the message names. `nebula config node` lists all settings.
 NEB-1207 DirectoryInUse
-  what: Another process uses this data directory.
-  do: Stop that process first, or give this node a directory of its own with --data-dir.
+  what: Another process is using this data directory.
+  do: Stop that process first, or give this node its own directory with --data-dir.
 NEB-1208 NoRoomToStart
-  what: The disk of the data directory is so full that the node cannot even save its votes.
-  do: Free some MiB on that disk, then start the node again.
+  what: The data directory's disk is too full for the node to save its Raft votes.
+  do: Free a few MiB on that disk, then start the node again.
 NEB-1209 NotSecured
-  what: The cluster's secret is missing, can be read by others, or is too weak.
-  do: Make one with `openssl rand -hex 32`, keep it in a file that only the node can read, and name that with --secret-file on all nodes.
+  what: The cluster secret is missing, is readable by other users, or is too weak.
+  do: Generate a secret with `openssl rand -hex 32`, save it in a file with mode 600, and pass the file to all nodes with --secret-file.
 NEB-1210 DuplicateNodeId
-  what: Another process runs under this node's name, and the other nodes listen to that one.
-  do: Give each node an --id of its own. If the data directory is a copy of the other process's, delete the copy.
+  what: Another process is running with this node's id, and the other nodes are connected to that process.
+  do: Give each node a unique --id. If this data directory is a copy of the other process's directory, delete the copy.
 NEB-1211 NewerData
-  what: The data directory was used by a newer release of Nebula, and its cluster uses what this release does not know.
-  do: Start the node with that release. After `nebula upgrade` there is no way back.
+  what: The data directory was written by a newer release of Nebula, and its cluster uses features that this release does not support.
+  do: Start the node with the newer release. A rollback is not possible after `nebula upgrade`.
 NEB-1290 UnsupportedPlatform
   what: The feature is not available on this operating system. The broker needs Linux or macOS; workers and `nebula storm` need Linux.
   do: Run it in WSL 2 or in a Linux container. The client and the other commands work on Linux, macOS and Windows.
 NEB-1301 StorageFailed kafka 56 again
-  what: A write or fsync of the log failed. The node acknowledges nothing more from this directory until it is restarted.
-  do: Look at the disk (full? failing? `dmesg`), then restart the node. The other replicas go on meanwhile.
+  what: A write or fsync of the log failed. The node acknowledges no more writes to this directory until it is restarted.
+  do: Check whether the disk is full or failing (`df`, `dmesg`), then restart the node. The other replicas keep serving meanwhile.
 NEB-1302 UnsafePath
-  what: A name would lead to a path outside the data directory.
-  do: Choose a plain name. If a file on disk has this name, Nebula did not write it.
+  what: A name resolves to a path outside the data directory.
+  do: Choose a name without path components. If a file on disk has this name, Nebula did not write it.
 NEB-1303 CorruptLog
-  what: The log on disk is damaged: bytes that were synced have changed or are gone.
-  do: Check the disk. The node keeps what is intact and fetches the rest from the other replicas by itself, while it runs.
+  what: The log on disk is corrupt: data that was fsynced has changed or is missing.
+  do: Check the disk. The node keeps the intact data and fetches the rest from the other replicas automatically, without a restart.
 NEB-1304 ReplicaBroken
-  what: One replica has stopped because of an error; the other replicas of the partition go on.
-  do: Read the error in the node's log. The node repairs damaged files from the other replicas by itself; after any other error restart it.
+  what: A replica has stopped because of an error. The partition's other replicas keep running.
+  do: Read the error in the node's log. Corrupt files are repaired automatically; after any other error, restart the node.
 NEB-1305 NotALog
-  what: The directory holds no partition that can be read.
-  do: Name a node's --data-dir, or one of the directories below its `partitions`.
+  what: The directory contains no readable partition.
+  do: Specify a node's --data-dir, or one of the directories in its `partitions` subdirectory.
 NEB-1306 DiskFull again
-  what: The disk of the partition's leader is full. Publishes are refused; reads and elections go on.
-  do: Free space on that node, or let retention delete more. Publishing goes on by itself as soon as there is room.
+  what: The partition leader's disk is full. Produce requests are rejected; reads and elections continue.
+  do: Free disk space on that node, or shorten retention. Writes resume automatically once space is available.
 NEB-1307 CachedRecordsLost
-  what: A power cut destroyed records of a topic with write.caching=true: the majority had them only in memory.
-  do: Publish them again if you can; nothing else brings them back. Set write.caching=false on topics where this must not happen.
+  what: A power failure lost records of a topic with write.caching=true, because a quorum had them only in memory.
+  do: The records cannot be recovered; publish them again if you can. Set write.caching=false on topics that must not lose records.
 NEB-1308 NoMoreFiles again
-  what: The node can open no more files, so it refuses publishes for the moment. Nothing is damaged, and reads and elections go on.
-  do: Raise the limit of open files (ulimit -n, LimitNOFILE), or find out who opens so many connections.
+  what: The node has reached its limit of open files, and rejects produce requests for now. No data is lost; reads and elections continue.
+  do: Raise the limit of open files (ulimit -n, LimitNOFILE), or find the clients that open too many connections.
 NEB-1401 GroupError
-  what: The consumer group refused the request.
-  do: Read the reason in the message; `nebula group describe GROUP` shows members and state.
+  what: The group coordinator rejected the request.
+  do: Read the reason in the message. `nebula group describe GROUP` shows the group's state and members.
 NEB-1402 UnknownMember kafka 25 110 again
-  what: The group does not know this member any more: it was silent for longer than its session timeout, or it left.
-  do: Nothing, if the client is Nebula's: it joins again. If it repeats, raise session_timeout, or find out what blocks the consumer.
+  what: The member is no longer in the group: it sent no heartbeat within its session timeout, or it left.
+  do: The Python client rejoins automatically. If the error recurs, raise session_timeout, or find out what blocks the consumer.
 NEB-1403 RebalanceInProgress kafka 22 27 113 again
-  what: The group is rebalancing: its partitions are being assigned again, and the request belongs to the old assignment.
-  do: Try again after the rebalance. Records since the last commit may be delivered once more, to another member.
+  what: The group is rebalancing, and the request belongs to the previous assignment.
+  do: Retry after the rebalance. Records after the last committed offset may be delivered again, to another member.
 NEB-1404 NotCoordinator kafka 14 15 16 again
   what: The node is not the group's coordinator, or is still loading the group.
-  do: The client finds the coordinator by itself. If it lasts, see `nebula topic describe __consumer_offsets`: is a leader missing?
+  do: The client finds the coordinator automatically. If the error persists, run `nebula topic describe __consumer_offsets`.
 NEB-1405 InvalidGroup kafka 24 69
-  what: The group's name is empty or not valid, or there is no such group.
-  do: `nebula group list` shows the groups that exist.
+  what: The group id is empty or invalid, or the group does not exist.
+  do: Check the group id. `nebula group list` lists the existing groups.
 NEB-1406 GroupNotEmpty kafka 68 86
-  what: The group has members, so it cannot be deleted and its offsets cannot be set from outside.
-  do: Stop its consumers first; `nebula group describe GROUP` names them.
+  what: The group has active members, so it cannot be deleted and its offsets cannot be reset.
+  do: Stop its consumers first. `nebula group describe GROUP` lists them.
 NEB-1407 InconsistentGroup kafka 23 112
   what: The members of the group have no assignment strategy in common, or are not all consumers.
-  do: Give all members at least one strategy in common (assignors=…).
+  do: Configure at least one common assignment strategy on all members (assignors=…).
 NEB-1408 FencedMember kafka 82 again
-  what: Another member took over this one's static group_instance_id.
-  do: Give every process a group_instance_id of its own.
+  what: This member was fenced by another member with the same group_instance_id.
+  do: Give each process a unique group_instance_id.
 NEB-1409 GroupFull kafka 81
-  what: The group has as many members as it may have.
-  do: Stop some of its consumers. Members beyond the number of partitions have nothing to read anyway.
+  what: The group has reached its maximum number of members.
+  do: Stop some of its consumers. Members beyond the number of partitions are idle anyway.
 NEB-1410 InvalidSessionTimeout kafka 26
-  what: The session timeout lies outside what the broker allows (Nebula: 6 s to 30 min).
-  do: Choose another session_timeout.
+  what: The session timeout is outside the range that the broker allows (in Nebula, 6 s to 30 min).
+  do: Choose a session_timeout within that range.
 NEB-1411 OffsetMetadataTooLarge kafka 12 28
-  what: The text committed with an offset is longer than the broker accepts.
-  do: Commit a shorter text.
+  what: The metadata committed with an offset is longer than the broker allows.
+  do: Commit shorter metadata.
 NEB-1412 OffsetsUnstable kafka 88 again
-  what: A transaction is about to commit offsets of the group, so these are not known yet.
-  do: Nothing, the client asks again until the transaction is over.
+  what: An open transaction has pending offset commits for the group, so its committed offsets are not stable yet.
+  do: No action is needed. The client retries until the transaction ends.
 NEB-1413 InstanceInUse kafka 111
-  what: Another member of the group has this group_instance_id, and lives.
-  do: Stop that member, or give this process a group_instance_id of its own.
+  what: Another active member of the group has this group_instance_id.
+  do: Stop that member, or give this process a unique group_instance_id.
 NEB-2107 NotLeader kafka 5 6 74 75 78 13 9 again
-  what: The node that was asked does not lead the partition (any more), or no node does right now.
-  do: The client finds the new leader by itself. If it lasts: `nebula explain TOPIC-PARTITION`.
+  what: The node is not the partition's leader, or the partition currently has no leader.
+  do: The client finds the new leader automatically. If the error persists, run `nebula explain TOPIC-PARTITION`.
 NEB-2108 Overloaded
-  what: Too many records wait to be committed; the leader accepts no more until some of them are.
-  do: Publish slower, or find out why followers lag: `nebula raft`, their disks, the network.
+  what: Too many records are waiting to be committed. The leader accepts no more until some of them are committed.
+  do: Reduce the produce rate, or find out why the followers lag: check `nebula raft`, their disks and the network.
 NEB-2109 ChangeRefused
-  what: The partition's replicas cannot be changed now: another change is under way, or the leader is not ready for one.
-  do: Try again later. Changes are made one at a time.
+  what: The partition's replicas cannot be changed now: another change is in progress, or the leader is not ready.
+  do: Retry later. Membership changes are applied one at a time.
 NEB-2110 TooManyWaits
-  what: Too many DeleteRecords requests wait for the followers of one partition, so this one was refused.
-  do: Wait for the answers to the earlier ones. If none come, see which nodes are down: `nebula members`.
+  what: The request was rejected because too many DeleteRecords requests are waiting for the partition's followers.
+  do: Wait for the earlier requests to complete. If they do not, check for nodes that are down with `nebula members`.
 NEB-2111 ReplicasUnreachable
-  what: Fewer replicas can be reached than the topic's min.insync.replicas asks for; nothing was stored.
-  do: Bring the nodes back (`nebula members`), or lower the topic's min.insync.replicas.
+  what: Fewer replicas are reachable than the topic's min.insync.replicas requires. The records were not stored.
+  do: Start the nodes that are down (see `nebula members`), or lower the topic's min.insync.replicas.
 NEB-2112 ReplicasLost
-  what: A majority stored the record, but fewer replicas than min.insync.replicas asks for: the others went down meanwhile.
-  do: Nothing, if the producer is idempotent: it sends the record again and gets the same offset. Other producers may store it twice.
+  what: A quorum stored the record, but fewer replicas than min.insync.replicas requires, because other replicas went down.
+  do: An idempotent producer retries and gets the same offset, so no action is needed. Other producers may store the record twice.
 NEB-2113 PublishOverdue
-  what: The partition was too busy to accept this batch before the producer's timeout; nothing was stored.
-  do: Nothing, the producer tries again. If it lasts, producers send more than disks or network can take (`nebula_publishes_waiting`).
+  what: The partition was too busy to accept this batch before the request timed out. The batch was not stored.
+  do: The producer retries. If the error persists, the load exceeds the capacity of the disks or network; see `nebula_publishes_waiting`.
 NEB-2201 PeerGone
-  what: The connection to another node closed before it answered.
-  do: Nothing, the node tries again. If it lasts, see whether the other node runs: `nebula members`.
+  what: The connection to another node closed before that node responded.
+  do: The node retries automatically. If the error persists, check that the other node is running with `nebula members`.
 NEB-2202 NoTrust
-  what: Two nodes could not prove to each other that they belong together. Neither said anything to the other.
+  what: Two nodes could not authenticate each other as members of one cluster. They exchanged no data.
   do: Give both nodes the same --secret-file, and check the names in --peers and both clocks. A node without a secret cannot join.
 NEB-2301 ControllerUnavailable kafka 41 again
-  what: No node leads the cluster right now (it has no controller), or the one that does cannot be reached.
-  do: Try again. If it lasts, too many nodes are down: `nebula members`.
+  what: The cluster currently has no controller, or the controller is unreachable.
+  do: Retry. If the error persists, too many nodes are down for a quorum; check them with `nebula members`.
 NEB-2302 PublishFailed
   what: No leader acknowledged the record in time. It may or may not have been stored.
-  do: See which nodes run (`nebula members`), then publish again.
+  do: Check the nodes with `nebula members`, then publish the record again.
 NEB-2401 BadRequest
-  what: The console's API was asked for what there is not, or with a parameter that is not valid.
-  do: Read the message: it names what is wrong. The manual's page "The console's API" lists the paths and their parameters.
+  what: A request to the console API names a resource that does not exist, or has an invalid parameter.
+  do: Correct the request as the message says. The page "Console API" in the manual lists the paths and their parameters.
 NEB-2402 ConsoleBusy again
-  what: Too many streams or searches of the console go on at this node already.
-  do: Close other pages of the console, or use another node's: each tells of the whole cluster.
+  what: This node has reached its limit of concurrent console streams or searches.
+  do: Close other console tabs, or use another node's console. Each console shows the whole cluster.
 NEB-2403 NotHere again
-  what: A node was asked to search a partition that it does not hold, or cannot read.
-  do: Search again in a moment: the partition may be moving or under repair. `nebula doctor` tells whether something is wrong.
+  what: A node was asked to search a partition that it has no readable replica of.
+  do: Retry the search shortly: the partition may be moving or under repair. If the error persists, run `nebula doctor`.
 NEB-2404 CredentialsRequired
-  what: The console was opened without a login, or with a wrong password. In this cluster clients log in, and so do people here.
-  do: Log in with a user and password of the cluster. `nebula user` makes users and sets passwords.
+  what: The console requires authentication, and the request had no credentials or invalid credentials.
+  do: Sign in with the name and password of a cluster user. `nebula user` adds users and sets passwords.
 NEB-2405 ForeignRequest
-  what: A change was sent to the console's API without the headers that tell it from the request of a foreign web page.
-  do: Send content-type: application/json and x-nebula-console: 1. The manual's page "The console's API" has an example.
+  what: A request that changes the cluster lacks the headers that protect the console API against cross-site request forgery.
+  do: Send the headers content-type: application/json and x-nebula-console: 1. The page "Console API" in the manual has an example.
 NEB-2501 RegistryRefusal
-  what: The schema registry refuses a request, or a schema cannot be parsed.
-  do: Read the reason in the message. `nebula schema check` says why a schema does not fit its subject.
+  what: The schema registry rejected a request, or a schema cannot be parsed.
+  do: Read the reason in the message. `nebula schema check` explains why a schema is incompatible with its subject.
 NEB-2502 UndecodableValue
-  what: A key or value names no schema that the registry knows, or its bytes do not fit that schema.
-  do: Check that its producer uses this cluster's registry. `nebula schema list` shows what is registered.
+  what: A key or value refers to a schema that is not in the registry, or does not match its schema.
+  do: Check that its producer uses this cluster's registry. `nebula schema list` lists the registered schemas.
 NEB-2503 RecordRequestRefused
-  what: Records cannot be published or read by HTTP as asked.
-  do: Read the reason in the message. /openapi.json at the same port describes the requests.
+  what: A request to produce or consume records over HTTP was rejected.
+  do: Read the reason in the message. /openapi.json on the same port describes the valid requests.
 NEB-3001 NameNotResolved again
-  what: The host name has no address.
-  do: Check the spelling; `getent hosts NAME` must answer on this machine. In a container, use the name its network knows.
+  what: The host name could not be resolved.
+  do: Check the spelling, and that `getent hosts NAME` resolves it on this machine. In a container, use a name from its network.
 NEB-3002 ConnectionRefused again
-  what: Nothing listens on that host and port.
-  do: Check that the node runs and that the port is right: clients use P+2000 (7001 for a node started with --port 5001).
+  what: Nothing is listening on that host and port.
+  do: Check that the node is running and that the port is correct. Clients use P+2000 (7001 for a node started with --port 5001).
 NEB-3003 ConnectTimeout again
-  what: The host did not answer in time.
-  do: Check the address, and any firewall on the way: most drop packets without an answer.
+  what: The connection attempt timed out.
+  do: Check the address and any firewall in between. Most firewalls drop packets silently.
 NEB-3004 Unreachable again
   what: The network has no route to that host.
   do: Check the address and this machine's routes.
 NEB-3005 ConnectionLost again
-  what: The node closed the connection before it answered.
-  do: The client goes to another node. If every node does so, read their logs.
+  what: The node closed the connection before it responded.
+  do: The client tries another node. If every node closes the connection, read their logs.
 NEB-3006 TLSExpected
-  what: The port expects TLS, and this client spoke plain text.
-  do: Pass an ssl_context to the client (ssl.create_default_context(cafile=…)). For the nebula command, `nebula login`, or set NEBULA_CA.
+  what: The port requires TLS, but this client connected in plaintext.
+  do: Pass an ssl_context to the client (ssl.create_default_context(cafile=…)). For the CLI, run `nebula login` or set NEBULA_CA.
 NEB-3007 PlainTextExpected
-  what: This client spoke TLS, and the port expects plain text.
-  do: Leave out ssl_context (for the nebula command, unset NEBULA_CA), or use the port of the TLS listener.
+  what: This client connected with TLS, but the port is a plaintext listener.
+  do: Omit ssl_context (for the CLI, unset NEBULA_CA), or use the port of the TLS listener.
 NEB-3008 CertificateRefused
-  what: The broker's certificate is not trusted, has ended, or was issued for another host name.
-  do: Give the CA's certificate to the ssl_context (cafile=…; for the nebula command NEBULA_CA=FILE), and connect to the name in it.
+  what: The broker's certificate is not trusted, has expired, or was issued for another host name.
+  do: Add the CA certificate to the ssl_context (cafile=…; for the CLI, NEBULA_CA=FILE), and connect to a name in the certificate.
 NEB-3009 HTTPPort
-  what: The port speaks HTTP, not Kafka's protocol.
-  do: Use the port for clients: P+2000 (7001 for a node started with --port 5001); HTTP is on P+3000.
+  what: The port serves HTTP, not the Kafka protocol.
+  do: Use the client port, P+2000 (7001 for a node started with --port 5001). HTTP is on P+3000.
 NEB-3010 NotKafka again
-  what: Something listens there, but it does not answer as a Kafka or Nebula broker does.
-  do: Use the port for clients: P+2000. P is for gossip, P+1000 for Raft between nodes.
+  what: The service on that port does not speak the Kafka protocol.
+  do: Use the client port, P+2000. Port P is for gossip, and P+1000 is for Raft between nodes.
 NEB-3011 NoNodeAvailable again
-  what: None of the given addresses could be reached.
-  do: Check that at least one of the nodes runs and that its address is right.
+  what: None of the bootstrap addresses is reachable.
+  do: Check that at least one node is running and that its address is correct.
 NEB-3012 TimedOut kafka 7 again
-  what: The answer did not come in time.
-  do: Try again, or allow more time (timeout=…). If it lasts: `nebula doctor`.
+  what: The request timed out.
+  do: Retry, or allow more time (timeout=…). If the error persists, run `nebula doctor`.
 NEB-3013 ClientClosed
   what: The client was closed, or is closing.
-  do: Create a new client; a closed one cannot be opened again.
+  do: Create a new client. A closed client cannot be reopened.
 NEB-3014 CancelledByCaller
-  what: The caller gave up waiting.
-  do: Nothing. A request that was already sent may still be carried out.
+  what: The caller cancelled the operation.
+  do: No action is needed. A request that was already sent may still take effect.
 NEB-3016 NodeSilent again
-  what: A node accepts connections but does not answer: it is frozen or overloaded, or its machine is gone.
-  do: Look at its process and its log; restart it if it stays silent. Give the client other nodes' addresses too: they go on without it.
+  what: A node accepts connections but does not respond. It is frozen or overloaded, or its machine is down.
+  do: Check its process and its log, and restart it if it stays unresponsive. Give the client the other nodes' addresses too.
 NEB-3017 MadeBeforeFork
-  what: The process has forked since this was begun, and it belongs to the parent process.
-  do: Begin it again in the child process: call `consume` there, or publish the record there if the parent does not.
+  what: The operation was started before the process forked, and belongs to the parent process.
+  do: Start it again in the child process: call `consume` there, or publish the record there if the parent does not.
 NEB-3101 UnsupportedByBroker kafka 35 76
-  what: The broker does not support this request, or no version of it that this client speaks.
-  do: Upgrade the brokers. Nebula has what is new once all nodes run the new release, and `nebula upgrade` was typed.
+  what: The broker does not support this API, or supports no version of it that this client uses.
+  do: Upgrade the brokers. In Nebula, new features become available once all nodes are upgraded and `nebula upgrade` has run.
 NEB-3102 InvalidRequest kafka 42 21 114 115 44 57 64 91 92 93 95 102 105 121 124 128 130
-  what: The broker refused the request as not valid.
-  do: Read the reason in the message. If it is not about something that you passed to the client, report it.
+  what: The broker rejected the request as invalid.
+  do: Read the reason in the message. If it is not about an argument that you passed to the client, report it.
 NEB-3103 NotAuthorised kafka 29 30 31 53 65
-  what: This user may not do that to this topic, group or cluster.
-  do: Have an administrator allow it, or log in as another user. `nebula acl check` says which rule decides.
+  what: The user is not authorized to perform this operation on the topic, group or cluster.
+  do: Ask an administrator to add an ACL, or authenticate as another user. `nebula acl check` shows which ACL applies.
 NEB-3104 AuthenticationFailed kafka 33 58
-  what: The broker did not accept the credentials.
-  do: Check user, password and mechanism.
+  what: The broker rejected the credentials.
+  do: Check the user name, the password and the SASL mechanism.
 NEB-3105 ServerError kafka -1
-  what: The broker failed and gave no closer reason.
-  do: Look into the node's log at the time of the error.
+  what: The broker failed with an unexpected error.
+  do: Read the node's log at the time of the error.
 NEB-3106 UnknownKafkaError
-  what: The broker answered with an error code of Kafka's protocol that this client does not know.
-  do: Look the number up in Kafka's protocol guide.
+  what: The broker returned a Kafka error code that this client does not know.
+  do: Look up the code in Kafka's protocol guide.
 NEB-3107 PolicyViolation kafka 61
   what: A policy or quota of the cluster forbids the request.
-  do: Ask for less, or have the rule changed.
+  do: Reduce the request, or ask an administrator to change the policy or quota.
 NEB-3108 AuthenticationRequired
-  what: The broker wants to know who asks, and this client did not log in.
-  do: Give the client user and password. For the nebula command, set NEBULA_USER and NEBULA_PASSWORD_FILE, or type `nebula login`.
+  what: The broker requires authentication, and this client did not authenticate.
+  do: Give the client a user and password. For the CLI, set NEBULA_USER and NEBULA_PASSWORD_FILE, or run `nebula login`.
 NEB-3109 AuthenticationDisabled kafka 34
-  what: This client wants to log in, and nobody does on this port.
-  do: Leave out user and password (for the nebula command, NEBULA_USER), or use the port where clients log in.
+  what: This client tried to authenticate, but authentication is disabled on this port.
+  do: Omit the user and password (for the CLI, unset NEBULA_USER), or use a port that has authentication enabled.
 NEB-3110 TokenRefused kafka 62 63 66 67
-  what: There is no such delegation token, it is over, or this user may not renew or end it.
-  do: Ask its owner to renew it, or create a new one.
+  what: The delegation token does not exist or has expired, or this user is not allowed to renew or expire it.
+  do: Ask the token's owner to renew it, or create a new token.
 NEB-3111 InvalidArgument
-  what: An argument of a call has a type or a value that the call cannot take.
+  what: An argument has an invalid type or value.
   do: Correct the argument that the message names.
 NEB-3112 TooManyChanges kafka 89 again
-  what: Topics and partitions are created or deleted faster than this user's quota allows.
-  do: Nothing, the client tries again. If it lasts, spread the changes, or have the quota raised (controller_mutation_rate).
+  what: Topics and partitions are being created or deleted faster than this user's quota allows.
+  do: The client retries. If the error persists, make the changes more slowly, or raise the controller_mutation_rate quota.
 NEB-3113 NotYet kafka 51 70 71 72 106 122 123 133 again
-  what: The broker cannot do this right now: it is still busy with an earlier request, or has forgotten what the two had agreed on.
-  do: Nothing, the client tries again. If it lasts, look into the node's log.
+  what: The broker cannot handle the request yet: an earlier request is still in progress, or the client's session has expired.
+  do: The client retries automatically. If the error persists, read the node's log.
 NEB-3114 AuthorizationDisabled kafka 54
-  what: The cluster checks no rights: every client may do everything.
-  do: Have clients log in first; the manual's page about security says how.
+  what: Authorization is disabled, so ACLs have no effect.
+  do: Enable authentication with --auth on. See the page "Authorization (ACLs)" in the manual.
 NEB-3201 RecordTooLarge kafka 10 18
-  what: A record, or the batch that carries it, is larger than the topic accepts (max.message.bytes).
-  do: Publish smaller records or fewer at once, compress them, or raise the topic's max.message.bytes.
+  what: A record or its batch is larger than the topic's max.message.bytes.
+  do: Publish smaller records or batches, enable compression, or raise the topic's max.message.bytes.
 NEB-3202 DeliveryTimeout again
-  what: The record could not be delivered in time: it is not stored.
-  do: See which nodes run (`nebula members`), then publish it again. Allow more time: the call's timeout=…, or delivery_timeout=….
+  what: The record could not be delivered in time, and was not stored.
+  do: Check the nodes with `nebula members`, then publish the record again. To allow more time, raise timeout or delivery_timeout.
 NEB-3203 DeliveryUnknown
-  what: The record was sent, but no clear answer came in time: it may or may not be stored.
-  do: Check whether it is in the topic before you publish it again. Allow more time: the call's timeout=…, or delivery_timeout=….
+  what: The record was sent, but no definite response arrived in time. It may or may not have been stored.
+  do: Check whether the record is in the topic before you publish it again. To allow more time, raise timeout or delivery_timeout.
 NEB-3204 BufferFull again
-  what: More bytes wait to be sent than buffer_bytes allows.
-  do: Wait for room (`client.room()`), publish slower, or raise buffer_bytes.
+  what: The send buffer is full: the unsent records exceed buffer_bytes.
+  do: Wait for buffer space with `client.room()`, reduce the publish rate, or raise buffer_bytes.
 NEB-3205 NotEnoughReplicas kafka 19 20 again
-  what: Fewer replicas are in step than min.insync.replicas asks for; the record was not acknowledged.
-  do: Bring the missing nodes back (`nebula members`), or lower min.insync.replicas.
+  what: Fewer replicas are in sync than min.insync.replicas requires. The record was not acknowledged.
+  do: Start the nodes that are down (see `nebula members`), or lower min.insync.replicas.
 NEB-3206 InvalidRecord
-  what: A key, value, header, time or partition has a type that a record cannot have, or does not fit its schema.
-  do: Use str, bytes or None for keys and values, a dict or list for JSON, str for the names of headers, and a datetime for the time.
+  what: A record's key, value, header, timestamp or partition has an unsupported type, or does not match its schema.
+  do: Use str, bytes or None for keys and values, a dict or list for JSON, str for header names, and a datetime for the timestamp.
 NEB-3207 TransactionAborted again
-  what: The transaction was aborted: no reader of committed records gets anything of it.
-  do: Repeat it as a whole. A consumer that was given to `transaction` reads the same records again by itself.
+  what: The transaction was aborted, so read_committed consumers receive none of its records.
+  do: Retry the whole transaction. A consumer that was passed to `transaction` rewinds automatically and reads the same records again.
 NEB-3208 TransactionUnknown
-  what: The end of a transaction had no clear answer in time: it may or may not be committed.
-  do: Check whether its records can be read before you repeat it. A consumer that was given to `transaction` goes on at the right place.
+  what: No definite response to the commit arrived in time. The transaction may or may not have been committed.
+  do: Check whether its records are readable before you retry. A consumer that was passed to `transaction` resumes at the right offset.
 NEB-3209 TransactionMisuse
-  what: A client publishes in transactions only, one at a time, and was used otherwise.
-  do: Publish within `with client.transaction():`. For records that belong to no transaction make another client, without transactional_id.
+  what: A transactional client was used to publish outside a transaction, or to run two transactions at once.
+  do: Publish inside `with client.transaction():`. For non-transactional records, create another client without transactional_id.
 NEB-3301 OffsetOutOfRange kafka 1
-  what: The offset lies before the first record that the partition still holds, or after the last. The message names both ends.
-  do: Seek to an offset between them, or to "earliest" or "latest". Retention deleted older ones, or the topic was deleted and made again.
+  what: The offset is before the partition's log start offset or after its end. The message gives the valid range.
+  do: Seek to an offset in that range, or to "earliest" or "latest". Retention may have deleted the records, or the topic was recreated.
 NEB-3302 NotAssigned
   what: The partition is not assigned to this consumer.
-  do: Assign it, or use only what `assignment()` lists. In a group, partitions come and go with rebalances.
+  do: Assign the partition, or use only the partitions that `assignment()` returns. In a group, rebalances change the assignment.
 NEB-3303 CommitFailed
   what: The offsets were not committed: the partitions now belong to another member of the group, or the consumer has no group.
-  do: Expect that the partition's new owner reads the records since the last commit again. To commit at all, a consumer needs group=….
+  do: Expect the new owner to reread the records after the last committed offset. To commit offsets, create the consumer with group=….
 NEB-3304 MaxPollIntervalExceeded
-  what: The program did not poll for records within max_poll_interval, so its consumer left the group.
-  do: Poll more often, take fewer records at a time, or raise max_poll_interval.
+  what: The application did not poll within max_poll_interval, so its consumer left the group.
+  do: Poll more often, process fewer records per poll, or raise max_poll_interval.
 NEB-3401 BackupFailed
-  what: A backup could not be made, read or restored.
-  do: `nebula backup check` reads a whole backup; one that was interrupted goes on when the command is typed again.
+  what: A backup could not be created, read or restored.
+  do: Read the reason in the message. To resume an interrupted backup, rerun the command. To verify one, run `nebula backup check`.
 NEB-3501 TablesMissing
-  what: Tables need packages that a plain installation leaves out.
-  do: Install the extra `tables`. The error message has the command for this environment.
+  what: Tables require optional packages that are not installed.
+  do: Install the `tables` extra. The error message has the command for this environment.
 NEB-3502 RecordSchemaMismatch
-  what: A record does not fit the columns of its table.
-  do: Leave such records out (on_invalid="skip", --on-invalid skip), keep them (keep), or state the field's type (types=, --type).
+  what: A record does not match the columns of its table.
+  do: Skip such records (on_invalid="skip", --on-invalid skip), keep them ("keep"), or specify the field's type (types=, --type).
 NEB-3601 SchemaRefused
-  what: The schema registry refused a request of the client, or the client cannot use the schema.
+  what: The schema registry rejected a request from the client, or the client cannot use the schema.
   do: Correct what the message names. `nebula schema check` explains why a schema is incompatible with its subject.
 NEB-3602 RegistryUnavailable again
   what: The schema registry did not respond in time.
   do: Check `registry_url`. A Nebula node serves the registry on its HTTP port, P+3000, and only locally unless `listen_http` is set.
 NEB-3603 UndecodableRecord
-  what: A key or value names an unknown schema, does not fit its schema, or does not fit the requested class.
-  do: Check that its producer uses the same registry. `dead_letters` sets such a record aside.
+  what: A key or value refers to an unknown schema, does not match its schema, or cannot be converted to the requested class.
+  do: Check that its producer uses the same registry. To move such records to a dead-letter topic, use `dead_letters`.
 NEB-9001 ClusterFailed
-  what: A cluster that a test or the demo started did not get ready or answer in time.
-  do: Read the node's log that the message quotes.
+  what: A cluster started by a test or the demo did not become ready or respond in time.
+  do: Read the node's log, which the message quotes.
 """

@@ -29,11 +29,11 @@ def lost_advice(name: str, new_disks: Sequence[str], empty: bool, more: int = 0)
     others = f" {counted(more, 'other partition')} cannot elect a leader either." if more else ""
     if empty:
         return (
-            f"Every copy of {name} is lost: {disks}.{others}",
+            f"Every replica of {name} is lost: {disks}.{others}",
             f"Put the old disk back if you have it. Otherwise let the partition continue empty: nebula topic recreate {name} --yes",
         )
     return (
-        f"{'The controller' if name == 'controller' else name} cannot elect a leader: {disks}, so no majority is left.{others}",
+        f"{'The controller' if name == 'controller' else name} cannot elect a leader: {disks}, so no quorum is left.{others}",
         "Put an old disk back if you have one. Otherwise copy the surviving records with `nebula log rescue`: see docs/troubleshooting.md.",
     )
 

@@ -221,7 +221,7 @@ class BackupTests(SynchronousTestCase):
         self.assertIn(f"offsets 0 to {len(lost) - 1} of damaged-0 ({damaged} is damaged at byte 0)", ran.err)
         self.assertLess(len(lost), 100, "the batches behind the damaged one are whole")
         self.assertIn("of missing-0 (their file is missing)", ran.err)
-        self.assertNotIn("typed again", ran.err)
+        self.assertNotIn("To resume", ran.err)
         self.assertEqual(records(self.other, "whole"), records(self.client, "whole"))
         self.assertEqual(self.other.group_offsets("billing"), self.client.group_offsets("billing"))
         for topic in topics:

@@ -55,12 +55,12 @@ class BasicsTests(SynchronousTestCase):
         ran = nebula("erors")
         self.assertEqual((ran.code, ran.out), (2, ""))
         self.assertIn("Did you mean 'errors'?", ran.err)
-        self.assertIn("There are: demo", nebula("qqqq").err)
+        self.assertIn("Commands: demo", nebula("qqqq").err)
         self.assertIn("Did you mean '--batches'", nebula("log", "dump", "--batch", ".").err)
 
     def test_errors_become_a_sentence(self) -> None:
         """If this failed, people would see tracebacks, or an error without what to do about it."""
-        self.assertIn("The client finds the new leader by itself", sentence(NotLeading("n1 does not lead t-0")))
+        self.assertIn("The client finds the new leader automatically", sentence(NotLeading("n1 does not lead t-0")))
         self.assertTrue(sentence(NotLeading("n1 does not lead t-0")).startswith("NEB-2107 n1 does not lead t-0. "))
         self.assertEqual(sentence(NebulaError("NEB-1202 cannot listen. Stop it.")), "NEB-1202 cannot listen. Stop it.")
         self.assertTrue(sentence(ConnectionRefused("127.0.0.1:1")).startswith("NEB-3002 ConnectionRefused"))
@@ -88,7 +88,7 @@ class ErrorsTests(SynchronousTestCase):
         for word in ("NEB-2107", "2107", "notleader", "NOT_LEADER_OR_FOLLOWER"):
             ran = nebula("errors", word)
             self.assertEqual(ran.code, 0)
-            self.assertIn("The client finds the new leader by itself", ran.out)
+            self.assertIn("The client finds the new leader automatically", ran.out)
 
     def test_unknown(self) -> None:
         """If this failed, a mistyped code would be answered with nothing, or with another's text."""

@@ -55,7 +55,7 @@ class ContextTests(SynchronousTestCase):
         first, one = self.serve("one")
         _, two = self.serve("two")
         first.world.topic("moons")
-        self.assertIn("it is used from now on", self.good("context", "add", "a", one).err)
+        self.assertIn("it is now the current context", self.good("context", "add", "a", one).err)
         self.good("context", "add", "b", two)
         self.assertIn("moons", self.good("topic", "list").out)
         self.assertNotIn("moons", self.good("topic", "list", "-b", "b").out)
@@ -66,7 +66,7 @@ class ContextTests(SynchronousTestCase):
         self.assertEqual([(row["name"], row["used"]) for row in rows], [("a", False), ("b", True)])
         self.good("context", "rm", "b")
         self.assertEqual(contexts.chosen(), None)
-        self.assertIn("there is no context 'b'; there are: a", nebula("context", "use", "b").err)
+        self.assertIn("there is no context 'b'. Contexts: a", nebula("context", "use", "b").err)
 
     def test_files_are_private(self) -> None:
         """Broken: other users of the machine read how one logs in."""
@@ -105,7 +105,7 @@ class ContextTests(SynchronousTestCase):
         self.assertEqual(cluster.login(), {"user": "alice", "password": "secret"})
         cluster.of_context("open", only=True)
         self.assertEqual(cluster.login(), {})
-        self.assertIn("belong together", nebula("context", "add", "b", "10.0.0.1:7001", "--user", "alice").err)
+        self.assertIn("must be given together", nebula("context", "add", "b", "10.0.0.1:7001", "--user", "alice").err)
 
     def test_a_login_to_nodes_with_other_certificates(self) -> None:
         """Broken: whoever has certificates of an own authority has to set NEBULA_CA in each shell, also after a login with it."""
@@ -127,18 +127,18 @@ class ContextTests(SynchronousTestCase):
     def test_bad_words(self) -> None:
         """Broken: a mistake in a context is a traceback, or is found out much later."""
         for line, said in (
-            ("context add a 10.0.0.1:7001 --user alice", "belong together"),
-            ("context add a/b 10.0.0.1:7001", "a name has letters"),
+            ("context add a 10.0.0.1:7001 --user alice", "must be given together"),
+            ("context add a/b 10.0.0.1:7001", "a context name consists of letters"),
             ("context add a 10.0.0.1", "is not host:port"),
             ("context add a 10.0.0.1:7001 --ca nowhere.pem", "there is no such file"),
-            ("context remove a", "there are: none yet"),
-            ("topic list -b nosuch", "and no context; there are: none yet"),
+            ("context remove a", "Contexts: none yet"),
+            ("topic list -b nosuch", "nor the name of a context. Contexts: none yet"),
         ):
             ran = nebula(*line.split())
             self.assertEqual((ran.code, ran.out), (2, ""), line)
             self.assertIn(said, ran.err)
         contexts.write(os.path.join(self.folder, "odd.toml"), "brokers = 5\n")
-        self.assertIn("odd.toml: it must have a line like", nebula("topic", "list", "-b", "odd").err)
+        self.assertIn("odd.toml: the file needs a line such as", nebula("topic", "list", "-b", "odd").err)
 
     def test_the_first_node_is_dead(self) -> None:
         """Broken: with n1 dead every command is blind, though n2 works and was met before."""
@@ -210,4 +210,4 @@ class ContextTests(SynchronousTestCase):
         dead.close()
         ran = self.good("topic", "list")
         self.assertIn("stars", ran.out)
-        self.assertIn("this is the cluster at " + cluster.text_of(live.address), ran.err)
+        self.assertIn("using the cluster at " + cluster.text_of(live.address), ran.err)

@@ -47,7 +47,7 @@ class SteadyTests(SynchronousTestCase):
         """Broken: whoever is woken by it is told to look for an authority."""
         refused = CertificateRefused("127.0.0.1:7002: certificate has expired")
         for advice in (str(refused), _unreached("n2", refused).do):
-            self.assertIn("Replace the certificate's file", advice)
+            self.assertIn("Replace the certificate file", advice)
 
     def test_troubles(self) -> None:
         """Broken: a trouble is said twice, is hidden while a node is away, or a thousand of one kind bury the others."""
@@ -65,7 +65,7 @@ class SteadyTests(SynchronousTestCase):
         """Broken: `doctor` says that everything works, and below it that partitions have no leader."""
         well, bad = Finding("ok", "cluster", None, "Everything works."), Finding("bad", "ready", "n1", "no leader: a-0")
         self.assertEqual(consistent([well]), [well])
-        self.assertIn("Something is changing", next(summary(consistent([well, bad]))))
+        self.assertIn("The cluster's state is changing", next(summary(consistent([well, bad]))))
 
     def test_what_does_not_pass(self) -> None:
         """Broken: whoever has to correct a setting is told to ask again in some seconds, for ever."""
@@ -75,11 +75,11 @@ class SteadyTests(SynchronousTestCase):
         )
         refused = _unreached("n2", CertificateRefused("127.0.0.1:7002: unable to get local issuer certificate"))
         found = list(summary(lasting([well, refused], [well, refused])))
-        self.assertIn("The nodes work together, but n2 needs you.", found[0])
-        self.assertIn("set NEBULA_CA to a file with the authority that signed the certificate of n2.", found[1])
+        self.assertIn("The cluster has quorum, but n2 needs attention.", found[0])
+        self.assertIn("set NEBULA_CA to a file with the CA certificate that signed the certificate of n2.", found[1])
         self.assertNotIn("advertise", " ".join(found))
         self.assertIn("--advertise", _unreached("n2", ConnectionRefused("nothing listens there")).text)
-        self.assertIn("Something is changing", next(summary(lasting([well, ready], [well, refused]))))
+        self.assertIn("The cluster's state is changing", next(summary(lasting([well, ready], [well, refused]))))
         self.assertEqual(lasting([well, ready], [well]), [well])
 
     def test_one_cause(self) -> None:
@@ -118,9 +118,9 @@ class SteadyTests(SynchronousTestCase):
         """Broken: a line of what is wrong has a full stop twice."""
         findings = [
             Finding("warn", "cluster", None, "Everything works."),
-            Finding("warn", "upgrade", None, "An upgrade is not finished.", "Finish it with `nebula upgrade`."),
+            Finding("warn", "upgrade", None, "An upgrade is not finished.", "Finalize it with `nebula upgrade`."),
         ]
-        line = "upgrade: An upgrade is not finished. Finish it with `nebula upgrade`."
+        line = "upgrade: An upgrade is not finished. Finalize it with `nebula upgrade`."
         self.assertIn(line, list(summary(findings)))
 
 

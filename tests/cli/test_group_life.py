@@ -25,8 +25,8 @@ class GroupLifeTests(SynchronousTestCase):
         self.assertEqual(
             list(describe_problems(told, {"cli-84-1f0c": ["orders-3", "orders-4"]})),
             [
-                "cli-84 on 10.0.0.8 has been silent for 31 s and its connection is closed: the group goes on without it in 14 s, "
-                "if it stays silent. Until then nobody reads orders-3, orders-4."
+                "cli-84 on 10.0.0.8 has sent no heartbeat for 31 s and its connection is closed. "
+                "It will be removed from the group in 14 s unless it sends one. Until then, no member consumes orders-3, orders-4."
             ],
         )
 
@@ -42,13 +42,13 @@ class GroupLifeTests(SynchronousTestCase):
         }  # fmt: skip
         self.assertEqual(
             list(describe_problems(told, {})),
-            ["The rebalance waits for cli-e8 on 10.0.0.8: 36 s more at most. Until then nobody reads."],
+            ["The rebalance is waiting for cli-e8 on 10.0.0.8 (at most 36 s more). No member consumes until then."],
         )
         self.assertEqual(
             [line.partition("  ")[2] for line in rebalances(told)],
             [
-                "new member cli-03 (not over yet)",
-                "new member cli-02 (another one began meanwhile)",
+                "new member cli-03 (in progress)",
+                "new member cli-02 (superseded by another rebalance)",
                 "member cli-84 silent for 45.0 s (0.2 s, then 2 members)",
             ],
         )

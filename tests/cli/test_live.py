@@ -32,7 +32,7 @@ class GroupTests(Live):
         await self.good("topic", "trim", "trimmed", "0", "end", "--yes")
         self.assertEqual([row["lag"] for row in await self.rows("group", "lag", "team")], [0])
         told = (await self.good("explain", "team")).out
-        self.assertIn("It is 0 records behind", told)
+        self.assertIn("Its total lag is 0 records", told)
         self.assertIn("new member nebula-cli-", told)
         self.assertIn("left", (await self.good("group", "describe", "team")).err)
 
@@ -53,7 +53,7 @@ class GroupTests(Live):
             )
             told = (await self.good("explain", "new")).out
             self.assertIn("new member two from 127.0.0.1", told)
-            self.assertIn("2 members share the work by uniform", told)
+            self.assertIn("2 members share the partitions, assigned by uniform", told)
             self.assertIn("protocol", (await self.rows("group", "list"))[0])
             self.assertIn("no member 'three'", (await self.ran("group", "remove-member", "new", "three")).err)
             self.assertIn("would remove", (await self.good("group", "remove-member", "new", "static-one")).err)
@@ -69,10 +69,10 @@ class GroupTests(Live):
         with NebulaClient(self.cluster.bootstrap) as client:
             tasks = await deferToThread(client.consume, "tasks", group="queue", protocol="share", timeout=60)
             await deferToThread(tasks.poll, 0.1)
-            await self.until("It is 0 records behind", "explain", "queue")
+            await self.until("Its total lag is 0 records", "explain", "queue")
             await self.good("topic", "produce", "tasks", text="x\n" * 20)
-            await self.until("It is 20 records behind", "explain", "queue")
-            self.assertNotIn("Nobody reads", (await self.good("explain", "queue")).out)
+            await self.until("Its total lag is 20 records", "explain", "queue")
+            self.assertNotIn("No member is consuming", (await self.good("explain", "queue")).out)
             await deferToThread(tasks.close)
 
     async def test_reset_beyond_the_end(self) -> None:
@@ -80,10 +80,10 @@ class GroupTests(Live):
         await self.good("topic", "create", "short", "-p", "1")
         await self.good("topic", "produce", "short", text="x\n" * 5)
         ran = await self.good("group", "reset", "late", "-t", "short", "--to", "99", "--yes")
-        self.assertIn("offset 99 is not in every partition", ran.err)
+        self.assertIn("offset 99 is out of range in some partitions", ran.err)
         self.assertEqual([row["committed"] for row in await self.rows("group", "lag", "late")], [5])
         ran = await self.good("group", "reset", "late", "-t", "short", "--to", "-2", "--yes")
-        self.assertNotIn("not in every partition", ran.err)
+        self.assertNotIn("out of range in some partitions", ran.err)
         self.assertEqual([row["committed"] for row in await self.rows("group", "lag", "late")], [3])
         for words in (
             ("group", "reset", "late", "-t", "short", "--yes", "--to"), ("consume", "short", "-u"), ("consume", "short", "-e", "-s"),
@@ -145,12 +145,15 @@ class TopicTests(Live):
         await self.good("topic", "create", "orders", "-p", "2", "-c", "retention.ms=3d", "-c", "segment.bytes=64m")
         described = await self.until("1  n1", "topic", "describe", "orders-1")  # a new partition elects its leader
         self.assertEqual(len(described.out.splitlines()), 2)
-        self.assertIn("set for this topic: retention.ms=259200000, segment.bytes=67108864", described.err)
+        self.assertIn("overridden for this topic: retention.ms=259200000, segment.bytes=67108864", described.err)
         await self.good("topic", "produce", "orders-1", "-m", "x", "-m", "y")
         self.assertIn(
             "would delete 2 records of orders-1;", (await self.good("topic", "trim", "orders", "1", "end")).err
         )
-        for place, wrong in (("orders-1", "orders-1 ends at 2, before 99"), ("orders-7", "2 partitions, and so no 7")):
+        for place, wrong in (
+            ("orders-1", "orders-1 ends at offset 2, before 99"),
+            ("orders-7", "2 partitions, numbered from 0, so partition 7 does not exist"),
+        ):
             for words in ((), ("--yes",)):
                 self.assertIn(wrong, (await self.ran("topic", "trim", place, "99", *words)).err)
         await self.good("topic", "trim", "orders-1", "1", "--yes")
@@ -159,7 +162,7 @@ class TopicTests(Live):
         told = (await self.good("explain", "orders")).out.splitlines()
         self.assertEqual(len(told), 2, "healthy partitions are described one by one")
         self.assertTrue(
-            told[0].startswith("orders is well") and told[1].startswith("It holds 1 record in 2 partitions"), told
+            told[0].startswith("orders is healthy") and told[1].startswith("It holds 1 record in 2 partitions"), told
         )
         self.assertIn("orders-0 is stored on n1;", (await self.good("explain", "orders-0")).out)
         self.assertEqual([row["group"] for row in await self.rows("group", "lag")], [])
@@ -210,13 +213,13 @@ class TailingTests(Live):
         part = await self.good("consume", "orders", "--from", "1", "--until", "2", "-f", "%s ")
         self.assertEqual(sorted(part.out.split()), ["2", "3", "order", "order"])
         self.assertEqual((await self.good("consume", "orders", "--until", "1h")).out, "")
-        self.assertIn("-u and -e", (await self.ran("consume", "orders", "--until", "1h", "-g", "g")).err)
+        self.assertIn("-u or -e", (await self.ran("consume", "orders", "--until", "1h", "-g", "g")).err)
         copied = (await self.good("consume", "orders", "-e", "-J")).out
         await self.good("produce", "copies", "-J", text=copied)
         await self.good("produce", "things", "-J", text='{"value": {"x": 1}, "headers": {"from": "me"}}')
         self.assertEqual((await self.good("consume", "things", "-e", "-f", "%s %h\\n")).out, '{"x": 1} from=me\n')
         ran = await self.good("produce", "things", "-J", text='{"value": 1, "Key": "a"}')
-        self.assertIn("left out: Key. A record has key, value,", ran.err)
+        self.assertIn("ignored: Key. A record's fields are key, value,", ran.err)
         both = await self.good("consume", "orders", "copies", "-e", "-f", "%k\\n")
         self.assertEqual(sorted(both.out.split()), sorted([f"k{n}" for n in range(6)] * 2))
 
@@ -246,7 +249,7 @@ class TailingTests(Live):
         await self.good("topic", "create", "small", "-p", "2")
         ran = await self.ran("produce", "small", "-J", text=json.dumps(lines[1]) + "\n" + json.dumps(lines[0]))
         self.assertRegex(
-            ran.err, "line 2: it belongs to partition 4, and small has 2 partitions.* 1 record is published"
+            ran.err, "line 2: the record belongs to partition 4, but small has 2 partitions.* 1 record was published"
         )
         await self.good("produce", "small", "-J", "--by-key", text=first)
 
@@ -254,10 +257,10 @@ class TailingTests(Live):
         """Broken: what a worker has set aside during an outage would have to be copied by hand."""
         await self.good("produce", "orders-dead", "-m", "x", "-H", "kind=a", "-H", "dead.topic=orders")
         planned = await self.good("topic", "resend", "orders-dead")
-        self.assertIn("1 record would go back to orders\nnothing was changed; add --yes", planned.err)
+        self.assertIn("1 record would be sent back to orders\nnothing was changed; add --yes", planned.err)
         self.assertIn("1 record sent back to orders", (await self.good("topic", "resend", "orders-dead", "--yes")).err)
         self.assertIn(
-            "no dead letters in orders-dead", (await self.good("topic", "resend", "orders-dead", "--yes")).err
+            "orders-dead has no dead letters", (await self.good("topic", "resend", "orders-dead", "--yes")).err
         )
         self.assertEqual((await self.good("consume", "orders", "-e", "-f", "%s %h")).out, "x kind=a")
 

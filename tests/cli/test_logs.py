@@ -226,5 +226,5 @@ class RescueTests(SynchronousTestCase):
                 ran = nebula("log", "rescue", data, "--to", to, *more, "--yes", "-b", new.bootstrap)
                 found = [record.text() for record in new.client().consume(to, until_end=True)]
                 self.assertEqual(found, ["plain", "committed", *wanted])
-                self.assertIn("left out: 1 record of aborted transactions", ran.err)
-                self.assertEqual("--undecided publishes them" in ran.err, not more)
+                self.assertIn("skipped: 1 record of aborted transactions", ran.err)
+                self.assertEqual("Add --undecided to publish them" in ran.err, not more)

@@ -87,18 +87,18 @@ class MovingTests(Live):
         await self.good("topic", "create", "orders", "-p", "2", "-r", "2")
         await self.good("topic", "move", "orders", "n3,n2")
         await self.stored_on([3, 2], [2, 3])
-        self.assertIn("has replicas of 2 partitions still", (await self.ran("members", "remove", "n3")).err)
+        self.assertIn("still has replicas of 2 partitions", (await self.ran("members", "remove", "n3")).err)
         for _ in range(2):  # the second time there is nothing to do
             self.assertIn("n3 has no replicas", (await self.good("members", "drain", "n3")).err)
         await self.stored_on([1, 2], [2, 1])
         await self.good("topic", "create", "later", "-p", "1")
         self.assertEqual(sorted((await self.rows("topic", "describe", "later"))[0]["replicas"]), [1, 2])
         self.assertIn("n3 is drained", (await self.ran("topic", "move", "later", "n1,n3")).err)
-        self.assertIn("n3 runs. First stop it", (await self.ran("members", "remove", "n3")).err)
+        self.assertIn("n3 is still running. Stop it first", (await self.ran("members", "remove", "n3")).err)
         self.assertIn("n3", (await self.ran("members", "remove", "n3", "--yes")).err)
         await self.cluster.nodes.pop("n3").stopService()
         await self.until("removed n3\n", "members", "remove", "n3", "--yes")
-        await self.until("there is no node 'n3'; there are: n1, n2", "members", "drain", "n3")
+        await self.until("there is no node 'n3'. Nodes: n1, n2", "members", "drain", "n3")
         await self.settled(lambda rows: [row["name"] for row in rows] == ["n1", "n2"], "members")
 
     async def stored_on(self, *nodes: list[int]) -> None:
@@ -146,4 +146,4 @@ class NoRackTests(Live):
     async def test_nothing_to_go_by(self) -> None:
         """If this failed, somebody would believe that replicas are spread over racks which the cluster does not know."""
         ran = await self.ran("members", "spread")
-        self.assertEqual((ran.code, "Start the nodes with --rack" in ran.err), (1, True), ran)
+        self.assertEqual((ran.code, "Restart the nodes with --rack" in ran.err), (1, True), ran)

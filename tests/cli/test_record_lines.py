@@ -114,7 +114,7 @@ class ImportTests(SynchronousTestCase):
         rows = b"".join(b'{"value": "%d"}\n' % each for each in range(1200))
         client = Client()
         wrong = self.assertRaises(click.ClickException, self.sent, rows + b"\r\n{\n" + rows, client)
-        self.assertRegex(str(wrong), r"^line 1,202: \{: not a record like .*\. 1,200 records are published$")
+        self.assertRegex(str(wrong), r"^line 1,202: \{: not a record like .*\. 1,200 records were published$")
         self.assertEqual(len(client.taken), 1200)
         for line, why in (
             (b'{"value": "gr\xf6\xdfe"}', "legacy code page"),
@@ -145,7 +145,9 @@ class ImportTests(SynchronousTestCase):
         said: list[str] = []
         self.patch(click, "echo", lambda text, err: said.append(text))
         self.assertRaises(DeliveryUnknown, self.sent, b'{"value": 1}\n\n' * 700, Client(600))
-        self.assertEqual(said, ["stopped at line 1,201. 600 records are published. 1 other may be stored."])
+        self.assertEqual(
+            said, ["stopped at line 1,201. 600 records were published. 1 other record may have been stored."]
+        )
 
     def test_encodings(self) -> None:
         """If this failed, a file from an editor or shell of Windows would give other keys than it shows."""
@@ -197,7 +199,7 @@ class TableTests(SynchronousTestCase):
         self.assertEqual([(key, json.loads(value)) for key, value, _more in found], [
             (b"7", {"key": "7", "name": "Zoë", "timestamp": "1766300000"}), (b"8", {"key": "8", "name": "a,b", "timestamp": ""}),
         ])  # fmt: skip
-        self.assertEqual(self.said, ["no column is called value, so each row is published as JSON"])
+        self.assertEqual(self.said, ["no column is named value, so each row is published as JSON"])
 
     def test_as_people_save_them(self) -> None:
         """If this failed, a table from a spreadsheet or a database would give other records than a clean one."""
@@ -220,7 +222,7 @@ class TableTests(SynchronousTestCase):
         )
         for table, why in (
             ("Orders,,\nid,name,sum\n1,a,2\n", "line 2 has 'name' in column 2, which has no name"),
-            ("Orders\nid,name\n1,a\n", "Delete a title"),
+            ("Orders\nid,name\n1,a\n", "Delete any title"),
             ("Title,\nkey,value,\nk,v,lost\n", "line 3 has 'lost' in column 3"),
             (",sum\n2026-11-25,7\n", "in column 1, which has no name"),
         ):
@@ -230,13 +232,13 @@ class TableTests(SynchronousTestCase):
         """If this failed, half a value would be published, or an error would name the wrong line."""
         start = 'value,timestamp\n"1\n2",\n'
         for rest, why in (
-            ("a,b,c\n", "line 4 has 3 columns, and the first line names 2"),
-            ('"a" b,1\n', "line 4 is no row of a table"),
-            ('"a,1\n', "line 4 is no row of a table"),
+            ("a,b,c\n", "line 4 has 3 columns, but the header row has 2"),
+            ('"a" b,1\n', "line 4 is not a valid CSV row"),
+            ('"a,1\n', "line 4 is not a valid CSV row"),
             ("a\0,1\n", "line 4 has zero bytes"),
         ):
             self.assertIn(why, str(self.assertRaises(UnclearText, self.published, start + rest)))
         self.assertIn("'value' twice", str(self.assertRaises(UnclearText, self.published, "value,value\n")))
         self.assertIn("line 1 is not UTF-8", str(self.assertRaises(UnclearText, self.published, "größe\n", "cp1252")))
         slip = self.assertRaises(click.ClickException, self.published, start + "a,1766300000\n")
-        self.assertRegex(str(slip), r"^line 4: .* in seconds; .*\. 1 record is published$")
+        self.assertRegex(str(slip), r"^line 4: .* in seconds; .*\. 1 record was published$")

@@ -74,7 +74,7 @@ class ProduceTests(SynchronousTestCase):
         for options in (["-k", "key"], ["-k", ""], ["-K", ":"], ["-H", "a=b"], ["-Z"]):
             ran = CliRunner().invoke(records.produce, ["t", "-J", "-m", '{"value": 1}', *options])
             self.assertEqual(ran.exit_code, 2, options)
-            self.assertIn("with -J each line says what its record has: leave out -K, -k, -H and -Z", ran.output)
+            self.assertIn("with -J, each line defines its whole record: omit -K, -k, -H and -Z", ran.output)
 
 
 class TerminalTests(SynchronousTestCase):

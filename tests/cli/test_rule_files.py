@@ -41,7 +41,7 @@ class RuleFileTests(SynchronousTestCase):
         """Broken: `--deny` beside a file is passed over, and the rules allow what they should deny."""
         for option in (["--deny"], ["--prefix"], ["--host", "10.0.0.1"], ["erin"]):
             ran = nebula("acl", "add", "--file", os.devnull, *option)
-            self.assertEqual((ran.code, "stand in the file's lines" in ran.err), (2, True), ran.err)
+            self.assertEqual((ran.code, "on the lines of the file" in ran.err), (2, True), ran.err)
 
     def test_slips(self) -> None:
         """Broken: a slip is a traceback, or nobody says in which line it is."""
@@ -62,7 +62,7 @@ class RuleFileTests(SynchronousTestCase):
             ("“mallory” all group pay --deny", "left double quotation mark"),
             ("mallory all group pay\u200b --deny", "zero width space"),
             ("mallory all topic sal* --deny", "add --prefix"),
-            ("mallory all topic gehälter", "No topic can be called"),
+            ("mallory all topic gehälter", "is not a valid topic name"),
         ):
             with self.assertRaisesRegex(click.ClickException, f"line 1: .*{why}"):
                 rules_in(io.BytesIO(line.encode()))

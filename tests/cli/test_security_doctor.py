@@ -34,7 +34,7 @@ class SecurityDoctorTests(SynchronousTestCase):
             ({"n1": node(0, reached_at="10.0.0.1")}, "warn", "docs/security.md"),
             ({"n1": node(0, guarded=True)}, "warn", "--secret-file"),
             ({"n1": half, "n2": node(0)}, "warn", "Restart n2 with --secret-file"),
-            ({"n1": half, "n2": node(1, secret="another", without=["n1"])}, "warn", "the same file"),
+            ({"n1": half, "n2": node(1, secret="another", without=["n1"])}, "warn", "the same secret file"),
             ({"n1": node(1, without=["n3"]), "n2": node(1, without=["n3"])}, "warn", "nebula members remove n3"),
             ({"n1": node(2), "n2": node(3)}, "warn", "Wait"),
             ({"n1": node(3, open_clients=2, **{"from": ["10.0.0.7"]}), "n2": node(3)}, "warn", "--auth on"),
@@ -47,7 +47,7 @@ class SecurityDoctorTests(SynchronousTestCase):
             ),  # it is down, and the others insist on the secret
             ({"n1": node(3, accepts=["old"], waits={"n1": "", "n2": "closed"})}, "warn", "nebula members remove n2"),
             ({"n1": node(3, accepts=["old"], waits={"n1": ""})}, "warn", "Wait"),
-            ({"n1": node(3, accepts=["new"])}, "warn", "Finish it"),
+            ({"n1": node(3, accepts=["new"])}, "warn", "Finish the rotation"),
         ):
             said = how_secured(told)
             self.assertEqual(said[0], status, said)

@@ -65,7 +65,7 @@ class TLSTests(SynchronousTestCase):
         with open(os.open(secret, os.O_CREAT | os.O_WRONLY, 0o600), "w") as file:
             file.write("0123456789abcdef" * 4)
         node = f"127.0.0.1:{self.server.address[1]}"
-        for ca, said in (("", "not made from this secret"), ("system", "NEB-3008"), (self.file + "x", "NEBULA_CA=")):
+        for ca, said in (("", "not derived from this secret"), ("system", "NEB-3008"), (self.file + "x", "NEBULA_CA=")):
             self.patch(os, "environ", {**os.environ, "NEBULA_CA": ca, "XDG_CONFIG_HOME": os.path.dirname(self.file)})
             ran = nebula("login", secret, "-b", node)
             self.assertEqual((ran.code, said in ran.err), (0, True), ran.err)

@@ -26,7 +26,7 @@ class SilentNodeTests(SynchronousTestCase):
                 raise NodeSilent("n2 is silent")
 
         said = list(_held_up(Client(), TopicPartition("orders", 0)))
-        self.assertEqual(said, ["Whether readers wait for an open transaction is not known: n2 is silent."])
+        self.assertEqual(said, ["Open transactions could not be checked: n2 is silent."])
 
 
 class TransactionTests(Live):
@@ -50,14 +50,14 @@ class TransactionTests(Live):
         (row,) = await self.rows("txn", "list")
         self.assertEqual((row["transaction"], row["state"], row["holds_up"]), ("billing-1", "Ongoing", ["orders-0"]))
         told = (await self.good("explain", "orders-0")).out
-        self.assertIn("Readers of committed records wait at offset 0: transaction billing-1 has been open for", told)
+        self.assertIn("read_committed consumers are blocked at offset 0: transaction billing-1 has been open for", told)
         self.assertNotIn("billing-1", (await self.good("explain", "orders-1")).out)
         self.assertEqual((await self.ran("txn", "abort", "billing-2", "--yes")).code, 2)
         self.assertIn(
             "would abort the Ongoing transaction billing-1", (await self.good("txn", "abort", "billing-1")).err
         )
         await self.good("txn", "abort", "billing-1", "--yes")
-        await self.until("no transaction is open", "txn", "list")
+        await self.until("no open transactions", "txn", "list")
         await self.assertFailure(deferToThread(block.__exit__, None, None, None), ProducerFenced)
         again = NebulaClient(self.cluster.bootstrap, transactional_id="billing-1")
         self.addCleanup(deferToThread, again.close)

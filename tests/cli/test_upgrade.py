@@ -26,7 +26,7 @@ class UpgradeTests(Live):
 
     async def test_before_and_after(self) -> None:
         """Broken: somebody uses what an older node cannot read, or is not told how to go on."""
-        self.assertIn("Finish it with `nebula upgrade`", (await self.ran("doctor")).out)
+        self.assertIn("Finalize it with `nebula upgrade`", (await self.ran("doctor")).out)
         refused = await self.ran("quota", "set", "--user", "ann", "producer_byte_rate=1000")
         self.assertIn("run `nebula upgrade`", refused.err)
         await self.good("topic", "create", "orders", "-p", "1")
@@ -37,7 +37,7 @@ class UpgradeTests(Live):
         ):
             self.assertEqual(re.findall(r"NEB-\d+", (await self.ran(*change)).err), ["NEB-1111"], change)
         self.assertIn(f"would finalize the cluster from level {FIRST} to {NEWEST}", (await self.good("upgrade")).err)
-        self.assertIn("No node can go back to an older release now", (await self.good("upgrade", "--yes")).err)
+        self.assertIn("No node can be rolled back to an older release now", (await self.good("upgrade", "--yes")).err)
         await self.good("quota", "set", "--user", "ann", "producer_byte_rate=1000")
         await self.until("nothing to do", "upgrade")
         await self.settled(lambda rows: all(row["check"] != "upgrade" for row in rows), "doctor")

@@ -43,10 +43,10 @@ class WatchingTests(SynchronousTestCase):
         states: dict[str, str] = {}
         self.assertEqual(list(changes(states, [{"node": "n3", "state": "up"}])), [])
         self.assertEqual(
-            list(changes(states, [{"node": "n3", "state": "away"}])), ["n3: not heard any more, nothing of it is shown"]
+            list(changes(states, [{"node": "n3", "state": "away"}])), ["n3: unreachable; its events are not shown"]
         )
         self.assertEqual(list(changes(states, [{"node": "n3", "state": "away"}])), [])
-        self.assertEqual(list(changes(states, [{"node": "n3", "state": "up"}])), ["n3: heard again"])
+        self.assertEqual(list(changes(states, [{"node": "n3", "state": "up"}])), ["n3: reachable again"])
 
     def test_it_goes_on(self) -> None:
         """Broken: watching ends when the last node it hears dies, which is when one wants to see what comes next."""

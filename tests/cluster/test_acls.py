@@ -167,7 +167,7 @@ class SentenceTests(SynchronousTestCase):
             ),
             (
                 Rule("User:eve", "*", every, TOPIC, module.Pattern.PREFIXED, "a", True),
-                "eve may do everything with topic a…",
+                "eve may perform any operation on topic a…",
             ),
         ):
             self.assertEqual(module.describe_rule(made), sentence)

@@ -145,9 +145,9 @@ class ManualTests(SynchronousTestCase):
             ran = nebula(*shlex.split(line)[1:])
             self.assertEqual(ran.code, 0, (line, ran))
         for asked, answer in (
-            ("shop write topic shop.orders", "by the rule: shop may do everything with topic shop.…\n"),
+            ("shop write topic shop.orders", "by the ACL: shop may perform any operation on topic shop.…\n"),
             ("shop read group shop.billing", "yes"),
-            ("shop read topic orders", "no rule allows it"),
+            ("shop read topic orders", "no ACL allows it"),
             ("report read topic orders", "yes"),
             ("report write topic orders", "no: report may not write topic orders\n"),
             ("sensor write topic measurements", "yes"),
@@ -155,8 +155,8 @@ class ManualTests(SynchronousTestCase):
             ("root alter cluster", "yes"),
             ("admin alter cluster", "admin is a super user"),
             ("connect write topic connect-offsets", "yes"),
-            ("bob read topic news", "by the rule: everybody may read topic news\n"),
-            ("mallory read topic news", "by the rule: mallory may do nothing with topic news\n"),
+            ("bob read topic news", "by the ACL: everybody may read topic news\n"),
+            ("mallory read topic news", "by the ACL: mallory may do nothing with topic news\n"),
             ("alice read topic orders", "no"),
         ):
             ran = nebula("acl", "check", *asked.split())
@@ -171,16 +171,16 @@ class ManualTests(SynchronousTestCase):
             self.assertEqual(nebula(*add, name, *more).code, 0)
         line = ["acl", "remove", "dora", "read", "topic", name]
         self.assertEqual(nebula(*line, "--deny").code, 2)
-        self.assertIn("removed 1 rule", nebula(*line, "--exact", "--deny", "--yes").err)
+        self.assertIn("removed 1 ACL", nebula(*line, "--exact", "--deny", "--yes").err)
         self.assertIn("yes", nebula("acl", "check", "dora", "read", "topic", name).out)
-        self.assertIn("removed 2 rules", nebula(*line, "--yes").err)
+        self.assertIn("removed 2 ACLs", nebula(*line, "--yes").err)
 
     def test_what_cannot_be(self) -> None:
         """Broken: a slip of the keyboard is a traceback, or a rule that nobody meant."""
         for line, said in (
             ("add alice reed topic orders", "Choose from all, read"),
-            ("add alice read orders", "topic orders, say"),
-            ("add alice read topic", "Which topic?"),
+            ("add alice read orders", "for example: topic orders"),
+            ("add alice read topic", "The topic name is missing"),
             ("add alice read topic orders --host db.example", "IP address"),
         ):
             ran = nebula("acl", *line.split())
@@ -196,6 +196,6 @@ class ManualTests(SynchronousTestCase):
         with mock.patch.dict("os.environ", {"NEBULA_USER": "carol"}):
             for command, deed in (("produce", "write"), ("consume", "read")):
                 ran = nebula("topic", command, name, *(["-e"] if command == "consume" else []), text="x\n")
-                hint = f"carol has no right to {deed} topic {name}. Ask for: nebula acl add carol {deed} topic {name}"
+                hint = f"carol is not authorized to {deed} topic {name}. To allow it, run: nebula acl add carol {deed} topic {name}"
                 self.assertIn(hint, ran.err)
                 self.assertEqual(nebula("acl", "add", "carol", deed, "topic", name).code, 1)

@@ -42,7 +42,7 @@ class DevTests(SynchronousTestCase):
         for page in pages:
             with urllib.request.urlopen(f"{page}/healthz", timeout=10) as answer:
                 self.assertEqual(answer.read(), b"alive\n")
-        (directory,) = re.findall(r"data in (\S+) \(removed", told)
+        (directory,) = re.findall(r"data in (\S+) \(deleted", told)
         dev.send_signal(
             signal.SIGHUP
         )  # a closed terminal; SIGINT is ignored below a shell that runs this in the background

@@ -75,7 +75,7 @@ class SecuredTests(SynchronousTestCase):
             replace(f"{folder}/secret", b"\xef\xbb\xbf" + file.read().replace(b"\n", b"\r\n"))
         with mock.patch.dict(os.environ, {"XDG_CONFIG_HOME": folder}):
             ran = nebula("login", f"{folder}/secret", "-b", cluster.bootstrap)
-            self.assertEqual((ran.code, "counts as a part" in ran.err), (0, False), ran)
+            self.assertEqual((ran.code, "is treated as part" in ran.err), (0, False), ran)
             self.assertEqual(nebula("members").code, 0)
 
     def test_what_strangers_get(self) -> None:

@@ -127,7 +127,7 @@ class RegistryTests(ThreeNodes):
         self.assertIn(subject, run("list").out)
         self.assertEqual(run("delete", subject).code, 0)
         self.assertNotIn(subject, run("list").out)
-        self.assertIn("is no registry", nebula("schema", "list", "--registry", f"{self.n1.url}/other").err)
+        self.assertIn("is not a schema registry", nebula("schema", "list", "--registry", f"{self.n1.url}/other").err)
 
 
 class RecordTests(ThreeNodes):

@@ -47,34 +47,37 @@ def _rate(metric: str, by: str, where: str = "") -> str:
 
 
 PRODUCE = 'api="produce"'
-WELL = PanelRow("Is it well?", (
-    Panel("Nodes that do not work", "short", (('count(up{job="nebula"}) - (sum(nebula_ready) or vector(0))', ""),),
-          "Nodes that do not answer, or that are not ready. Three nodes can miss one; `nebula doctor` says which may be stopped.", 1),
+WELL = PanelRow("Health", (
+    Panel("Unavailable nodes", "short", (('count(up{job="nebula"}) - (sum(nebula_ready) or vector(0))', ""),),
+          "Nodes that are down or not ready. A three-node cluster tolerates one. `nebula doctor -v` shows which nodes can be stopped.", 1),
     Panel("Partitions without a leader", "short", (("sum(max by (topic) (nebula_partitions_without_leader)) or vector(0)", ""),),
-          "Nothing can be published to them, or read. `nebula explain TOPIC-PARTITION` says why.", 1),
-    Panel("Full or damaged disks", "short", (("sum(nebula_disk_full) + sum(nebula_log_damaged)", ""),),
-          "Full disks refuse publishes. Damaged replicas wait for a good copy from another node.", 1),
-    Panel("Other troubles", "short", (("count(max by (kind, about) (nebula_trouble)) or vector(0)", ""),),
-          "Clocks, certificates, disks, restores, groups and transactions that somebody has to see to. `nebula doctor` names them.", 1),
+          "These partitions can be neither written nor read. `nebula explain TOPIC-PARTITION` shows why.", 1),
+    Panel("Full disks and corrupt replicas", "short", (("sum(nebula_disk_full) + sum(nebula_log_damaged)", ""),),
+          "A node with a full disk rejects produce requests. A corrupt replica is repaired from another node.", 1),
+    Panel("Other health problems", "short", (("count(max by (kind, about) (nebula_trouble)) or vector(0)", ""),),
+          "Problems with clocks, certificates, disks, restores, groups or transactions that need attention. "
+          "`nebula doctor` lists them.", 1),
     Panel("Oldest open transaction", "s", (("max(nebula_transaction_open_seconds_max)", ""),),
-          "Readers of committed records wait for it. `nebula txn list` says whose it is.", 900),
-    Panel("Slowest 1 % of publishes", "s", ((_quantile("0.99", "nebula_request_seconds", where=PRODUCE), ""),),
-          "Time until a majority has the records on disk.", 0.5),
-    Panel("Oldest unread record", "s", ((f"max(nebula_group_lag_seconds{{{GROUP}}}) or vector(0)", ""),),
-          "Age of the oldest record that a consumer group has yet to commit.", 300),
+          "An open transaction blocks read_committed consumers. `nebula txn list` shows its producer.", 900),
+    Panel("Produce latency p99", "s", ((_quantile("0.99", "nebula_request_seconds", where=PRODUCE), ""),),
+          "Time until a quorum has the records on disk.", 0.5),
+    Panel("Maximum consumer lag", "s", ((f"max(nebula_group_lag_seconds{{{GROUP}}}) or vector(0)", ""),),
+          "Age of the oldest record that a consumer group has not committed.", 300),
     Panel("Longest stall", "s", ((f"max(nebula_reactor_stall_seconds_max{{{NODE}}})", ""),),
-          "How long a node stood still in the last two minutes. Above half a second it may lose its leadership.", 0.5),
+          "Longest event-loop stall in the last two minutes. Above 0.5 s, a node may lose its leaderships.", 0.5),
 ), 6, 4)  # fmt: skip
 
-ROWS = (WELL, PanelRow("Publish and read", (
-    Panel("Records published", "cps", ((_rate("nebula_produce_records_total", "topic", TOPIC), "{{topic}}"),), "By topic."),
-    Panel("Records read", "cps", ((_rate("nebula_fetch_records_total", "topic", TOPIC), "{{topic}}"),), "By topic; each reader counts."),
-    Panel("Time to acknowledge a publish", "s", (
-        (_quantile("0.5", "nebula_request_seconds", where=PRODUCE), "half are faster"),
-        (_quantile("0.99", "nebula_request_seconds", where=PRODUCE), "99 % are faster"),
-    ), "Until a majority of the replicas has the records on disk."),
-    Panel("Bytes published", "Bps", ((_rate("nebula_produce_bytes_total", "topic", TOPIC), "{{topic}}"),), "As stored, compressed."),
-    Panel("Bytes read", "Bps", ((_rate("nebula_fetch_bytes_total", "topic", TOPIC), "{{topic}}"),), "As sent, compressed."),
+ROWS = (WELL, PanelRow("Produce and fetch", (
+    Panel("Records produced", "cps", ((_rate("nebula_produce_records_total", "topic", TOPIC), "{{topic}}"),), "By topic."),
+    Panel("Records fetched", "cps", ((_rate("nebula_fetch_records_total", "topic", TOPIC), "{{topic}}"),),
+          "By topic. A record counts once for each consumer that fetches it."),
+    Panel("Produce latency", "s", (
+        (_quantile("0.5", "nebula_request_seconds", where=PRODUCE), "p50"),
+        (_quantile("0.99", "nebula_request_seconds", where=PRODUCE), "p99"),
+    ), "Time until a quorum has the records on disk."),
+    Panel("Bytes produced", "Bps", ((_rate("nebula_produce_bytes_total", "topic", TOPIC), "{{topic}}"),),
+          "Size as stored, after compression."),
+    Panel("Bytes fetched", "Bps", ((_rate("nebula_fetch_bytes_total", "topic", TOPIC), "{{topic}}"),), "Size as sent, after compression."),
     Panel("Requests on the fast path", "reqps", (
         (_rate("nebula_lane_publishes_total", "instance"), "produce, {{instance}}"),
         (_rate("nebula_fast_path_fetches_total", "instance"), "fetch, {{instance}}"),
@@ -82,61 +85,67 @@ ROWS = (WELL, PanelRow("Publish and read", (
     Panel("Replicas on the fast path", "short", (
         ("nebula_fast_path_replicas", "attached, {{instance}}"),
         (_rate("nebula_fast_path_attachments_total", "instance"), "attachments per second, {{instance}}"),
-    ), "Many attachments mean that replicas keep returning to Python."),
-    Panel("Publishes that wait for room", "short", ((f"nebula_publishes_waiting{{{NODE}}}", "{{instance}}"),),
-          "Producers are slowed down, because their partitions take no more at the moment."),
+    ), "A high attachment rate means that replicas keep falling back to Python."),
+    Panel("Produce requests delayed by backpressure", "short", ((f"nebula_publishes_waiting{{{NODE}}}", "{{instance}}"),),
+          "These requests are waiting because their partitions have too many uncommitted records."),
 )), PanelRow("Consumer groups", (
-    Panel("Unread records", "short", ((f"sum by (group, topic) (nebula_group_lag_records{{{GROUP},{TOPIC}}})", "{{group}} {{topic}}"),),
-          "Records behind the last committed offset."),
-    Panel("Oldest unread record", "s", ((f"max by (group, topic) (nebula_group_lag_seconds{{{GROUP},{TOPIC}}})", "{{group}} {{topic}}"),),
-          "If it grows, the group reads more slowly than others publish."),
+    Panel("Consumer lag (records)", "short", ((
+          f"sum by (group, topic) (nebula_group_lag_records{{{GROUP},{TOPIC}}})", "{{group}} {{topic}}"),),
+          "Records after the group's committed offset."),
+    Panel("Consumer lag (time)", "s", ((f"max by (group, topic) (nebula_group_lag_seconds{{{GROUP},{TOPIC}}})", "{{group}} {{topic}}"),),
+          "If this grows, the group is consuming more slowly than producers are writing."),
     Panel("Rebalances", "short", ((f"sum by (cause) (increase(nebula_group_rebalances_total{{{NODE}}}[$__rate_interval]))", "{{cause}}"),),
-          "While a group rebalances, some or all of its members do not read."),
-    Panel("Records of queues", "cps", (
+          "During a rebalance, some or all members of the group stop consuming."),
+    Panel("Share group records by outcome", "cps", (
         (f"sum by (outcome) (rate(nebula_group_records_total{{{GROUP},{TOPIC}}}[$__rate_interval]))", "{{outcome}}"),
-    ), "What members of share groups make of the records that they get. Those that expire or are given up need somebody's attention."),
-    Panel("Records that queues work on", "short", (
+    ), "Outcomes of the records delivered to share group members. Records whose locks expire or that reach the delivery limit need "
+    "attention."),
+    Panel("Share group records in flight", "short", (
         (f"sum by (group, topic) (nebula_group_records_out{{{GROUP},{TOPIC}}})", "{{group}} {{topic}}"),
-    ), "Members of share groups have them, and have not answered for them yet."),
+    ), "Records that share group members have acquired but not yet acknowledged."),
 )), PanelRow("Replication", (
-    Panel("New leaders", "cps", ((_rate("nebula_raft_elections_total", "instance"), "{{instance}}"),),
-          "As each node saw them. Many without a restart mean a slow disk, a busy machine or a bad network."),
-    Panel("Replicas behind their leader", "short", (("topk(10, nebula_raft_match_lag)", "{{group}} {{peer}}"),),
-          "Records; the ten that are furthest behind."),
-    Panel("Members, by gossip", "short", (("max by (state) (nebula_gossip_members)", "{{state}}"),), "What nodes believe of each other."),
+    Panel("Leader changes", "cps", ((_rate("nebula_raft_elections_total", "instance"), "{{instance}}"),),
+          "As observed by each node. Frequent changes without a restart indicate a slow disk, an overloaded machine or an unreliable "
+          "network."),
+    Panel("Replication lag", "short", (("topk(10, nebula_raft_match_lag)", "{{group}} {{peer}}"),),
+          "The ten replicas that are furthest behind their leaders, in records."),
+    Panel("Nodes by gossip state", "short", (("max by (state) (nebula_gossip_members)", "{{state}}"),),
+          "The state of the nodes according to the gossip protocol."),
 )), PanelRow("Nodes", (
     Panel("CPU", "percentunit", ((f'rate(process_cpu_seconds_total{{job="nebula",{NODE}}}[$__rate_interval])', "{{instance}}"),),
-          "A node uses one core, and a little more for threads."),
+          "A node uses at most one core, plus a little for background threads."),
     Panel("Memory", "bytes", ((f'process_resident_memory_bytes{{job="nebula",{NODE}}}', "{{instance}}"),), "Resident."),
     Panel("Stalls", "s", ((f"nebula_reactor_stall_seconds_max{{{NODE}}}", "{{instance}}"),),
-          "The longest that a node stood still in the last two minutes."),
-    Panel("Long turns", "short", ((f"increase(nebula_long_turns_total{{{NODE}}}[$__rate_interval])", "{{instance}}"),),
-          "How often a node computed for more than 50 ms at once. Its log says on what."),
-    Panel("Wrong clocks", "s", ((f"abs(nebula_clock_ahead_seconds{{{NODE}}})", "{{instance}}"),), "Beside those of a majority."),
-    Panel("Time left for certificates", "s", (("min(nebula_certificate_left_seconds) or vector(0)", "the first to end"),),
-          "Of your own; 0 if the nodes show only the cluster's, which they renew themselves."),
-    Panel("Client connections", "short", ((f"nebula_client_connections{{{NODE}}}", "{{instance}}"),), "Open ones."),
-    Panel("Nodes that trust everybody", "short", ((f"nebula_insecure{{{NODE}}}", "{{instance}}"),),
-          "Other machines can reach them, and they were started with --insecure."),
-    Panel("Requests", "reqps", ((_rate("nebula_request_seconds_count", "api") + " > 0", "{{api}}"),), "By call of Kafka's protocol."),
+          "Longest event-loop stall in the last two minutes."),
+    Panel("Event-loop stalls", "short", ((f"increase(nebula_long_turns_total{{{NODE}}}[$__rate_interval])", "{{instance}}"),),
+          "Rate of event-loop iterations that took more than 50 ms. The node's log names the cause."),
+    Panel("Clock skew", "s", ((f"abs(nebula_clock_ahead_seconds{{{NODE}}})", "{{instance}}"),),
+          "Difference between a node's clock and the clocks of the majority."),
+    Panel("Time until certificate expiry", "s", (("min(nebula_certificate_left_seconds) or vector(0)", "first to expire"),),
+          "Covers the certificates that you supply. It is 0 if the nodes use only the cluster's certificates, which renew automatically."),
+    Panel("Client connections", "short", ((f"nebula_client_connections{{{NODE}}}", "{{instance}}"),), "Open client connections."),
+    Panel("Insecure nodes", "short", ((f"nebula_insecure{{{NODE}}}", "{{instance}}"),),
+          "Nodes that were started with --insecure and are reachable from other machines."),
+    Panel("Requests", "reqps", ((_rate("nebula_request_seconds_count", "api") + " > 0", "{{api}}"),), "By Kafka API."),
 ), open=False), PanelRow("Disks", (
-    Panel("Time of an fsync", "s", (
-        (_quantile("0.5", "nebula_fsync_seconds", "what"), "half are faster: {{what}}"),
-        (_quantile("0.99", "nebula_fsync_seconds", "what"), "99 % are faster: {{what}}"),
-    ), "Every publish waits for the fsyncs of a majority."),
-    Panel("Free space", "bytes", (
-        (f"nebula_disk_free_bytes{{{NODE}}}", "free: {{instance}}"), (f"nebula_disk_size_bytes{{{NODE}}}", "in all: {{instance}}"),
-    ), "A node with a full disk refuses publishes."),
-    Panel("Data on disk", "bytes", ((f"sum by (instance) (nebula_log_bytes{{{NODE}}})", "{{instance}}"),), "Segments of all replicas."),
-    Panel("Full disks, damaged replicas", "short", (
-        (f"nebula_disk_full{{{NODE}}}", "full: {{instance}}"), (f"nebula_log_damaged{{{NODE}}}", "damaged replicas: {{instance}}"),
+    Panel("fsync latency", "s", (
+        (_quantile("0.5", "nebula_fsync_seconds", "what"), "p50: {{what}}"),
+        (_quantile("0.99", "nebula_fsync_seconds", "what"), "p99: {{what}}"),
+    ), "Every produce request waits for the fsyncs of a quorum."),
+    Panel("Free disk space", "bytes", (
+        (f"nebula_disk_free_bytes{{{NODE}}}", "free: {{instance}}"), (f"nebula_disk_size_bytes{{{NODE}}}", "total: {{instance}}"),
+    ), "A node with a full disk rejects produce requests."),
+    Panel("Data on disk", "bytes", ((
+          f"sum by (instance) (nebula_log_bytes{{{NODE}}})", "{{instance}}"),), "Total size of the segments of all replicas."),
+    Panel("Full disks and corrupt replicas by node", "short", (
+        (f"nebula_disk_full{{{NODE}}}", "full: {{instance}}"), (f"nebula_log_damaged{{{NODE}}}", "corrupt replicas: {{instance}}"),
     ), "Both should be zero."),
-    Panel("Background check of stored data", "Bps", (
+    Panel("Background scrubbing", "Bps", (
         (f"rate(nebula_scrubbed_bytes_total{{{NODE}}}[$__rate_interval])", "{{instance}}"),
-    ), "Old segments are read again and compared with their checksums."),
+    ), "Old segments are reread and verified against their checksums."),
     Panel("Journal size", "bytes", (
         (f"nebula_journal_size_bytes{{{NODE}}}", "size: {{instance}}"), (f"nebula_journal_used_bytes{{{NODE}}}", "used: {{instance}}"),
-    ), "The ring grows with the load, up to 64 MiB. While it is full, each written segment is synced by itself."),
+    ), "The journal grows with the load, up to 64 MiB. While it is full, each written segment is synced separately."),
     Panel("Journal throughput", "Bps", (
         (f"rate(nebula_journal_written_bytes_total{{{NODE}}}[$__rate_interval])", "{{instance}}"),
     ), "Each frame takes at least 4 KiB."),

@@ -23,13 +23,13 @@ NotifyAccess=main
 ExecStart={command}
 {reload}User={user}
 {state}WorkingDirectory={directory}
-# A first start is ready only once all of --peers were reached, so it may take as long as you need for the others.
+# On its first start, a node is ready only after it has reached all --peers, so startup has no timeout.
 TimeoutStartSec=infinity
 TimeoutStopSec={stop}
 WatchdogSec={watchdog}
 Restart=on-failure
 RestartSec=1
-# Exit code 1 is a refused start: a setting, a port or a directory that another try does not mend.
+# Exit status 1 means an invalid setting, port or directory, which a restart would not fix.
 RestartPreventExitStatus=1
 KillMode=mixed
 LimitNOFILE=65536
@@ -57,7 +57,7 @@ SystemCallArchitectures=native
 SystemCallFilter=@system-service
 SystemCallFilter=~@privileged @resources
 SystemCallErrorNumber=EPERM
-# Without MemoryDenyWriteExecute: TLS needs callbacks that are made while the node runs.
+# MemoryDenyWriteExecute is not set, because TLS needs callbacks that are generated at run time.
 
 [Install]
 WantedBy=multi-user.target
@@ -76,7 +76,7 @@ def unit(node: str, arguments: Sequence[str], *, twistd: str, user: str, directo
     """
     for text in (node, user, twistd, directory, *arguments):
         if not text.isprintable():
-            raise ValueError(f"{text!r} cannot stand in a systemd unit")
+            raise ValueError(f"{text!r} cannot be used in a systemd unit")
     for name in (node, user):
         if name.endswith("\\"):
             raise ValueError(f"{name!r} ends with a backslash, which would join two lines of a systemd unit")

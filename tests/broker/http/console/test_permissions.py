@@ -66,7 +66,7 @@ class PermissionTests(ConsoleCase):
             ({"user": "root", "name": "x"}, True, "super user"),
             ({"user": "alice", "name": "orders", "do": "write"}, False, "may not write topic ord…"),
             ({"user": "bob", "name": "x"}, False, "No rule"),
-            ({"user": "bob", "name": "x", "do": "all"}, False, "bob may not do everything with topic x."),
+            ({"user": "bob", "name": "x", "do": "all"}, False, "bob may not perform any operation on topic x."),
             ({"user": "eve", "name": "orders", "do": "all"}, False, "eve may do nothing with topic orders."),
             ({"user": "alice", "kind": "cluster", "do": "create"}, False, "alice may not create topics."),
             ({"user": "alice", "kind": "cluster", "do": "describe"}, False, "No rule"),
