@@ -54,7 +54,7 @@ class FinalizedLevel:
 def level_of(hello: Mapping[str, Any]) -> Level:
     """The highest level that a node knows, by what it says of itself. The first two releases do not say it, but the second one names the
     run of its process."""
-    said = hello.get("level")
-    if isinstance(said, int) and said > 0:
-        return said
+    level = hello.get("level")
+    if isinstance(level, int) and level > 0:
+        return level
     return SECOND if "run" in hello else FIRST

@@ -89,9 +89,9 @@ class Options(usage.Options):  # type: ignore[misc]
             print(f"nebula: {wrong}{self._near(str(wrong))}\nTry: twistd nebula --help", file=sys.stderr)
             raise SystemExit(1) from None
 
-    def _near(self, said: str) -> str:
+    def _near(self, message: str) -> str:
         """Suggest the nearest flag if the message is about an unknown one."""
-        found = re.match(r"option --?(\S+) not recognized", said)
+        found = re.match(r"option --?(\S+) not recognized", message)
         parent: Any = self.parent
         if found and parent is not None and found[1] in [each.rstrip("=") for each in parent.longOpt]:
             return f". It is a flag of twistd, and belongs before the word nebula: twistd --{found[1]} … nebula …"
@@ -243,8 +243,8 @@ def http_server(node: Any, reactor: Any) -> Any:
     return HttpServer(
         node.observer, listen, reactor, lambda work, given: deferToThreadPool(reactor, reactor.getThreadPool(), work, given),
         console=(lambda: node.console) if node.settings.console != "off" else None, has_tls=lambda: listener.tls is not None,
-        check=lambda said, host, whole: node.console.admit(said, host, whole),
-        prove=lambda said, host: node.console.prove(said, host), metrics_by=node.settings.metrics_by,
+        check=lambda option, host, whole: node.console.admit(option, host, whole),
+        prove=lambda option, host: node.console.prove(option, host), metrics_by=node.settings.metrics_by,
         rest=lambda call: node.rest.answer(call), max_connections=node.settings.http_connections,
         origins=allowed_origins(node.settings.http_origins),
     )  # fmt: skip

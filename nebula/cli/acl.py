@@ -273,8 +273,8 @@ def check(user: str, operation: str, kind: str, name: str | None, host: str, bro
     known.apply(rules.AddRules(tuple(map(_rule, found))))
     who, about = rules.Requester(principal(user), host), rules.Resource(KINDS[kind])
     verdict = rules.may(known, super_users, who, rules.Operation(OPERATIONS[deed]), about, name)
-    answer = rules.answered(user, rules.Operation(OPERATIONS[deed]), about, name, verdict)
-    click.echo(f"{'yes' if verdict.allowed else 'no'}: {answer}")
+    explanation = rules.explain_decision(user, rules.Operation(OPERATIONS[deed]), about, name, verdict)
+    click.echo(f"{'yes' if verdict.allowed else 'no'}: {explanation}")
     if verdict.rule is not None:
         click.echo(f"by the ACL: {rules.describe_rule(verdict.rule)}")
     else:

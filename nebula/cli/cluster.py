@@ -148,20 +148,20 @@ def connect(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
     try:
         return _reach(brokers, **settings)
     except ClientError as error:  # if a node is down as well, the error lists both
-        said = f"{type(error).__name__}: {error}"
-        refused = AuthenticationFailed.__name__ in said
+        text = f"{type(error).__name__}: {error}"
+        refused = AuthenticationFailed.__name__ in text
         if not (
-            (refused and contexts.take_next(os.environ.get("NEBULA_PASSWORD_FILE", ""))) or _knows_how(brokers, said)
+            (refused and contexts.take_next(os.environ.get("NEBULA_PASSWORD_FILE", ""))) or _knows_how(brokers, text)
         ):
             raise
     return _reach(brokers, **settings)
 
 
-def _knows_how(brokers: list[tuple[str, int]], said: str) -> bool:
+def _knows_how(brokers: list[tuple[str, int]], text: str) -> bool:
     """If the cluster requires TLS or authentication and only addresses were given, apply a saved context for that cluster, if any."""
     from nebula.errors import AuthenticationRequired, TLSExpected
 
-    wanted = any(kind.__name__ in said for kind in (AuthenticationRequired, TLSExpected))
+    wanted = any(kind.__name__ in text for kind in (AuthenticationRequired, TLSExpected))
     if not wanted or os.environ.get("NEBULA_CA") or os.environ.get("NEBULA_USER"):
         return False
     name = contexts.with_node(brokers[0])
@@ -258,7 +258,7 @@ def cluster_report(client: NebulaClient) -> Any:
     report = client.report("cluster")
     if report is None or reporter_id(report):
         return report
-    return first_answer(lambda node: fetch_report(client, "cluster", node.id, timeout=None), client.nodes()) or report
+    return first_result(lambda node: fetch_report(client, "cluster", node.id, timeout=None), client.nodes()) or report
 
 
 def reporter_id(report: Any) -> int:
@@ -269,12 +269,12 @@ def reporter_id(report: Any) -> int:
 def fetch_report_rows(client: NebulaClient, path: str) -> tuple[float, list[dict[str, Any]]]:
     """Fetch all pages of a report's list, with its timestamp. There are no rows if the report is unavailable."""
     at, rows = 0.0, list[dict[str, Any]]()
-    while answer := fetch_report(
+    while response := fetch_report(
         client, f"{path}{'&' if '?' in path else '?'}rows={PAGE}&page={len(rows) // PAGE + 1}"
     ):
-        at = answer["at"]
-        rows += answer["rows"]
-        if len(answer["rows"]) < PAGE:
+        at = response["at"]
+        rows += response["rows"]
+        if len(response["rows"]) < PAGE:
             break
     return at, rows
 
@@ -297,14 +297,14 @@ def together(ask: Callable[[T], R], items: Iterable[T]) -> list[R]:
         return list(pool.map(ask, items))
 
 
-def first_answer(ask: Callable[[T], R | None], items: Iterable[T]) -> R | None:
+def first_result(ask: Callable[[T], R | None], items: Iterable[T]) -> R | None:
     """Call `ask` for all items at the same time; the first answer that is something. Nobody waits for the others."""
     from concurrent.futures import ThreadPoolExecutor, as_completed
 
     pool = ThreadPoolExecutor(AT_ONCE)
     try:
-        answers = (each.result() for each in as_completed([pool.submit(ask, item) for item in items]))
-        return next((answer for answer in answers if answer is not None), None)
+        responses = (each.result() for each in as_completed([pool.submit(ask, item) for item in items]))
+        return next((response for response in responses if response is not None), None)
     finally:
         pool.shutdown(wait=False, cancel_futures=True)
 

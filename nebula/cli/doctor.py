@@ -292,7 +292,9 @@ def _security(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:
             return None
 
     reports = {
-        node["node"]: said for node, said in zip(nodes, together(one, nodes), strict=True) if said and "stage" in said
+        node["node"]: report
+        for node, report in zip(nodes, together(one, nodes), strict=True)
+        if report and "stage" in report
     }
     if reports:
         yield how_secured(reports)

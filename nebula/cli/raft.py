@@ -52,9 +52,9 @@ def replicas(client: Any, group: str | None, internal: bool) -> list[dict[str, A
     found: list[dict[str, Any]] = []
     page = 1
     while True:
-        answer = client.report(f"raft?{urlencode({**query, 'page': page})}")
-        found += answer["rows"]
-        if len(answer["rows"]) < PAGE:
+        response = client.report(f"raft?{urlencode({**query, 'page': page})}")
+        found += response["rows"]
+        if len(response["rows"]) < PAGE:
             return [_row(partition, replica) for partition in found for replica in partition["replicas"]]
         page += 1
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from nebula.cli.cluster import fetch_report, first_answer
+from nebula.cli.cluster import fetch_report, first_result
 from nebula.cli.output import counted, progress
 from nebula.cluster.placement import balanced
 from nebula.worker_names import machine_of
@@ -46,8 +46,8 @@ def members(client: Any) -> list[NamedNode]:
     All nodes are asked at the same time: people take a node off the cluster when it hangs, and then it answers nobody. The
     others may be slow then, so they are given the usual time."""
     nodes = client.nodes()
-    answer = first_answer(lambda node: fetch_report(client, "cluster", node.id, timeout=None), nodes) or {"nodes": []}
-    known = {row["id"]: row for row in answer["nodes"]}
+    response = first_result(lambda node: fetch_report(client, "cluster", node.id, timeout=None), nodes) or {"nodes": []}
+    known = {row["id"]: row for row in response["nodes"]}
     return [
         NamedNode(
             node.id, known[node.id]["node"], known[node.id]["state"] == "up", known[node.id].get("drained", False)

@@ -51,10 +51,10 @@ def rotate(yes: bool, brokers: Any) -> None:
 def certificate(brokers: Any) -> None:
     """Print the CA certificate that clients must trust. The certificate is not confidential."""
     with connect(brokers) as client:
-        said = client.report("security")
-    if not said or not said.get("certificate"):
+        report = client.report("security")
+    if not report or not report.get("certificate"):
         raise click.ClickException("this cluster has no secret, so it has no CA certificate of its own")
-    click.echo(said["certificate"], nl=False)
+    click.echo(report["certificate"], nl=False)
 
 
 # Replaces the secret of a cluster, and keeps this machine's login as its administrator.
@@ -135,9 +135,9 @@ def _order(client: Any, path: str, expelled: int | None) -> Secret:
         raise click.ClickException("no node that could start the rotation responds")
     known, begun = _names(reports), _begun(path)
     goes_on = begun is not None and begun.name in known and (len(known) > 1 or not expelled)  # a node may come back
-    new = begun if begun is not None and goes_on else successor(said["number"] for said in reports.values())
+    new = begun if begun is not None and goes_on else successor(report["number"] for report in reports.values())
     contexts.write(path, new.reveal() + "\n")
-    if not goes_on and any(said["first_login"] for said in reports.values()):
+    if not goes_on and any(report["first_login"] for report in reports.values()):
         _expect(new)
     client.order(next(iter(reports)), f"rotate/{expelled or ''}", new.reveal())
     return new
@@ -152,12 +152,12 @@ def _standing(client: Any, expelled: int | None, timeout: float) -> dict[int, An
         return None
 
     nodes = [node for node in client.nodes() if node.id != expelled]
-    return {node.id: said for node, said in zip(nodes, together(one, nodes), strict=True) if said}
+    return {node.id: report for node, report in zip(nodes, together(one, nodes), strict=True) if report}
 
 
 def _names(reports: Mapping[int, Any]) -> set[str]:
     """All secrets that count anywhere."""
-    return {name for said in reports.values() for name in (said["secret"], *said["accepts"])}
+    return {name for report in reports.values() for name in (report["secret"], *report["accepts"])}
 
 
 def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
@@ -168,7 +168,7 @@ def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
         try:
             with connect(brokers) as client:
                 reports = _standing(client, expelled, REPORT_TIMEOUT_S)
-                waits = {name: why for said in reports.values() for name, why in said["waits"].items()}
+                waits = {name: why for report in reports.values() for name, why in report["waits"].items()}
                 if not waits and _names(reports) == {new.name}:
                     return
                 if reports and new.name not in _names(reports):
@@ -188,7 +188,7 @@ def _again(client: Any, new: Secret, expelled: int | None, reports: Mapping[int,
 
     :raises click.ClickException: someone else has replaced the secret.
     """
-    if max(said["number"] for said in reports.values()) >= new.number:
+    if max(report["number"] for report in reports.values()) >= new.number:
         raise click.ClickException(
             "another secret rotation is in progress. When it has finished, run `nebula login` with a node's secret file"
         )

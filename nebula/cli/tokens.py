@@ -32,11 +32,11 @@ def security_reports(client: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
     """The nodes that answer, and what each says of its security."""
     for node in client.nodes():
         try:
-            said = client.report("security", node=node.id)
+            report = client.report("security", node=node.id)
         except ClientError:
-            said = None
-        if said and "tokens" in said:
-            yield node, said
+            report = None
+        if report and "tokens" in report:
+            yield node, report
 
 
 @click.command()
@@ -47,7 +47,7 @@ def create(brokers: Any) -> None:
 
     with connect(brokers) as client:
         nodes = list(security_reports(client))
-        authorities = {said["authority"] for _node, said in nodes}
+        authorities = {report["authority"] for _node, report in nodes}
         if len(authorities) != 1 or None in authorities:
             raise click.ClickException(
                 "the cluster is not secured, so new nodes need no token"
@@ -63,7 +63,7 @@ def create(brokers: Any) -> None:
         if len(failed) == len(nodes):
             raise failed[0]
         names = {row["id"]: row["node"] for row in client.report("cluster")["nodes"]}
-    peers = ",".join(f"{names.get(node.id, node.id)}:{text_of((node.host, said['port']))}" for node, said in nodes)
+    peers = ",".join(f"{names.get(node.id, node.id)}:{text_of((node.host, report['port']))}" for node, report in nodes)
     click.echo("Within one hour, run this on the new machine:", err=True)
     click.echo(f"  twistd -n nebula --id NAME --host ADDRESS --peers {peers} --join TOKEN", err=True)
     keep_private(sys.stdout)
@@ -76,7 +76,7 @@ def create(brokers: Any) -> None:
 def list_(brokers: Any, output: str) -> None:
     """List the valid tokens. A full token is shown only when it is created."""
     with connect(brokers) as client:
-        found = {row["id"]: row["left_s"] for _node, said in security_reports(client) for row in said["tokens"]}
+        found = {row["id"]: row["left_s"] for _node, report in security_reports(client) for row in report["tokens"]}
     rows = [{"token": number, "minutes_left": -(-left // 60)} for number, left in found.items()]
     show(rows, output, "no tokens; create one with `nebula token create`")
 
@@ -88,7 +88,9 @@ def revoke(number: str, brokers: Any) -> None:
     """Revoke TOKEN: the full token, or its eight-character id from `nebula token list`. Nodes that joined with it are not affected."""
     number = number.split(".")[2] if number.count(".") == 3 else number
     with connect(brokers) as client:
-        knowing = [node for node, said in security_reports(client) if number in {row["id"] for row in said["tokens"]}]
+        knowing = [
+            node for node, report in security_reports(client) if number in {row["id"] for row in report["tokens"]}
+        ]
         for node in knowing:
             client.order(node.id, f"revoke/{number}")
     if not knowing:

@@ -534,10 +534,10 @@ class BaseRecords:
             )
         return self._consumer
 
-    async def _read(self, most: int, timeout: float | None, mark: bool) -> list[Message]:
+    async def _read(self, max_records: int, timeout: float | None, mark: bool) -> list[Message]:
         consumer = await self._opened()
         return await self._host.run(
-            lambda _deadline: consumer.records(most, timeout, mark), MAX_TIMEOUT_S, consumer.give_back
+            lambda _deadline: consumer.records(max_records, timeout, mark), MAX_TIMEOUT_S, consumer.give_back
         )
 
     async def _more(self) -> bool:

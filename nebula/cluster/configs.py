@@ -299,10 +299,10 @@ def validate_together(configs: Mapping[str, str]) -> None:
 
     :raises BadConfig: a record would have to stay uncompacted for longer than it may.
     """
-    least, most = (int(effective(configs, name)) for name in ("min.compaction.lag.ms", "max.compaction.lag.ms"))
-    if least > most:
+    minimum, maximum = (int(effective(configs, name)) for name in ("min.compaction.lag.ms", "max.compaction.lag.ms"))
+    if minimum > maximum:
         raise BadConfig(
-            f"conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"
+            f"conflict topic config setting min.compaction.lag.ms ({minimum}) > max.compaction.lag.ms ({maximum})"
         )
 
 

@@ -235,16 +235,16 @@ class ProducerState:
         """`rows` has grown by so many bytes: forget the longest silent producers if it is too large now."""
         self.size += by
         if self.size > MAX_BYTES:
-            self.forget(most=MAX_BYTES - EVICTION_BYTES)
+            self.forget(max_bytes=MAX_BYTES - EVICTION_BYTES)
 
-    def forget(self, before: Offset = 0, most: int = MAX_BYTES) -> None:
-        """Forget the producers whose last batch ends at `before` or earlier, and the longest silent ones until `most` bytes remain.
+    def forget(self, before: Offset = 0, max_bytes: int = MAX_BYTES) -> None:
+        """Forget the producers whose last batch ends at `before` or earlier, and the longest silent ones until `max_bytes` bytes remain.
 
         Those with an open transaction stay.
         """
         gone, open_ones = [], self.transactions.open
         for number, row in self.rows.items():
-            if self.size <= most and BATCH.unpack_from(row, len(row) - BATCH.size)[2] > before:
+            if self.size <= max_bytes and BATCH.unpack_from(row, len(row) - BATCH.size)[2] > before:
                 break
             if number not in open_ones:
                 self.size -= len(row) + OVERHEAD

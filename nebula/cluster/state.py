@@ -268,10 +268,10 @@ class ClusterState:
         )  # fmt: skip
         return {"node_id": node_id}
 
-    def _new_id(self, wish: int) -> int:
+    def _new_id(self, preferred: int) -> int:
         """An id that no node ever had: the one that the node wishes for, or else the next."""
         taken = {info.node_id for info in self.nodes.values()} | set(self.former.values())
-        return wish if wish > 0 and wish not in taken else max(taken, default=0) + 1
+        return preferred if preferred > 0 and preferred not in taken else max(taken, default=0) + 1
 
     def _unregister(self, name: NodeName) -> Result:
         known = self.nodes.get(name)

@@ -39,9 +39,9 @@ class ClientError(NebulaError):
         return REGISTRY[self.code].retriable
 
     def __str__(self) -> str:
-        said = self.text or self.what
-        end = "" if said.endswith((".", "!", "?")) else "."
-        return f"{self.code} {type(self).__name__}: {said}{end} {self.remedy}"
+        text = self.text or self.what
+        end = "" if text.endswith((".", "!", "?")) else "."
+        return f"{self.code} {type(self).__name__}: {text}{end} {self.remedy}"
 
 
 _CLASSES: dict[str, type[ClientError]] = {}

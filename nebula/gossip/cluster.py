@@ -498,10 +498,10 @@ class GossipCluster:
     def _refute(self, claim: Claim) -> None:
         """If somebody believes something wrong or outdated about this node, correct it with a higher number."""
         me = self._me
-        said = claim.member
+        claimed = claim.member
         if me.member.host in UNSPECIFIED:
-            said = replace(said, host=me.member.host)
-        same = said == me.member
+            claimed = replace(claimed, host=me.member.host)
+        same = claimed == me.member
         if claim.weight < me.weight or (claim.weight == me.weight and same) or claim.number >= MAX_NUMBER:
             return
         if claim.status is not Status.ALIVE and claim.number == me.number:
@@ -558,11 +558,11 @@ class Cookies:
     Our cookies, computed from the address, and the cookies of others, remembered for addresses that proved themselves.
     """
 
-    def __init__(self, rng: Random, most: int) -> None:
+    def __init__(self, rng: Random, limit: int) -> None:
         self._secret = rng.getrandbits(256).to_bytes(32, "big")
-        self._most = most
+        self._most = limit
         self._theirs: OrderedDict[HostPort, int] = OrderedDict()
-        self.ours = lru_cache(most)(self._ours)
+        self.ours = lru_cache(limit)(self._ours)
         """The cookie that an address must echo. Never 0, which means none."""
 
     def _ours(self, address: HostPort) -> int:
@@ -703,8 +703,8 @@ class KnownMember:
 class Table:
     """All other members, by name. `news` is called with every claim that is to be passed on."""
 
-    def __init__(self, most: int, shortest: float, longest: float, news: Callable[[Claim], None]) -> None:
-        self._most = most
+    def __init__(self, limit: int, shortest: float, longest: float, news: Callable[[Claim], None]) -> None:
+        self._most = limit
         self._shortest = shortest
         self._longest = longest
         self._news = news

@@ -130,12 +130,12 @@ def check_member(member: Member) -> None:
         raise ValueError(f"gossip port {member.port}")
 
 
-def check_text(what: str, text: str, most: int, may_be_empty: bool = False) -> None:
+def check_text(what: str, text: str, max_bytes: int, may_be_empty: bool = False) -> None:
     """Check a text that will be logged, shown and resolved: it must be printable, without spaces, and bounded.
 
     :raises ValueError: it is not.
     """
     if not text and may_be_empty:
         return
-    if not text or len(text.encode(errors="replace")) > most or not text.isprintable() or " " in text:
-        raise ValueError(f"gossip {what} {text[:80]!r} must be printable, without spaces, of 1 to {most} bytes")
+    if not text or len(text.encode(errors="replace")) > max_bytes or not text.isprintable() or " " in text:
+        raise ValueError(f"gossip {what} {text[:80]!r} must be printable, without spaces, of 1 to {max_bytes} bytes")

@@ -153,16 +153,16 @@ class _Reader:
         self._at += 1
         return self._data[self._at - 1]
 
-    def _bytes(self, most: int) -> bytes:
+    def _bytes(self, max_bytes: int) -> bytes:
         size = self._byte()
-        if size > min(most, len(self._data) - self._at):
+        if size > min(max_bytes, len(self._data) - self._at):
             raise ValueError(f"a field of {size} bytes")
         self._at += size
         return self._data[self._at - size : self._at]
 
-    def _text(self, what: str, most: int, may_be_empty: bool) -> str:
-        text = self._bytes(most).decode()
-        check_text(what, text, most, may_be_empty)
+    def _text(self, what: str, max_bytes: int, may_be_empty: bool) -> str:
+        text = self._bytes(max_bytes).decode()
+        check_text(what, text, max_bytes, may_be_empty)
         return text
 
     def _unpack(self, layout: struct.Struct) -> tuple[int, ...]:

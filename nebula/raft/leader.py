@@ -34,7 +34,7 @@ class Leader:
         """A peer has answered that was not sent all that there is: there may be room for more now."""
         self.uncommitted = 0
         """Bytes proposed in this term that no majority has yet. Back-pressure depends on it."""
-        self.most = MAX_UNCOMMITTED
+        self.max_uncommitted = MAX_UNCOMMITTED
         """With more uncommitted bytes than this, nothing more is accepted."""
         self._proposed: deque[tuple[Position, int]] = deque()
         self.config_changed()
@@ -78,7 +78,7 @@ class Leader:
 
     def reserve(self, reserved: bool) -> None:
         """While `reserved`, new batches are refused, because earlier ones are queued under back-pressure."""
-        self.most = -1 if reserved else MAX_UNCOMMITTED
+        self.max_uncommitted = -1 if reserved else MAX_UNCOMMITTED
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -279,8 +279,8 @@ class Leader:
                 raft.say(voter, m.Install(raft.term, raft.tail.log.start_record()))
                 return latest
             if latest is None or latest.prev != progress.next or progress.asking or not 0 < latest.run.size <= room:
-                most = min(room, raft.settings.run_bytes)
-                run = Run((), progress.next, 0) if progress.asking else raft.tail.run(progress.next, most)
+                limit = min(room, raft.settings.run_bytes)
+                run = Run((), progress.next, 0) if progress.asking else raft.tail.run(progress.next, limit)
                 latest = m.Append(raft.term, progress.next, run, raft.commit, self.round)
             raft.say(voter, latest)
             progress.sent(latest.run.end, latest.run.size, raft.now)

@@ -194,7 +194,7 @@ class RaftNode:
         """
         if self.lead is None or self.lead.target is not None:
             raise NotLeading("this node does not lead the group")
-        if self.lead.uncommitted > self.lead.most and kind == DATA:  # a change of members may be what helps
+        if self.lead.uncommitted > self.lead.max_uncommitted and kind == DATA:  # a change of members may be what helps
             raise Overloaded(f"{self.lead.uncommitted} bytes wait for a majority")
         before = self.tail.end()
         stamp(buf, before.offset, self.term)

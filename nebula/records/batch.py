@@ -214,9 +214,9 @@ def check_produced(buf: Buffer, *, max_bytes: int) -> Header:
         )
     if header.base_sequence < 0 <= header.producer_id:
         raise RefusedBatch("invalid_record", "a batch of an idempotent producer needs a sequence number")
-    most = min(MAX_RECORDS, PER_BYTE * header.size)
-    if header.count > most:
-        text = f"{header.count} records in a batch of {header.size} bytes; at most {most} are taken"
+    limit = min(MAX_RECORDS, PER_BYTE * header.size)
+    if header.count > limit:
+        text = f"{header.count} records in a batch of {header.size} bytes; at most {limit} are taken"
         raise RefusedBatch("too_large", text)
     if header.is_control:
         raise RefusedBatch("invalid_record", "clients cannot write control batches")

@@ -75,10 +75,10 @@ def serve(do: Callable[..., Any], memory: int, task_s: float, idle_s: float | No
         while select.select([sys.stdin], [], [], idle_s)[0] and (line := sys.stdin.buffer.readline()):
             signal.setitimer(signal.ITIMER_PROF, task_s)
             try:
-                answer = {"result": do(*json.loads(line))}
+                response = {"result": do(*json.loads(line))}
             except RegistryRefusal as refused:
-                answer = {"number": refused.number, "text": str(refused)}
-            print(json.dumps(answer), flush=True)
+                response = {"number": refused.number, "text": str(refused)}
+            print(json.dumps(response), flush=True)
     finally:
         os.rmdir(folder)  # a node that was killed cannot
 

@@ -223,12 +223,12 @@ class AvroParser:
                     raise ValueError(f"{each.full_name} is defined twice, in different ways")
         return self._linked(root)
 
-    def _linked(self, said: AvroType) -> AvroType:
-        if said.kind != "reference" and said.kind not in NAMED:
-            return said
-        found = self.named.get(said.full_name) or self.named.get(said.name)
+    def _linked(self, source: AvroType) -> AvroType:
+        if source.kind != "reference" and source.kind not in NAMED:
+            return source
+        found = self.named.get(source.full_name) or self.named.get(source.name)
         if found is None:
-            raise ValueError(f"the type {said.name!r} is neither defined nor among its references")
+            raise ValueError(f"the type {source.name!r} is neither defined nor among its references")
         return found
 
     def _signature(self, named: AvroType) -> Any:
@@ -238,41 +238,41 @@ class AvroParser:
         ]
         return named.kind, named.properties, named.symbols, named.size, fields
 
-    def _type(self, said: Any, namespace: str) -> AvroType:
-        if isinstance(said, list):
-            found = AvroType("union", parts=[self._type(each, namespace) for each in said])
+    def _type(self, source: Any, namespace: str) -> AvroType:
+        if isinstance(source, list):
+            found = AvroType("union", parts=[self._type(each, namespace) for each in source])
             if any(each.kind == "union" for each in found.parts):
                 raise ValueError("a union contains a union")
-        elif isinstance(said, str):
-            found = AvroType(said) if said in PRIMITIVE else AvroType("reference", said, namespace)
-        elif not isinstance(said, dict) or not isinstance(kind := said.get("type"), str):
-            raise ValueError(f"{jackson_json(said)[:100]} is no type")
+        elif isinstance(source, str):
+            found = AvroType(source) if source in PRIMITIVE else AvroType("reference", source, namespace)
+        elif not isinstance(source, dict) or not isinstance(kind := source.get("type"), str):
+            raise ValueError(f"{jackson_json(source)[:100]} is no type")
         elif kind in (*PRIMITIVE, *ELEMENTS, *NAMED):
             reserved = TYPE_ATTRIBUTES | ({"default"} if kind == "enum" else set())
-            found = AvroType(kind, properties={name: each for name, each in said.items() if name not in reserved})
+            found = AvroType(kind, properties={name: each for name, each in source.items() if name not in reserved})
             if kind in NAMED:
-                self._define(found, said, namespace)
+                self._define(found, source, namespace)
             elif kind in ELEMENTS:
-                if ELEMENTS[kind] not in said:
+                if ELEMENTS[kind] not in source:
                     raise ValueError(f"a type {kind} has no `{ELEMENTS[kind]}`")
-                found.parts = [self._type(said[ELEMENTS[kind]], namespace)]
+                found.parts = [self._type(source[ELEMENTS[kind]], namespace)]
         else:
             found = AvroType("reference", kind, namespace)
         self._types.append(found)
         return found
 
-    def _define(self, named: AvroType, said: dict[str, Any], namespace: str) -> None:
-        if not _text(said, "name"):
+    def _define(self, named: AvroType, source: dict[str, Any], namespace: str) -> None:
+        if not _text(source, "name"):
             raise ValueError(f"a type {named.kind} has no name")
-        own = _text(said, "namespace")
-        named.namespace, _, named.name = _full_name(said["name"], namespace if own is None else own).rpartition(".")
+        own = _text(source, "namespace")
+        named.namespace, _, named.name = _full_name(source["name"], namespace if own is None else own).rpartition(".")
         if named.full_name in PRIMITIVE:
             raise ValueError(f"a type {named.kind} has the name of the primitive type {named.name}")
-        named.doc = _text(said, "doc")
-        named.aliases = list(dict.fromkeys(_full_name(each, named.namespace) for each in self._aliases(said)))
+        named.doc = _text(source, "doc")
+        named.aliases = list(dict.fromkeys(_full_name(each, named.namespace) for each in self._aliases(source)))
         self.named.setdefault(named.full_name, named)
         if named.is_record:
-            fields = said.get("fields")
+            fields = source.get("fields")
             if not isinstance(fields, list) or not all(
                 isinstance(each, dict) and _text(each, "name") for each in fields
             ):
@@ -280,47 +280,47 @@ class AvroParser:
             named.fields = [self._field(each, named.namespace) for each in fields]
             refuse_duplicates(f"the record {named.name} has the field", (each.name for each in named.fields))
         elif named.kind == "enum":
-            if not _is_texts(said.get("symbols")):
+            if not _is_texts(source.get("symbols")):
                 raise ValueError(f"the `symbols` of {named.name} must be a list of strings")
-            named.symbols = said["symbols"]
+            named.symbols = source["symbols"]
             refuse_duplicates(f"the enum {named.name} has the symbol", named.symbols)
-            if _text(said, "default") is not None:
-                named.default = said["default"]
+            if _text(source, "default") is not None:
+                named.default = source["default"]
                 if named.default not in named.symbols:
                     raise ValueError(f"the default {named.default!r} of the enum {named.name} is none of its symbols")
         else:
-            named.size = said.get("size", -1)
+            named.size = source.get("size", -1)
             if type(named.size) is not int or not 0 <= named.size < 1 << 31:
                 raise ValueError(f"the `size` of {named.name} must be a number of bytes")
 
-    def _field(self, said: dict[str, Any], namespace: str) -> AvroField:
-        if "type" not in said:
-            raise ValueError(f"the field {said['name']} has no type")
-        kind = self._type(said["type"], namespace)
-        default = said.get("default", ABSENT)
+    def _field(self, source: dict[str, Any], namespace: str) -> AvroField:
+        if "type" not in source:
+            raise ValueError(f"the field {source['name']} has no type")
+        kind = self._type(source["type"], namespace)
+        default = source.get("default", ABSENT)
         if kind.kind in ("float", "double") and isinstance(default, str):
             if re.fullmatch(r"NaN|[+-]?(Infinity|(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?)", default):
                 default = float(default)
-        order = str(said.get("order", "ascending")).lower()
+        order = str(source.get("order", "ascending")).lower()
         if order not in ("ascending", "descending", "ignore"):
-            raise ValueError(f"the `order` of the field {said['name']} must be ascending, descending or ignore")
-        aliases = list(dict.fromkeys(self._aliases(said)))
-        properties = {name: each for name, each in said.items() if name not in FIELD_ATTRIBUTES}
-        return AvroField(said["name"], kind, _text(said, "doc"), default, order, aliases, properties)
+            raise ValueError(f"the `order` of the field {source['name']} must be ascending, descending or ignore")
+        aliases = list(dict.fromkeys(self._aliases(source)))
+        properties = {name: each for name, each in source.items() if name not in FIELD_ATTRIBUTES}
+        return AvroField(source["name"], kind, _text(source, "doc"), default, order, aliases, properties)
 
-    def _aliases(self, said: dict[str, Any]) -> list[str]:
-        if _is_texts(said.get("aliases", [])):
-            return list(said.get("aliases", []))
-        self.flaws.append(f"the `aliases` of {said['name']} must be a list of strings")
+    def _aliases(self, source: dict[str, Any]) -> list[str]:
+        if _is_texts(source.get("aliases", [])):
+            return list(source.get("aliases", []))
+        self.flaws.append(f"the `aliases` of {source['name']} must be a list of strings")
         return []
 
 
-def _text(said: dict[str, Any], name: str) -> str | None:
-    return said[name] if isinstance(said.get(name), str) else None
+def _text(source: dict[str, Any], name: str) -> str | None:
+    return source[name] if isinstance(source.get(name), str) else None
 
 
-def _is_texts(said: Any) -> bool:
-    return isinstance(said, list) and all(isinstance(each, str) for each in said)
+def _is_texts(source: Any) -> bool:
+    return isinstance(source, list) and all(isinstance(each, str) for each in source)
 
 
 def _fits(value: Any, kind: AvroType, readable: bool = False) -> bool:

@@ -19,20 +19,20 @@ RULE_ATTRIBUTES = ("name", "doc", "kind", "mode", "type", "tags", "params", "exp
 RULE_DEFAULTS = {"kind": "TRANSFORM", "mode": "WRITEREAD", "disabled": False}
 
 
-def normal_metadata(said: Any) -> dict[str, Any]:
+def normal_metadata(source: Any) -> dict[str, Any]:
     """:raises ValueError: it is not of the right form."""
-    said = _object(said, "metadata")
+    source = _object(source, "metadata")
     found = {
-        "tags": {path: _names(each, "tags") for path, each in sorted(_object(said.get("tags"), "tags").items())},
-        "properties": _strings(said.get("properties"), "properties"),
-        "sensitive": _names(said.get("sensitive"), "sensitive"),
+        "tags": {path: _names(each, "tags") for path, each in sorted(_object(source.get("tags"), "tags").items())},
+        "properties": _strings(source.get("properties"), "properties"),
+        "sensitive": _names(source.get("sensitive"), "sensitive"),
     }
     return {name: each for name, each in found.items() if each}
 
 
-def normal_rules(said: Any) -> dict[str, Any]:
+def normal_rules(source: Any) -> dict[str, Any]:
     """:raises ValueError: it is not of the right form."""
-    found = {name: each for name, each in _object(said, "ruleSet").items() if each}
+    found = {name: each for name, each in _object(source, "ruleSet").items() if each}
     if not found.keys() <= {*RULE_LISTS, "enableAt"}:
         raise ValueError(f"`ruleSet` may have {', '.join(RULE_LISTS)} and enableAt")
     for name in found.keys() & RULE_LISTS:
@@ -45,35 +45,35 @@ def normal_rules(said: Any) -> dict[str, Any]:
 NORMAL_FORMS = {"metadata": normal_metadata, "ruleSet": normal_rules}
 
 
-def _normal_rule(said: dict[str, Any]) -> dict[str, Any]:
-    rule = said | {"tags": _names(said.get("tags"), "tags"), "params": _strings(said.get("params"), "params")}
+def _normal_rule(source: dict[str, Any]) -> dict[str, Any]:
+    rule = source | {"tags": _names(source.get("tags"), "tags"), "params": _strings(source.get("params"), "params")}
     rule = {name: each for name, each in rule.items() if each}
     if not all(isinstance(rule.get(name, ""), str) for name in RULE_ATTRIBUTES if name not in ("tags", "params")):
         raise ValueError("the attributes of a rule must be strings")
     return rule | {name: each for name, each in RULE_DEFAULTS.items() if name not in rule}
 
 
-def _object(said: Any, name: str) -> dict[str, Any]:
-    if said is not None and not isinstance(said, dict):
+def _object(source: Any, name: str) -> dict[str, Any]:
+    if source is not None and not isinstance(source, dict):
         raise ValueError(f"`{name}` must be an object")
-    return said or {}
+    return source or {}
 
 
-def _strings(said: Any, name: str) -> dict[str, str]:
-    pairs = sorted(_object(said, name).items())
+def _strings(source: Any, name: str) -> dict[str, str]:
+    pairs = sorted(_object(source, name).items())
     return {key: each if isinstance(each, str) else json.dumps(each) for key, each in pairs if each is not None}
 
 
-def _names(said: Any, name: str) -> list[str]:
-    if said is not None and not (isinstance(said, list) and all(isinstance(each, str) for each in said)):
+def _names(source: Any, name: str) -> list[str]:
+    if source is not None and not (isinstance(source, list) and all(isinstance(each, str) for each in source)):
         raise ValueError(f"`{name}` must be a list of strings")
-    return sorted(set(said or ()))
+    return sorted(set(source or ()))
 
 
-def hashed_texts(part: str, said: Any) -> Iterator[str]:
+def hashed_texts(part: str, source: Any) -> Iterator[str]:
     """The texts of `metadata` or `ruleSet` that enter a schema's GUID, in Confluent's order."""
     yield "\1"
-    normal = _normal(part, said)
+    normal = _normal(part, source)
     if isinstance(normal, str):
         yield normal
         return
@@ -119,11 +119,11 @@ def has_contract_of(stored: dict[str, Any], wanted: dict[str, Any]) -> bool:
     )
 
 
-def _normal(part: str, said: Any) -> Any:
+def _normal(part: str, source: Any) -> Any:
     try:
-        return NORMAL_FORMS[part](said)
+        return NORMAL_FORMS[part](source)
     except ValueError:  # release 0.2.0 stored any object
-        return json.dumps(said, sort_keys=True)
+        return json.dumps(source, sort_keys=True)
 
 
 def configured(content: dict[str, Any], config: dict[str, Any]) -> dict[str, Any]:

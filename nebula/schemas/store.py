@@ -69,11 +69,11 @@ class SchemaVersion(NamedTuple):
         return head | self.content | {"deleted": self.deleted}
 
 
-def content_of(said: dict[str, Any]) -> dict[str, Any]:
+def content_of(source: dict[str, Any]) -> dict[str, Any]:
     """Extract a schema's defining fields from a request or a record. :raises ValueError: they are malformed."""
-    content = {name: said[name] for name in ("schemaType", "references", "metadata", "ruleSet") if said.get(name)}
+    content = {name: source[name] for name in ("schemaType", "references", "metadata", "ruleSet") if source.get(name)}
     kind, references = content.get("schemaType", "AVRO"), content.get("references", [])
-    if not isinstance(said.get("schema"), str) or not said["schema"].strip():
+    if not isinstance(source.get("schema"), str) or not source["schema"].strip():
         raise ValueError("`schema` is empty, or no string")
     if not isinstance(kind, str) or kind not in KINDS:
         raise ValueError(f"`schemaType` is one of {', '.join(KINDS)}")
@@ -89,7 +89,7 @@ def content_of(said: dict[str, Any]) -> dict[str, Any]:
         raise ValueError("the `properties` of `metadata` are an object")
     if references:
         content["references"] = [{name: each[name] for name in form} for each in references]
-    return {name: each for name, each in content.items() if each != "AVRO"} | {"schema": said["schema"]}
+    return {name: each for name, each in content.items() if each != "AVRO"} | {"schema": source["schema"]}
 
 
 def guid_of(content: dict[str, Any]) -> str:
@@ -131,43 +131,43 @@ class SchemaStore:
     def apply(self, key: bytes | None, value: bytes | None, timestamp: int = 0) -> bool:
         """Take the next record. False: it is not of this form, and was passed over."""
         try:
-            named, said = read_json(key or b""), None if value is None else dict(read_json(value))
+            named, source = read_json(key or b""), None if value is None else dict(read_json(value))
             kind, version = named["keytype"], named.get("version", 0)
             subject = named.get("context" if kind == "CONTEXT" else "subject") or ""
             if not isinstance(subject, str) or type(version) is not int:
                 return False
-            compact_json([named, said]).encode()
-            self._apply(kind, subject, version, said, timestamp)
+            compact_json([named, source]).encode()
+            self._apply(kind, subject, version, source, timestamp)
         except (ValueError, TypeError, KeyError, AttributeError):
             return False
-        if said is None:
+        if source is None:
             self._keys.pop((kind, subject, version), None)
         elif kind in ("SCHEMA", "CONFIG", "MODE", "CONTEXT"):
             self._keys[kind, subject, version] = key or b""
         return True
 
-    def _apply(self, kind: str, subject: str, version: int, said: dict[str, Any] | None, timestamp: int) -> None:
+    def _apply(self, kind: str, subject: str, version: int, source: dict[str, Any] | None, timestamp: int) -> None:
         context = context_of(subject)[0]
-        if kind == "SCHEMA" and said is not None:
-            content, number = content_of(said), int(said["id"])
-            guid = str(UUID(said["guid"])) if said.get("guid") else guid_of(content)
-            self._put(SchemaVersion(subject, version, number, guid, said.get("deleted") is True, content, timestamp))
+        if kind == "SCHEMA" and source is not None:
+            content, number = content_of(source), int(source["id"])
+            guid = str(UUID(source["guid"])) if source.get("guid") else guid_of(content)
+            self._put(SchemaVersion(subject, version, number, guid, source.get("deleted") is True, content, timestamp))
         elif kind == "SCHEMA":
             self._remove(subject, version)
         elif kind in ("CONFIG", "MODE", "CONTEXT"):
             self.settings.pop((kind, subject), None)
-            if said is not None:
-                self.settings[kind, subject] = said
-        elif said is None:
+            if source is not None:
+                self.settings[kind, subject] = source
+        elif source is None:
             return
         elif kind == "DELETE_SUBJECT":
-            for each in [each for each in self.versions(subject) if each.version <= said["version"]]:
+            for each in [each for each in self.versions(subject) if each.version <= source["version"]]:
                 self._put(each._replace(deleted=True))
         elif kind == "CLEAR_SUBJECT":
             for each in [each for each in self.everything() if each.deleted and subject in ("", each.subject)]:
                 self._remove(each.subject, each.version)
         elif kind == "NOOP" and subject == qualified(context, LAST_ID):
-            self.last_ids[context] = max(self.last_ids.get(context, 0), int(said["id"]))
+            self.last_ids[context] = max(self.last_ids.get(context, 0), int(source["id"]))
 
     def _put(self, new: SchemaVersion) -> None:
         self._remove(new.subject, new.version)

@@ -91,16 +91,16 @@ class KeyMap(NamedTuple):
 
 def make_map(plan: CompactionPlan) -> RewritingSteps:
     """Job: make the map of what is not compacted yet, as far as memory allows."""
-    most, end, spent = plan.map_bytes // ENTRY_BYTES, plan.clean, 0
+    limit, end, spent = plan.map_bytes // ENTRY_BYTES, plan.clean, 0
     replaced = ReplacedOffsets(plan.clean.offset)
-    latest = LatestOffsets(most, replaced.add)
+    latest = LatestOffsets(limit, replaced.add)
     for segment in plan.segments:
         if segment.end <= plan.clean:
             continue
         file = plan.open(segment)
         try:
             for batch, data in _batches(file, segment):
-                if len(latest) >= most:
+                if len(latest) >= limit:
                     return KeyMap(latest, end, replaced)
                 end = batch.end
                 header = batch.header
@@ -331,9 +331,9 @@ class LatestOffsets:
     it as it finds a word in a text: that is slower, and takes a fifth of the memory.
     """
 
-    def __init__(self, most: int, replaced: Callable[[Offset], None]) -> None:
-        """:param most: how many keys it will have. :param replaced: called with each offset in whose place a later one comes."""
-        self._most = most
+    def __init__(self, limit: int, replaced: Callable[[Offset], None]) -> None:
+        """:param limit: how many keys it will have. :param replaced: called with each offset in whose place a later one comes."""
+        self._most = limit
         self._replaced = replaced
         self._few: dict[bytes, Offset] = {}
         self._mask = 0

@@ -233,12 +233,12 @@ class SparseIndex:
         """Where to begin the search for the batch that has `offset`."""
         return self.marks[max(0, bisect_right(self.marks, offset, key=lambda m: m.place.offset) - 1)]
 
-    def reach(self, at: int, most: int, below: Offset, term: Term) -> IndexMark | None:
-        """The furthest mark within `most` bytes behind `at`, up to the offset `below`, with no term marker in between.
+    def reach(self, at: int, limit: int, below: Offset, term: Term) -> IndexMark | None:
+        """The furthest mark within `limit` bytes behind `at`, up to the offset `below`, with no term marker in between.
 
         There is none in between if the mark's place is still in `term`.
         """
-        number = bisect_right(self.marks, at + most, key=lambda m: m.at)
+        number = bisect_right(self.marks, at + limit, key=lambda m: m.at)
         while number and (mark := self.marks[number - 1]).at > at:
             if mark.place.term == term and mark.place.offset <= below:
                 return mark

@@ -257,8 +257,8 @@ class ProcessCluster:
             if self.processes[name].poll() is not None:
                 raise ClusterFailed(f"{name} ended with {self.processes[name].returncode}:\n{self.log(name)[-2000:]}")
             with self.client(name) as client:
-                answer = client.metadata(None)  # names no brokers until the node has caught up
-                return len(answer["brokers"]) == len(self.names) and answer["controller_id"] > 0
+                response = client.metadata(None)  # names no brokers until the node has caught up
+                return len(response["brokers"]) == len(self.names) and response["controller_id"] > 0
 
         eventually(f"{name} ready", ready, seconds)
 

@@ -95,8 +95,8 @@ class WireClient:
         time_ms = int(time.time() * 1000) if time_ms is None else time_ms
         built = build_batch([(key, value, (), time_ms) for key, value in records], **batch)
         data = [{"name": topic, "partition_data": [{"index": partition, "records": built}]}]
-        answer = self.call(0, 9, {"acks": -1, "timeout_ms": 5000, "topic_data": data})
-        return dict(answer["responses"][0]["partition_responses"][0])
+        response = self.call(0, 9, {"acks": -1, "timeout_ms": 5000, "topic_data": data})
+        return dict(response["responses"][0]["partition_responses"][0])
 
     def offset_at(self, topic: str, partition: int, time: int) -> int:
         """ListOffsets: -2 asks for a partition's first offset, and -1 for its end offset. Returns -1 for any error."""

@@ -44,15 +44,15 @@ class Layout(NamedTuple):
     """Empty from version 13 on."""
     topic_id: str
     """In hex; empty before version 13."""
-    answer: struct.Struct
+    response: struct.Struct
     """Length, correlation id, `before`, partition, error, base offset, append time, log start, `behind`."""
     before: bytes
     behind: bytes
 
     def encode(self, correlation_id: int, partition: int, base_offset: Offset, log_start: Offset) -> bytes:
         """Encode the complete response frame for a committed batch."""
-        size = self.answer.size - 4
-        return self.answer.pack(
+        size = self.response.size - 4
+        return self.response.pack(
             size, correlation_id, self.before, partition, 0, base_offset, -1, log_start, self.behind
         )
 
@@ -130,8 +130,8 @@ class SingleBatchReader:
         if not topic or at > len(frame):
             return 0
         fixed, head = bytes(frame[FIXED_FROM:at]), bytes(frame[:4])
-        answer = _answer(version, topic.encode())
-        self._layout, self._at = Layout(head, fixed, version, client, topic, "", *answer), at
+        response = _response_layout(version, topic.encode())
+        self._layout, self._at = Layout(head, fixed, version, client, topic, "", *response), at
         return at
 
     def _learn_by_id(self, frame: memoryview, version: int, client: str | None, at: int) -> int:
@@ -141,8 +141,8 @@ class SingleBatchReader:
         if at > len(frame) or frame[at - 1] != 2:
             return 0
         fixed, head = bytes(frame[FIXED_FROM:at]), bytes(frame[:4])
-        answer = _answer(version, topic_id)
-        self._layout, self._at = Layout(head, fixed, version, client, "", topic_id.hex(), *answer), at
+        response = _response_layout(version, topic_id)
+        self._layout, self._at = Layout(head, fixed, version, client, "", topic_id.hex(), *response), at
         return at
 
 
@@ -171,7 +171,7 @@ def _compact(frame: memoryview, at: int) -> int:
     return at + 9 if acks in (1, -1) and frame[at + 8] == 2 else 0
 
 
-def _answer(version: int, name: bytes) -> tuple[struct.Struct, bytes, bytes]:
+def _response_layout(version: int, name: bytes) -> tuple[struct.Struct, bytes, bytes]:
     """The response layout: its struct, and the bytes before and after the partition's numbers. `name` may be a topic ID."""
     if version < FLEXIBLE:
         before = _INT.pack(1) + _SHORT.pack(len(name)) + name + _INT.pack(1)

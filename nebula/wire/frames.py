@@ -34,14 +34,14 @@ class UnexpectedHTTP(DecodeError):
     """An HTTP client has connected to the wrong port."""
 
 
-def no_frame(size: int, most: int) -> DecodeError:
+def no_frame(size: int, max_bytes: int) -> DecodeError:
     """The error for an invalid length prefix. It names the sender's protocol if that is recognizable."""
     began = LENGTH.pack(size)
     if began in HTTP:
         return UnexpectedHTTP("it speaks HTTP, and this port does not")
     if began.startswith(b"\x16\x03"):
         return DecodeError("it begins a TLS handshake, and this port has no TLS")
-    return DecodeError(f"a frame of {size} bytes; allowed are 1 to {most}")
+    return DecodeError(f"a frame of {size} bytes; allowed are 1 to {max_bytes}")
 
 
 class FrameReader:
@@ -56,7 +56,7 @@ class FrameReader:
         """
         self.max = max_frame
         """The maximum frame size, to be raised once the sender has authenticated."""
-        self.most = MAX_INITIAL_BUFFER_BYTES
+        self.max_buffer_bytes = MAX_INITIAL_BUFFER_BYTES
         """The maximum initial buffer size, which may be raised for a trusted sender."""
         self._first = FIRST
         """The initial buffer size: that of the largest complete frame so far."""
@@ -134,7 +134,7 @@ class FrameReader:
             self._own = grown
             return []
         frame, self._own = self._own, None
-        self._first = min(max(self._first, self._size), self.most)
+        self._first = min(max(self._first, self._size), self.max_buffer_bytes)
         return [frame]
 
     def feed(self, data: bytes) -> list[memoryview]:

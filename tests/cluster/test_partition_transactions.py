@@ -155,7 +155,7 @@ class PartitionTests(SynchronousTestCase):
         self.finish(8)
         self.state.forget(before=self.end)
         self.assertEqual((self.state.numbers(), set(self.state.transactions.last_ends)), ({7}, set()))
-        self.state.forget(most=0)
+        self.state.forget(max_bytes=0)
         self.state.keep(())
         self.assertEqual((self.state.numbers(), self.stable()), ({7}, 0))
 

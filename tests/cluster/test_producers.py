@@ -109,9 +109,9 @@ class StateTests(SynchronousTestCase):
         self.append(1, 1)
         self.state.forget(before=2 * RECORDS)
         self.assertEqual(self.state.numbers(), {3, 4, 1})
-        self.state.forget(most=self.state.size - 1)
+        self.state.forget(max_bytes=self.state.size - 1)
         self.assertEqual(self.state.numbers(), {4, 1})
-        self.state.forget(most=0)
+        self.state.forget(max_bytes=0)
         self.assertEqual((len(self.state), self.state.size), (0, 0))
 
     def test_another_format_is_refused(self) -> None:

@@ -178,7 +178,7 @@ REPLICATION = (
            Leader.hand_over, "self.peers[self.target].match >= end and ", "",
            (Test("raft.test_scenarios.TransferTests"),)),
     Mutant("a leader without majority accepts records for ever",
-           RaftNode.propose, "self.lead.uncommitted > self.lead.most", "False",
+           RaftNode.propose, "self.lead.uncommitted > self.lead.max_uncommitted", "False",
            (Test(f"{PAPER}.CommitTests"),)),
 )
 MEMBERS = (

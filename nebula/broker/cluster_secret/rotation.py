@@ -315,7 +315,7 @@ class RotationOrder:
         asked: list[Deferred[Any]] = [
             within(self._clock, ANSWERS_S, self._ask(name, "secrets_writable", None)) for name in names
         ]
-        return [str(answer) for done, answer in await DeferredList(asked, consumeErrors=True) if done]
+        return [str(response) for done, response in await DeferredList(asked, consumeErrors=True) if done]
 
     async def _send_off(self, name: NodeName) -> None:
         """Let a node hand over what it leads and stop, if it does so soon. Clients would else hear old news from it."""

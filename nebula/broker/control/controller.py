@@ -148,29 +148,29 @@ class Controller:
         return self._ask(name, method, encoded)
 
     def _ask(self, name: NodeName, method: str, params: Any) -> Deferred[Any]:
-        answer: Deferred[Any] = Deferred()
+        response: Deferred[Any] = Deferred()
         if name == self.leader:
-            self._asked[answer] = name
+            self._asked[response] = name
 
         def over(outcome: Any) -> None:
-            self._asked.pop(answer, None)
-            self._late.discard(answer)
-            if not answer.called:
-                answer.callback(outcome)  # a Failure too
+            self._asked.pop(response, None)
+            self._late.discard(response)
+            if not response.called:
+                response.callback(outcome)  # a Failure too
 
         self._forward(name, method, params).addBoth(over)
-        return answer
+        return response
 
     def tick(self) -> None:
         """Periodically detect forwarded requests whose node hangs: it is no longer the leader, and has had time to say so."""
-        for answer, name in list(self._asked.items()):
+        for response, name in list(self._asked.items()):
             if self.leader is None or self.leader == name:
-                self._late.discard(answer)
-            elif answer not in self._late:
-                self._late.add(answer)
+                self._late.discard(response)
+            elif response not in self._late:
+                self._late.add(response)
             else:
-                del self._asked[answer]
-                answer.errback(ControllerUnreachable(f"{name} was the controller and did not answer; try again"))
+                del self._asked[response]
+                response.errback(ControllerUnreachable(f"{name} was the controller and did not answer; try again"))
 
     def submit_here(self, encoded: bytes) -> Deferred[Result]:
         """As the leader, append a command. The result fires when it is applied.

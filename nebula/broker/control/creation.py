@@ -121,10 +121,10 @@ class TopicCreation:
         new = 0 if isinstance(command, Reassign) else len(command.partitions)
         if isinstance(command, CreateTopic) and command.name in COORDINATED:
             new = 0  # groups and transactions must work in a cluster that somebody has filled
-        have, most = len(self._view.state.topics.by_group) + self._coming, self._settings.max_partitions
-        if new and have + new > most:
+        have, limit = len(self._view.state.topics.by_group) + self._coming, self._settings.max_partitions
+        if new and have + new > limit:
             text = (
-                f"The cluster has {have} partitions, and {new} more are too many: it may have {most} (max_partitions)."
+                f"The cluster has {have} partitions, and {new} more are too many: it may have {limit} (max_partitions)."
             )
             return fail(TooManyPartitions(text))
         self._coming += new

@@ -546,9 +546,9 @@ class Registration:
         if at.client_addresses is None:
             return None
         host, port = at.gossip
-        wish = preferred_id(me.node)
+        preferred = preferred_id(me.node)
         return RegisterNode(
-            me.node, me.incarnation, host, port, at.client_addresses, wish, at.raft_address, self._founded(),
+            me.node, me.incarnation, host, port, at.client_addresses, preferred, at.raft_address, self._founded(),
             self._rack if self._view.finalized(THIRD) else "",
         )  # fmt: skip
 

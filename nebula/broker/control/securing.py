@@ -175,10 +175,10 @@ def _ask_one(token: JoinToken, me: NodeName, peer: NodeName, address: tuple[str,
         _check(tls.getpeercert(binary_form=True) or b"", token, peer)
         body = b"J" + json.dumps({"id": token.id, "secret": token.secret, "node": me}).encode()
         tls.sendall(_LENGTH.pack(len(body)) + body)
-        answer = json.loads(_frame(tls)[1:])
-    if "error" in answer:
-        raise NotJoined(str(answer["error"]))
-    return tuple(Secret(str(text).encode()) for text in answer["secrets"])
+        response = json.loads(_frame(tls)[1:])
+    if "error" in response:
+        raise NotJoined(str(response["error"]))
+    return tuple(Secret(str(text).encode()) for text in response["secrets"])
 
 
 def _check(shown: bytes, token: JoinToken, peer: NodeName) -> None:

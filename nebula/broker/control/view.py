@@ -437,9 +437,9 @@ class PeerCheckRound:
             self._peer_check.links.call(name, "alive", None).addBoth(self._heard, name)
         self._check()
 
-    def _heard(self, answer: object, name: NodeName) -> None:
-        if isinstance(answer, int):
-            self._peer_check.decided = max(self._peer_check.decided, answer)
+    def _heard(self, response: object, name: NodeName) -> None:
+        if isinstance(response, int):
+            self._peer_check.decided = max(self._peer_check.decided, response)
         self._silent.pop(name, None)
         self._check()
 

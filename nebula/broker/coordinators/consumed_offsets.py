@@ -55,9 +55,9 @@ class ConsumedOffsets:
         self._asked = {(idle_ms, topic) for idle_ms, topics in question for topic in topics}
         self._floors: dict[tuple[int, str, int], tuple[int | None, int]] = {}
 
-    def add(self, answer: ConsumedResponse) -> None:
-        self._missing -= set(answer["covered"])
-        for idle_ms, topic, partition, live, every in answer["rows"]:
+    def add(self, response: ConsumedResponse) -> None:
+        self._missing -= set(response["covered"])
+        for idle_ms, topic, partition, live, every in response["rows"]:
             key = idle_ms, topic, partition
             known_live, known_every = self._floors.get(key, (live, every))
             lives = [offset for offset in (live, known_live) if offset is not None]
@@ -93,9 +93,9 @@ class ConsumedRounds:
             calls = [self._links.call(name, "floors", question) for name in self._links.hellos()]
             for call in calls:
                 within(self._clock, RESPONSE_TIMEOUT_S, call)
-            for fine, answer in await DeferredList(calls, consumeErrors=True):
+            for fine, response in await DeferredList(calls, consumeErrors=True):
                 if fine:
-                    consumed.add(answer)
+                    consumed.add(response)
         return consumed
 
     async def here(self, question: Question) -> ConsumedResponse:

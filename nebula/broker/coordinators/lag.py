@@ -136,12 +136,12 @@ class LagWatch:
                 if first:
                     await pace.rest()
                 try:
-                    answers = await self._ask(leader, [place[1:] for place in places])
+                    responses = await self._ask(leader, [place[1:] for place in places])
                 except NebulaError:
                     break  # its partitions are leaderless: omit them rather than report zero lag
-                for (group, topic, index, committed), answer in zip(places, answers, strict=False):
-                    if answer is not None:
-                        end, seconds, start = (*answer, 0)[:3]  # version 0.1.0 does not say the start
+                for (group, topic, index, committed), response in zip(places, responses, strict=False):
+                    if response is not None:
+                        end, seconds, start = (*response, 0)[:3]  # version 0.1.0 does not say the start
                         rows.append(PartitionLag(group, topic, index, committed, int(end), float(seconds), int(start)))
         self._rows = await self._without_settled(rows, keys)
 
@@ -221,20 +221,20 @@ class LagWatch:
 
     def here(self, asks: LagQuestion) -> LagResult:
         """Respond to another node's lag query."""
-        answers: LagResult = []
+        responses: LagResult = []
         for topic, index, committed in asks[:MAX_GROUP_PARTITIONS]:
             replica = self._replicas.by_name.get(TopicPartition(topic, index))
             if replica is None or not replica.serving:
-                answers.append(None)
+                responses.append(None)
                 continue
             try:
                 seconds = self._age(replica, max(committed, replica.log_start))
             except (CorruptLog, OSError) as error:
                 replica.read_failed(error)
-                answers.append(None)
+                responses.append(None)
             else:
-                answers.append((replica.records_end, seconds, replica.log_start))
-        return answers
+                responses.append((replica.records_end, seconds, replica.log_start))
+        return responses
 
     def _age(self, replica: Replica, offset: Offset) -> float:
         """Seconds since the record at `offset` was written; 0 if none is there yet. :raises CorruptLog, OSError: it cannot be read."""

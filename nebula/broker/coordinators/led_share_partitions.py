@@ -485,15 +485,15 @@ def give(led: LedSharePartition, member: str, wanted: FetchLimits, now: float) -
         if portion.last_try and not wanted.alone:
             return AcquiredRecords([], [], last_try=True)
         at, room = portion.first, wanted.nbytes - giving.nbytes
-        most = min(wanted.records, giving.records + machine.end - at + max(0, settings.most_out - machine.held))
-        if giving.records >= most or (giving.rows and room <= 0):
+        limit = min(wanted.records, giving.records + machine.end - at + max(0, settings.most_out - machine.held))
+        if giving.records >= limit or (giving.rows and room <= 0):
             break
         chunks = replica.log.read_records_at(at, 1 if portion.last_try else max(1, room), below)
         size = sum(map(len, chunks))
         if not chunks or (giving.rows and size > room):
             break
         replica.fetched.add(replica.log.read_to - at, size)
-        giving.take(chunks, portion, _aborted(replica, at, replica.log.read_to, settings), most)
+        giving.take(chunks, portion, _aborted(replica, at, replica.log.read_to, settings), limit)
         if giving.looks <= 0 or (portion.suspect and giving.rows):
             return AcquiredRecords(giving.batches, _rows(giving.rows, wanted.batch), not giving.rows, portion.last_try)
     else:
@@ -549,12 +549,12 @@ class RecordCollector:
         self._last: Offset = -1
         """Where the last of `batches` begins."""
 
-    def take(self, chunks: Iterable[Buffer], portion: Portion, aborted: list[AbortedTransaction], most: int) -> None:
-        """Give out what some batches have of a portion, until the member has `most` records. `aborted` is in the order of first offsets."""
+    def take(self, chunks: Iterable[Buffer], portion: Portion, aborted: list[AbortedTransaction], limit: int) -> None:
+        """Deliver the part of `portion` in these batches, up to `limit` records in all. `aborted` is sorted by first offset."""
         ahead, ends = aborted[::-1], dict[int, Offset]()
         seen = done = portion.first  # between the two lies nothing for the group: holes, markers, aborted records
         for chunk, place, header in ((memoryview(each), *found) for each in chunks for found in walk(each)):
-            if self.records >= most or self.looks <= 0 or seen >= portion.end:
+            if self.records >= limit or self.looks <= 0 or seen >= portion.end:
                 break
             self.looks -= 1
             while ahead and ahead[-1].first <= header.base_offset:
@@ -566,7 +566,7 @@ class RecordCollector:
             if first > done:
                 self._machine.skip(done, first)
             end, share = portion.within(seen, header.count) if first == portion.first else (portion.end, MANY)
-            done, left = seen, min(share, most - self.records if self._wanted.strict else MANY)
+            done, left = seen, min(share, limit - self.records if self._wanted.strict else MANY)
             rows = self._machine.acquire(self._member, first, min(seen, end), left, self._now, self._settings)
             if rows and header.base_offset != self._last:
                 self._last = header.base_offset

@@ -215,8 +215,8 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         :param with_spans: needs level 5.
         """
         more = [True] if with_spans else []
-        answers = await self.ask("look", [[*key, log_start, *more] for key, log_start in rows], patience_s)
-        return [_state(state) if not code else None for code, state in answers]
+        responses = await self.ask("look", [[*key, log_start, *more] for key, log_start in rows], patience_s)
+        return [_state(state) if not code else None for code, state in responses]
 
     async def _one(self, what: str, row: StateRow) -> ShareState:
         [(code, state)] = await self.ask(what, [row])
@@ -233,9 +233,9 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
             for leader, numbers in self._by_leader(rows, left).items():
                 for at in range(0, len(numbers), IN_ONE_CALL):
                     some = numbers[at : at + IN_ONE_CALL]
-                    answers = await self._ask(leader, what, [rows[number] for number in some])
-                    for number, answer in zip(some, answers, strict=True):
-                        found[number] = answer
+                    responses = await self._ask(leader, what, [rows[number] for number in some])
+                    for number, response in zip(some, responses, strict=True):
+                        found[number] = response
             left = [number for number in left if found[number][0] in AGAIN]
             if not left or self._clock.seconds() >= until:
                 return found
@@ -254,8 +254,8 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
             return await self.here(what, rows)
         if leader is not None:
             try:
-                answers = await self._links.call(leader, CALL, (what, rows))
-                return [(code, state) for code, state in answers]
+                responses = await self._links.call(leader, CALL, (what, rows))
+                return [(code, state) for code, state in responses]
             except NebulaError:
                 pass
         return [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)
@@ -335,7 +335,7 @@ class ShareGroupStates:
         if self._states is None:
             return succeed([errors.COORDINATOR_NOT_AVAILABLE] * len(rows))
         asked = Deferred.fromCoroutine(self._states.ask(what, rows))
-        return asked.addCallbacks(lambda answers: [code for code, _state in answers], failed)
+        return asked.addCallbacks(lambda responses: [code for code, _state in responses], failed)
 
 
 def _key(group: ShareGroup, place: TopicIdPartition) -> ShareKey:

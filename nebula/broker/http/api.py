@@ -319,8 +319,8 @@ def send(request: Request, status: int, body: bytes) -> None:
 
 def who(request: Request) -> tuple[str, str]:
     """Return the request's Authorization header and client address."""
-    said = (request.getHeader(b"authorization") or b"").decode("latin-1")
-    return said, str(getattr(request.getClientAddress(), "host", ""))
+    header = (request.getHeader(b"authorization") or b"").decode("latin-1")
+    return header, str(getattr(request.getClientAddress(), "host", ""))
 
 
 def queried(request: Request) -> dict[str, list[str]]:

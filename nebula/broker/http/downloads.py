@@ -24,9 +24,9 @@ class IncompleteDownload(NebulaError):
     """The search failed on its way. The connection is broken off, so that nobody takes the file for whole."""
 
 
-def encoded(answer: object) -> bytes:
+def encoded(response: object) -> bytes:
     """Encode a response as JSON. :raises ValueError: it has a non-finite number, which browsers cannot parse."""
-    return json.dumps(answer, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode("utf-8", "replace")
+    return json.dumps(response, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode("utf-8", "replace")
 
 
 def form_of(download: str) -> tuple[str, bytes, Callable[[SearchLine], bytes]]:

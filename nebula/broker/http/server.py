@@ -213,8 +213,8 @@ class QuietSite(Site):
         if not is_own(request):
             return RefusalPage(lambda: FOREIGN)
         if self.sends_on(request):
-            sent, said = sent_on(request)
-            return RefusalPage(lambda: (sent, TEXT, said.encode()))
+            sent, hint = sent_on(request)
+            return RefusalPage(lambda: (sent, TEXT, hint.encode()))
         if request.path.startswith(b"/topics/") and EVENTS.encode() in (request.getHeader(b"accept") or b""):
             return super().getResourceFor(
                 request
@@ -245,8 +245,8 @@ def is_own(request: Request) -> bool:
     """
     if not is_loopback(getattr(request.getHost(), "host", "")):
         return True
-    said = (host_of(request) or "localhost").lower()
-    name = said[1:].partition("]")[0] if said.startswith("[") else said.partition(":")[0]
+    header = (host_of(request) or "localhost").lower()
+    name = header[1:].partition("]")[0] if header.startswith("[") else header.partition(":")[0]
     return name == "localhost" or name.endswith(".localhost") or name == gethostname().lower() or is_address(name)
 
 
@@ -484,7 +484,7 @@ class RestLeaf(Resource):
         Deferred.fromCoroutine(self._reply(call, PacedResponse(request, self._reactor)))
         return NOT_DONE_YET
 
-    async def _reply(self, call: HttpCall, answer: PacedResponse) -> None:
+    async def _reply(self, call: HttpCall, response: PacedResponse) -> None:
         try:
             try:
                 reply = await self._answer(call)
@@ -494,8 +494,8 @@ class RestLeaf(Resource):
             if call.accepts_events and reply.status in (429, 503) and isinstance(reply.body, bytes):
                 body = retry_stream(int(reply.headers.get("retry-after", 1)), reply.body)
                 reply = HttpReply(200, EVENTS, body, reply.headers)
-            await answer.send(reply)
+            await response.send(reply)
         except Exception as error:
             if not isinstance(error, NebulaError):
                 self.log.failure("{method} /{path} failed", method=call.method, path=call.path[0])
-            answer.cut()
+            response.cut()

@@ -91,15 +91,15 @@ Changes = Callable[[Rows, Any, Any], Iterable[Change]]
 NAMES = {code: name for name, code in vars(errors).items() if isinstance(code, int)}
 
 
-def changed_rows(rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+def changed_rows(rows: Rows, _asked: Any, response: Any) -> Iterable[Change]:
     """The resources named in the response rows, without topic IDs."""
     names = [name for name in rows.named if name != "topic_id"]
-    return [(":".join(str(row[name]) for name in names), row["error_code"]) for row in answer[rows.answered]]
+    return [(":".join(str(row[name]) for name in names), row["error_code"]) for row in response[rows.answered]]
 
 
-def changed_partitions(rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+def changed_partitions(rows: Rows, _asked: Any, response: Any) -> Iterable[Change]:
     """The partitions nested in the response rows."""
-    topics = answer[rows.answered]
+    topics = response[rows.answered]
     return [
         (f"{topic['name']}:{row['partition_index']}", row["error_code"])
         for topic in topics
@@ -117,40 +117,40 @@ def _rule(asked: Any) -> str:
     return f"{asked['principal']} {permission} {deed} {thing}:{asked['resource_name']}"
 
 
-def changed_quotas(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+def changed_quotas(_rows: Rows, _asked: Any, response: Any) -> Iterable[Change]:
     """The entities whose quotas were changed."""
     return [
         (
             ",".join(f"{part['entity_type']}={part['entity_name'] or '<default>'}" for part in row["entity"]),
             row["error_code"],
         )
-        for row in answer["entries"]
+        for row in response["entries"]
     ]
 
 
-def added_rules(_rows: Rows, asked: Any, answer: Any) -> Iterable[Change]:
+def added_rules(_rows: Rows, asked: Any, response: Any) -> Iterable[Change]:
     """The created ACLs, as text."""
-    return [(_rule(rule), row["error_code"]) for rule, row in zip(asked["creations"], answer["results"], strict=True)]
+    return [(_rule(rule), row["error_code"]) for rule, row in zip(asked["creations"], response["results"], strict=True)]
 
 
-def removed_rules(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+def removed_rules(_rows: Rows, _asked: Any, response: Any) -> Iterable[Change]:
     """The deleted ACLs, as text."""
-    return [(_rule(rule), row["error_code"]) for row in answer["filter_results"] for rule in row["matching_acls"]]
+    return [(_rule(rule), row["error_code"]) for row in response["filter_results"] for rule in row["matching_acls"]]
 
 
-def made_token(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+def made_token(_rows: Rows, _asked: Any, response: Any) -> Iterable[Change]:
     """The owner and ID of the created delegation token."""
-    return [(f"{answer['principal_name']}:{answer.get('token_id', '')}", answer["error_code"])]
+    return [(f"{response['principal_name']}:{response.get('token_id', '')}", response["error_code"])]
 
 
-def changed_token(_rows: Rows, _asked: Any, answer: Any) -> Iterable[Change]:
+def changed_token(_rows: Rows, _asked: Any, response: Any) -> Iterable[Change]:
     """The ID of the renewed or expired delegation token."""
-    return [(answer["token_id"], answer["error_code"])]
+    return [(response["token_id"], response["error_code"])]
 
 
-def removed_node(_rows: Rows, asked: Any, answer: Any) -> Iterable[Change]:
+def removed_node(_rows: Rows, asked: Any, response: Any) -> Iterable[Change]:
     """The ID of the unregistered node."""
-    return [(str(asked["broker_id"]), answer["error_code"])]
+    return [(str(asked["broker_id"]), response["error_code"])]
 
 
 def audit_changes(audit: Audit, caller: Caller, call: str, changes: Iterable[Change]) -> None:

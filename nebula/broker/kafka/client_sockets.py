@@ -344,12 +344,12 @@ class ProduceShortcut:
         )
         if not header:
             return False
-        answer = PendingProduceResponse(connection, b"", layout.version, bytes(records[:HEADER_SIZE]))
+        response = PendingProduceResponse(connection, b"", layout.version, bytes(records[:HEADER_SIZE]))
         try:
-            replica.append_then(records, header, partial(answer.appended, layout, serial, index, replica))
+            replica.append_then(records, header, partial(response.appended, layout, serial, index, replica))
         except NebulaError:
             return False
-        connection.queue_response(answer)
+        connection.queue_response(response)
         return True
 
     def find_topic(self, name: str) -> Topic | None:

@@ -64,7 +64,7 @@ class KafkaConnection(Protocol):
     def resume_requests(self, leave: Callable[[], None]) -> None:
         """Resume processing requests."""
 
-    def answer_limit(self) -> int:
+    def max_response_bytes(self) -> int:
         """The maximum number of record bytes in the next response."""
 
     def abort(self) -> None:
@@ -195,9 +195,9 @@ class RefusedBatches:
         if header is None or header.producer_id < 0 or code in KNOWN:
             return
         following = (header.base_sequence + header.last_offset_delta + 1) % SEQUENCES
-        answer = code if code in AGAIN else errors.OUT_OF_ORDER_SEQUENCE_NUMBER
+        response = code if code in AGAIN else errors.OUT_OF_ORDER_SEQUENCE_NUMBER
         self.rows.pop((place, header.producer_id), None)
-        self.rows[place, header.producer_id] = LatestRefusal(header.producer_epoch, following, answer, self._request)
+        self.rows[place, header.producer_id] = LatestRefusal(header.producer_epoch, following, response, self._request)
 
     def behind(self, place: NamedPartition, header: Header) -> int:
         """The error code for a batch that directly follows a rejected one; 0 for any other, which starts a new sequence."""

@@ -41,12 +41,14 @@ class LimitedConnection(KafkaConnection, Protocol):
 class ConnectionLimits:
     """The connected clients of one node."""
 
-    def __init__(self, most: int, most_each: int = 0, refused: Callable[[str], str] = lambda _address: "") -> None:
-        """:param most_each: the limit per address; 0 for half of the total.
+    def __init__(
+        self, maximum: int, max_per_address: int = 0, refused: Callable[[str], str] = lambda _address: ""
+    ) -> None:
+        """:param max_per_address: the limit per address; 0 for half of the total.
         :param refused: returns why a quota forbids a connection from an address, or an empty string.
         """
-        self.most = most
-        self.most_each = most_each or max(1, most // 2)
+        self.maximum = maximum
+        self.max_per_address = max_per_address or max(1, maximum // 2)
         self._taken: dict[LimitedConnection, str] = {}
         """The address of each connection, oldest first."""
         self._silent: dict[LimitedConnection, None] = {}
@@ -66,14 +68,14 @@ class ConnectionLimits:
         """Admit `client`. Return the reason for a refusal, or an empty string. `address` is empty if the client has none."""
         if self.closed:
             return self.closed
-        if address and self._each[address] >= self.most_each:
-            return f"{self.most_each} clients are connected from its address (max_connections_per_ip)"
+        if address and self._each[address] >= self.max_per_address:
+            return f"{self.max_per_address} clients are connected from its address (max_connections_per_ip)"
         why = self._refused(address) if address else ""
         if why:
             return why
-        if len(self._taken) >= self.most:
+        if len(self._taken) >= self.maximum:
             if not self._silent:
-                return f"{self.most} clients are connected. Raise the limit of open files (ulimit -n) for more"
+                return f"{self.maximum} clients are connected. Raise the limit of open files (ulimit -n) for more"
             goes = max(self._silent, key=lambda each: self._each[self._taken[each]])  # the oldest wins a tie
             self.leave(goes)
             goes.abort()

@@ -71,7 +71,7 @@ class FetchHandover:
             session_id=session.id,
             session_epoch=session.epoch,
             by_id=session.by_id,
-            response_limit=caller.connection.answer_limit(),
+            response_limit=caller.connection.max_response_bytes(),
             positions=[_position(*row) for row in rows],
         )
 

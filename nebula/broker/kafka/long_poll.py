@@ -108,17 +108,17 @@ class LongPoll(Generic[A]):
         self._trying = True
         attempt.addCallback(tried).addErrback(failed)
 
-    def _give(self, answer: A) -> None:
+    def _give(self, response: A) -> None:
         self._release()
-        finished = self._finish(answer)
+        finished = self._finish(response)
         if isinstance(finished, Deferred):
             finished.addCallback(self._answer)
         else:
             self._answer(finished)
 
-    def _answer(self, answer: A) -> None:
+    def _answer(self, response: A) -> None:
         if not self._done.called:
-            self._done.callback(answer)
+            self._done.callback(response)
 
     def _cancelled(self, _done: Any) -> None:
         self._release()

@@ -170,7 +170,7 @@ class Rows:
 
     async def _in_turns(self, turns: Turns, request: wire.Request, call: RowsResponse) -> dict[str, Any]:
         (field, asked), count, size, data = self.listed(request.body), 0, 0, []
-        answer: dict[str, Any] = {}
+        response: dict[str, Any] = {}
         for start in range(0, len(asked), self.slice):
             part = await maybeDeferred(call, {**request.body, field: asked[start : start + self.slice]})
             encoded = wire.encode_rows(request.api_key, request.version, self.answered, part[self.answered])
@@ -179,9 +179,9 @@ class Rows:
             size += sum(map(len, encoded.data))
             if size > MAX_BYTES:
                 raise CloseConnection
-            answer = answer or part
+            response = response or part
             await turns.next()
-        return {**answer, self.answered: wire.Encoded(count, data)}
+        return {**response, self.answered: wire.Encoded(count, data)}
 
 
 NO_ROWS = Rows("", "")

@@ -135,12 +135,12 @@ class SchemaTopic:
             if leader is None:
                 raise NotLeading(f"{SCHEMAS_TOPIC} has no leader")
             here = leader == self._cluster.me.node
-            answer = (
+            response = (
                 Deferred.fromCoroutine(self._read_here(*asked))
                 if here
                 else self._peers.call(leader, "schemas_read", [*asked])
             )
-            data, until, end = await within(self._clock, RESPONSE_TIMEOUT_S, answer)
+            data, until, end = await within(self._clock, RESPONSE_TIMEOUT_S, response)
             self._apply(store, base64.b64decode(data), offset)
             offset, sure = max(offset, until), False
             if same:

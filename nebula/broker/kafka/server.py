@@ -188,7 +188,7 @@ class ClientProtocol(FramedProtocol):
         self.warnings.warn(self.log, "stuck", "{peer} {why}: its connection is closed", peer=self._peer(), why=why)
         self.transport.abortConnection()
 
-    def answer_limit(self) -> int:
+    def max_response_bytes(self) -> int:
         """The maximum response size: twice the largest response that the client has read. A client that reads nothing gets little."""
         if 2 * self._largest > self._appetite and not (self._unsent or self.pending_bytes or queued(self.transport)):
             self._appetite = 2 * self._largest
@@ -241,8 +241,8 @@ class ClientProtocol(FramedProtocol):
         except DecodeError as error:
             self.frame_error(error)
             return
-        answer = self.queue_response(ResponseSlot(self))
-        answer.api = request.api_key
+        response = self.queue_response(ResponseSlot(self))
+        response.api = request.api_key
         caller = self.caller(request.client_id)
         try:
             outcome = self._server.dispatch(request, caller)
@@ -250,9 +250,9 @@ class ClientProtocol(FramedProtocol):
             self._failed(Failure(), request)
             return
         if isinstance(outcome, Deferred):
-            outcome.addCallbacks(self._answered, self._failed, (answer, request), {}, (request,))
+            outcome.addCallbacks(self._answered, self._failed, (response, request), {}, (request,))
         else:
-            self._answered(outcome, answer, request)
+            self._answered(outcome, response, request)
 
     def caller(self, client_id: str | None) -> Caller:
         self.client_id = client_id
@@ -302,11 +302,11 @@ class ClientProtocol(FramedProtocol):
         low, high = wire.SERVED[API_VERSIONS]
         served = {"api_key": API_VERSIONS, "min_version": low, "max_version": high}
         body = {"error_code": errors.UNSUPPORTED_VERSION, "api_keys": [served]}
-        answer = self.queue_response(ResponseSlot(self))
-        answer.api = unsupported.api_key
-        answer.fill(wire.encode_response(API_VERSIONS, 0, unsupported.correlation_id, body))
+        response = self.queue_response(ResponseSlot(self))
+        response.api = unsupported.api_key
+        response.fill(wire.encode_response(API_VERSIONS, 0, unsupported.correlation_id, body))
 
-    def _answered(self, body: Any, answer: ResponseSlot, request: wire.Request) -> None:
+    def _answered(self, body: Any, response: ResponseSlot, request: wire.Request) -> None:
         chunks: list[Buffer] = []
         if body is not None:
             try:
@@ -319,7 +319,7 @@ class ClientProtocol(FramedProtocol):
         self._largest = max(self._largest, size)
         if self._unsent > self.high_water:
             self._hold()
-        answer.fill(chunks)
+        response.fill(chunks)
         if request.api_key == FETCH and self.open:
             self.writable.is_fetching = True
             self._server.sockets.offer(self)
@@ -391,7 +391,7 @@ class ClientProtocol(FramedProtocol):
         if not looks and not self._leaving:
             self._leaving = True
             self._hold()
-        owes = any(answer.api not in WAITS for answer in self.row)
+        owes = any(response.api not in WAITS for response in self.row)
         if not (owes or (asks and looks) or self.pending_bytes or queued(self.transport)):
             self.end()
         return owes
@@ -459,9 +459,9 @@ class ClientProtocol(FramedProtocol):
             self.resume()
 
 
-def client_limits(most: int, most_each: int, refused: Callable[[str], str]) -> ConnectionLimits:
+def client_limits(maximum: int, max_per_address: int, refused: Callable[[str], str]) -> ConnectionLimits:
     """Create the total and per-address connection limits; 0 selects the default. For `refused`, see `ConnectionLimits`."""
-    return ConnectionLimits(most or connections(allowed()), most_each, refused)
+    return ConnectionLimits(maximum or connections(allowed()), max_per_address, refused)
 
 
 class NodeServer(Factory):

@@ -107,16 +107,16 @@ class PositionAutomaton:
                 return self._repeat(terms, least, None if most == _parser.MAXREPEAT else most)
         raise UnsupportedPattern("it uses unsupported syntax")
 
-    def _repeat(self, terms: Any, least: int, most: int | None) -> Fragment:
-        copies = max(least, 1) if most is None else most
+    def _repeat(self, terms: Any, minimum: int, maximum: int | None) -> Fragment:
+        copies = max(minimum, 1) if maximum is None else maximum
         if copies > MAX_REPEAT:
             raise UnsupportedPattern("it is too large")
         whole = Fragment()
         for number in range(copies):
             copy = self._sequence(terms)
-            if most is None and number == copies - 1:
+            if maximum is None and number == copies - 1:
                 self._concat(copy, copy)  # the loop
-            whole = self._concat(whole, copy._replace(nullable=True) if number >= least else copy)
+            whole = self._concat(whole, copy._replace(nullable=True) if number >= minimum else copy)
         return whole
 
 

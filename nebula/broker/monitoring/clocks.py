@@ -125,5 +125,7 @@ class ClusterClock(NodeClock):
 
     def _count(self) -> None:
         self._votes = votes = sorted(self._by_machine().values())
-        most = (len(votes) + 1) // 2 + 1
-        self._low, self._high = (votes[-most], votes[most - 1]) if most <= len(votes) else (-math.inf, math.inf)
+        majority = (len(votes) + 1) // 2 + 1
+        self._low, self._high = (
+            (votes[-majority], votes[majority - 1]) if majority <= len(votes) else (-math.inf, math.inf)
+        )

@@ -272,11 +272,11 @@ class Health:
         silent: dict[NodeName, NebulaError] = {}
         for leader, groups in asks.items():
             try:
-                answer = await self._links.call(leader, "ends", groups)
+                response = await self._links.call(leader, "ends", groups)
             except NebulaError as gone:
                 silent[leader] = gone
             else:
-                goals.update({int(group): int(end) for group, end in answer})
+                goals.update({int(group): int(end) for group, end in response})
         return silent
 
     def _absent(self, replica: Replica) -> dict[str, str]:

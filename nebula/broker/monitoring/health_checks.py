@@ -254,11 +254,11 @@ class HealthChecks:
         now_ms = self._clock.wall_ms()
         for shard in self._groups.shards():
             for name in sorted(lags.keys() & shard.groups.keys()):
-                if said := unread(shard.groups[name], lags[name], now_ms):
+                if text := unread(shard.groups[name], lags[name], now_ms):
                     todo = (
                         f"Start its consumers. If it is not needed any more: `nebula group delete {quote(name)} --yes`."
                     )
-                    yield _problem("group", name, f"The group {name} stands still, and {said}.", todo)
+                    yield _problem("group", name, f"The group {name} stands still, and {text}.", todo)
 
     def _standing(self) -> Iterator[HealthProblem]:
         worst = max(self.turns.recent(), key=lambda turn: turn.seconds, default=None)

@@ -161,15 +161,15 @@ def _why(kind: str, error: Exception) -> str:
 
 def _reason(error: Any) -> str:
     """Describe a failure to listen, with a remedy."""
-    said = error.socketError if isinstance(error, CannotListenError) else error
-    number = getattr(said, "errno", None)
-    if isinstance(said, socket.gaierror) or number == errno.EADDRNOTAVAIL:
-        return f"{said}. This machine has no such address; `ip address` lists those it has"
+    cause = error.socketError if isinstance(error, CannotListenError) else error
+    number = getattr(cause, "errno", None)
+    if isinstance(cause, socket.gaierror) or number == errno.EADDRNOTAVAIL:
+        return f"{cause}. This machine has no such address; `ip address` lists those it has"
     if number == errno.EACCES:
-        return f"{said}. Ports below 1024 are for root; choose another --port or listener"
+        return f"{cause}. Ports below 1024 are for root; choose another --port or listener"
     taken = isinstance(error, CannotListenError) and error.port
     hint = f" (ss -lntup 'sport = :{error.port}' names it)" if taken else ""
-    return f"{said}. Another node or program has it{hint}; stop that one, or start with another --port or listener."
+    return f"{cause}. Another node or program has it{hint}; stop that one, or start with another --port or listener."
 
 
 class _Through(Factory):

@@ -501,7 +501,7 @@ class PeerProtocol(FramedProtocol):
         self.level = level_of(hello)
         self._sender = Voter(hello["node"], hello["incarnation"])
         self._over(self._deadline)
-        self._frames.max, self._frames.most = MAX_FRAME, AT_ONCE
+        self._frames.max, self._frames.max_buffer_bytes = MAX_FRAME, AT_ONCE
         if self.link is None:
             self.send_json(b"H", self.peers.hello())
         else:
@@ -768,14 +768,14 @@ class PeerLink(ClientFactory):
         self._asked -= size
         return call
 
-    def answered(self, answer: dict[str, Any]) -> None:
-        call = self._over(answer["id"])
+    def answered(self, response: dict[str, Any]) -> None:
+        call = self._over(response["id"])
         if call is None:
             return
-        if "error" in answer:
-            call.errback(PeerGone(answer["error"]))
+        if "error" in response:
+            call.errback(PeerGone(response["error"]))
         else:
-            call.callback(answer.get("result"))
+            call.callback(response.get("result"))
 
     def stop(self) -> None:
         self.stopped = True

@@ -83,5 +83,5 @@ def why_no_handshake(reason: Any) -> str:
     """Why a connection ended before the other side was known, if TLS says so; else empty."""
     if not isinstance(reason, Failure) or not isinstance(reason.value, SSL.Error):
         return ""
-    said = ", ".join(str(row[-1]) for row in (reason.value.args[0] if reason.value.args else ()) if row)
-    return said or type(reason.value).__name__
+    text = ", ".join(str(row[-1]) for row in (reason.value.args[0] if reason.value.args else ()) if row)
+    return text or type(reason.value).__name__

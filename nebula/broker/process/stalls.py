@@ -55,8 +55,8 @@ def stack_of(frame: FrameType | None) -> Stack:
 def doing(stacks: list[Stack]) -> str:
     """Describe a stall by the innermost functions that most of its stack samples share."""
     seen = Counter(stack[:depth] for stack in stacks for depth in range(1, len(stack) + 1))
-    most = max((path for path, count in seen.items() if 2 * count > len(stacks)), key=len, default=())
-    return " > ".join(most[-NAMED:]) or "many small things"
+    common = max((path for path, count in seen.items() if 2 * count > len(stacks)), key=len, default=())
+    return " > ".join(common[-NAMED:]) or "many small things"
 
 
 def interrupt(handler: Callable[[int, FrameType | None], None] | None) -> None:

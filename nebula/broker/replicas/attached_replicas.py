@@ -277,7 +277,7 @@ class AttachedReplicas:
         else:
             limits = self._batch_limits(replica, lead)
             peers = self._followers_of(replica, lead, followers) if limits is not None else None
-            capacity = min(capacity, lead.most - lead.uncommitted)
+            capacity = min(capacity, lead.max_uncommitted - lead.uncommitted)
         if peers is None:
             return
         attachment = Attachment(

@@ -500,8 +500,8 @@ class Replicas(ReplicaListener):
         for replica in self.groups.values():
             self._drain.mark(replica)
 
-    def hand_over(self, able: Callable[[Voter], bool] = lambda _voter: True, most: int | None = None) -> int:
-        """Transfer leaderships, or `most` of them, to the voter that is furthest along, of those that are `able` to lead. Groups that are
+    def hand_over(self, able: Callable[[Voter], bool] = lambda _voter: True, limit: int | None = None) -> int:
+        """Transfer leaderships, or `limit` of them, to the voter that is furthest along, of those that are `able` to lead. Groups that are
         awake come first, then those with traffic.
 
         Returns how many of them this node still has. A transfer that is in progress goes on.
@@ -510,7 +510,7 @@ class Replicas(ReplicaListener):
         in_order = dict.fromkeys(chain(self.active.values(), self.activity.steady_with_traffic(), asleep))
         led = (replica for replica in in_order if replica.serving)
         heirs = ((replica, [v for v in replica.members.voters if v != self.me and able(v)]) for replica in led)
-        rows = list(islice((row for row in heirs if row[1]), most))
+        rows = list(islice((row for row in heirs if row[1]), limit))
         for replica, others in rows:
             if not replica.members.transferring:
                 replica.members.transfer(max(others, key=replica.members.progress))

@@ -96,7 +96,7 @@ class ProducerExpiry:
         if sum(sizes) > MAX_BYTES:
             most = _level(sizes, MAX_BYTES)
             for replica in remembering:
-                replica.producers.state.forget(most=most)
+                replica.producers.state.forget(max_bytes=most)
 
 
 def _level(sizes: Collection[int], room: int) -> int:

@@ -78,9 +78,9 @@ class AclCalls:
 
     async def listed(self, wanted: AclFilter, deadline: float) -> list[Acl]:
         """The rules that are meant."""
-        answer = await self._ask(DESCRIBE_ACLS, _filter(wanted), "reading ACLs", deadline)
+        response = await self._ask(DESCRIBE_ACLS, _filter(wanted), "reading ACLs", deadline)
         return sorted(
-            _acl({**row, **resource}) for resource in answer["resources"] for row in resource["acls"]
+            _acl({**row, **resource}) for resource in response["resources"] for row in resource["acls"]
         )  # fmt: skip
 
     async def add(self, acls: Iterable[Acl], deadline: float) -> None:
@@ -106,18 +106,18 @@ class AclCalls:
 
     async def remove(self, wanted: AclFilter, deadline: float) -> list[Acl]:
         """Remove the rules that are meant, and return them."""
-        answer = await self._ask(DELETE_ACLS, {"filters": [_filter(wanted)]}, "removing ACLs", deadline)
-        return sorted(_acl(row) for result in answer["filter_results"] for row in result["matching_acls"])
+        response = await self._ask(DELETE_ACLS, {"filters": [_filter(wanted)]}, "removing ACLs", deadline)
+        return sorted(_acl(row) for result in response["filter_results"] for row in result["matching_acls"])
 
     async def _ask(self, api_key: int, body: dict[str, Any], what: str, deadline: float) -> dict[str, Any]:
         """Send a request with retries. All three can be repeated without harm."""
 
         async def ask() -> dict[str, Any]:
-            answer = (await self._cluster.any_node(api_key, body, deadline)).body
-            for row in (answer, *answer.get("results", ()), *answer.get("filter_results", ())):
+            response = (await self._cluster.any_node(api_key, body, deadline)).body
+            for row in (response, *response.get("results", ()), *response.get("filter_results", ())):
                 if row.get("error_code"):
                     raise from_kafka(row["error_code"], f"{what}: {row.get('error_message') or ''}")
-            return answer
+            return response
 
         return await self._cluster.retried(what, ask, deadline)
 

@@ -190,8 +190,8 @@ class TopicCalls:
         body = {"topics": [{"name": place.topic, "partitions": [part]}], "timeout_ms": self._patience(deadline)}
 
         async def ask(connection: Any) -> int:
-            answer = (await connection.call(apis.DELETE_RECORDS, body, self._cluster.timeout(deadline))).body
-            row = answer["topics"][0]["partitions"][0]
+            response = (await connection.call(apis.DELETE_RECORDS, body, self._cluster.timeout(deadline))).body
+            row = response["topics"][0]["partitions"][0]
             if row["error_code"]:
                 raise from_kafka(row["error_code"], f"deleting records of {place}")
             return int(row["low_watermark"])
@@ -223,8 +223,8 @@ class TopicCalls:
 
         async def ask() -> dict[str, Any]:
             await cluster.refresh([])
-            answer = await cluster.node(node).call(apis.DESCRIBE_CONFIGS, body, cluster.timeout(deadline))
-            row: dict[str, Any] = answer.body["results"][0]
+            response = await cluster.node(node).call(apis.DESCRIBE_CONFIGS, body, cluster.timeout(deadline))
+            row: dict[str, Any] = response.body["results"][0]
             if row["error_code"]:
                 raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
             return row
@@ -247,10 +247,10 @@ class TopicCalls:
         async def ask() -> Any:
             await cluster.refresh([])
             if node is None:
-                answer = await cluster.any_node(apis.DESCRIBE_CONFIGS, body, deadline)
+                response = await cluster.any_node(apis.DESCRIBE_CONFIGS, body, deadline)
             else:
-                answer = await cluster.node(node).call(apis.DESCRIBE_CONFIGS, body, cluster.timeout(deadline))
-            row = answer.body["results"][0]
+                response = await cluster.node(node).call(apis.DESCRIBE_CONFIGS, body, cluster.timeout(deadline))
+            row = response.body["results"][0]
             if row["error_code"]:
                 raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
             return json.loads("".join(part["value"] for part in row["configs"])) if row["configs"] else None
@@ -263,10 +263,10 @@ class TopicCalls:
         row = {"name": f"nebula.do/{name}", "config_operation": SET, "value": value}
         body = {"resources": [{"resource_type": BROKER, "resource_name": str(node), "configs": [row]}], "validate_only": False}  # fmt: skip
         await cluster.refresh([])
-        answer = await cluster.node(node).call(apis.ALTER_CONFIGS, body, cluster.timeout(deadline))
-        said = answer.body["responses"][0]
-        if said["error_code"]:
-            raise from_kafka(said["error_code"], said["error_message"] or name)
+        response = await cluster.node(node).call(apis.ALTER_CONFIGS, body, cluster.timeout(deadline))
+        result = response.body["responses"][0]
+        if result["error_code"]:
+            raise from_kafka(result["error_code"], result["error_message"] or name)
 
     async def alter_configs(self, name: str, changes: Mapping[str, Any], deadline: float, kind: int = TOPIC) -> None:
         """Set configs; None resets one to its default. :raises InvalidConfig: a name is unknown, or a value is not valid."""
@@ -299,18 +299,18 @@ class TopicCalls:
             nonlocal doubt
             causes: dict[Address, ClientError] = {}
             try:
-                answer = (await cluster.any_node(api_key, body, deadline, causes=causes)).body
+                response = (await cluster.any_node(api_key, body, deadline, causes=causes)).body
             finally:
                 doubt = doubt or any(isinstance(cause, ConnectionLost | TimedOut) for cause in causes.values())
             row = (
-                next(iter(answer.get("topics") or answer.get("responses") or answer.get("results") or ()), None)
-                or answer
+                next(iter(response.get("topics") or response.get("responses") or response.get("results") or ()), None)
+                or response
             )
             code = row["error_code"]
             doubt = doubt or code == errors.REQUEST_TIMED_OUT  # the controller changed meanwhile
             if code and not (doubt and code == already):
-                said = row.get("error_message")
-                error = from_kafka(code, what + (f": {said}" if said else ""))
+                text = row.get("error_message")
+                error = from_kafka(code, what + (f": {text}" if text else ""))
                 raise error if error.retriable and code != errors.UNKNOWN_TOPIC_OR_PARTITION else NotRetried(error)
             return row
 
@@ -362,9 +362,9 @@ async def reassign(cluster: Cluster, wanted: Mapping[TopicPartition, Sequence[in
     body = {"timeout_ms": 30_000, "topics": apis.by_topic(rows)}
 
     async def ask() -> None:
-        answer = (await cluster.any_node(apis.ALTER_REASSIGNMENTS, body, deadline)).body
-        _check(answer, "moving replicas")
-        for topic in answer["responses"]:
+        response = (await cluster.any_node(apis.ALTER_REASSIGNMENTS, body, deadline)).body
+        _check(response, "moving replicas")
+        for topic in response["responses"]:
             for row in topic["partitions"]:
                 _check(row, f"moving {topic['name']}-{row['partition_index']}")
 
@@ -375,16 +375,16 @@ async def reassignments(cluster: Cluster, deadline: float) -> dict[TopicPartitio
     """The partitions whose replicas are on their way."""
 
     async def ask() -> dict[TopicPartition, Moving]:
-        answer = (
+        response = (
             await cluster.any_node(apis.LIST_REASSIGNMENTS, {"timeout_ms": 30_000, "topics": None}, deadline)
         ).body
-        _check(answer, "asking for moves")
+        _check(response, "asking for moves")
         return {
             TopicPartition(topic["name"], row["partition_index"]): Moving(
                 [node for node in row["replicas"] if node not in row["removing_replicas"]],
                 row["adding_replicas"], row["removing_replicas"],
             )
-            for topic in answer["topics"]
+            for topic in response["topics"]
             for row in topic["partitions"]
         }  # fmt: skip
 
@@ -395,8 +395,8 @@ async def unregister(cluster: Cluster, node: int, deadline: float) -> None:
     """Take a node off the cluster for good. :raises ClientError: it runs, or has replicas still."""
 
     async def ask() -> None:
-        answer = (await cluster.any_node(apis.UNREGISTER_BROKER, {"broker_id": node}, deadline)).body
-        _check(answer, f"removing node {node}")
+        response = (await cluster.any_node(apis.UNREGISTER_BROKER, {"broker_id": node}, deadline)).body
+        _check(response, f"removing node {node}")
 
     await cluster.retried(f"removing node {node}", ask, deadline)
 
@@ -460,12 +460,12 @@ async def _ask(
     """Send one request; without a connection, to any node."""
     body = {"topics": apis.by_topic(((place, {"partition_index": place.partition}) for place in places), "topic_name")}
     if connection is None:
-        answer = await cluster.any_node(apis.DESCRIBE_QUORUM, body, deadline)
+        response = await cluster.any_node(apis.DESCRIBE_QUORUM, body, deadline)
     else:
-        answer = await connection.call(apis.DESCRIBE_QUORUM, body, cluster.timeout(deadline))
+        response = await connection.call(apis.DESCRIBE_QUORUM, body, cluster.timeout(deadline))
     return {
         TopicPartition(topic["topic_name"], row["partition_index"]): _quorum(row)
-        for topic in answer.body["topics"]
+        for topic in response.body["topics"]
         for row in topic["partitions"]
         if not row["error_code"]
     }
@@ -495,15 +495,15 @@ async def quotas(cluster: Cluster, deadline: float) -> list[Quota]:
     what = "reading the quotas"
 
     async def ask() -> list[Quota]:
-        answer = (await cluster.any_node(apis.DESCRIBE_QUOTAS, {"components": [], "strict": False}, deadline)).body
-        if answer["error_code"]:
-            raise from_kafka(answer["error_code"], f"{what}: {answer['error_message'] or ''}")
+        response = (await cluster.any_node(apis.DESCRIBE_QUOTAS, {"components": [], "strict": False}, deadline)).body
+        if response["error_code"]:
+            raise from_kafka(response["error_code"], f"{what}: {response['error_message'] or ''}")
         return [
             Quota(
                 {part["entity_type"]: part["entity_name"] for part in row["entity"]},
                 {value["key"]: value["value"] for value in row["values"]},
             )
-            for row in answer["entries"] or ()
+            for row in response["entries"] or ()
         ]
 
     return await cluster.retried(what, ask, deadline)
@@ -551,12 +551,12 @@ class UserCalls:
         """Every user, sorted."""
 
         async def ask() -> list[User]:
-            answer = (await self._cluster.any_node(apis.DESCRIBE_USERS, {"users": None}, deadline)).body
-            if answer["error_code"]:
-                raise from_kafka(answer["error_code"], answer["error_message"] or "the users")
+            response = (await self._cluster.any_node(apis.DESCRIBE_USERS, {"users": None}, deadline)).body
+            if response["error_code"]:
+                raise from_kafka(response["error_code"], response["error_message"] or "the users")
             return [
                 User(row["user"], tuple(NUMBERS[info["mechanism"]] for info in row["credential_infos"]))
-                for row in answer["results"]
+                for row in response["results"]
             ]
 
         found: list[User] = await self._cluster.retried("the list of users", ask, deadline)

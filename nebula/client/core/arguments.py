@@ -89,9 +89,9 @@ def instead(name: str, names: Iterable[str], others: Mapping[str, str] | None = 
     span = TIMES.get(word, word.removesuffix("_ms"))
     called = RENAMED.get(word, span)
     if called in known or called in others:
-        said = f"it is called {called}" if called != name else ""
-        said += ", and is in seconds" if word.endswith("_ms") and called == span else ""
-        return "; ".join(filter(None, (said, "" if called in known else others[called])))
+        text = f"it is called {called}" if called != name else ""
+        text += ", and is in seconds" if word.endswith("_ms") and called == span else ""
+        return "; ".join(filter(None, (text, "" if called in known else others[called])))
     near = difflib.get_close_matches(word, [*known, *others], 1)
     return f"did you mean {near[0]!r}?" if near else f"known are {', '.join(known)}"
 

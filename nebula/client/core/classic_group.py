@@ -208,21 +208,21 @@ class GroupMembership:
             "protocol_type": KIND,
             "protocols": protocols,
         }
-        answer = await self._call(JOIN_GROUP, body, settings.rebalance_timeout + SPARE, raises=False)
-        code = answer["error_code"]
+        response = await self._call(JOIN_GROUP, body, settings.rebalance_timeout + SPARE, raises=False)
+        code = response["error_code"]
         if code == errors.MEMBER_ID_REQUIRED:  # the broker wants a second JoinGroup with this id (KIP-394)
-            self.member = answer["member_id"]
-            answer = await self._call(
+            self.member = response["member_id"]
+            response = await self._call(
                 JOIN_GROUP, {**body, "member_id": self.member}, settings.rebalance_timeout + SPARE
             )
         elif code:
             self._coordinator.refused(code)
-        self.member, self.generation = answer["member_id"], answer["generation_id"]
-        assignor = answer["protocol_name"] or ""
+        self.member, self.generation = response["member_id"], response["generation_id"]
+        assignor = response["protocol_name"] or ""
         counts: dict[str, int] | None = None
         parts: Mapping[str, AssignedPartitions] = {}
-        if answer["leader"] == self.member:
-            counts, parts = await self._hand_out(answer["members"], assignor)
+        if response["leader"] == self.member:
+            counts, parts = await self._hand_out(response["members"], assignor)
         return await self._sync(assignor, counts, parts)
 
     async def _sync(
@@ -230,8 +230,8 @@ class GroupMembership:
     ) -> GroupAssignment:
         rows = [{"member_id": name, "assignment": encode_assignment(places)} for name, places in parts.items()]
         body = {**self._identity(), "protocol_type": KIND, "protocol_name": assignor, "assignments": rows}
-        answer = await self._call(SYNC_GROUP, body, self._cluster.settings.rebalance_timeout + SPARE)
-        return GroupAssignment(self.generation, assignor, decode_assignment(answer["assignment"]), counts)
+        response = await self._call(SYNC_GROUP, body, self._cluster.settings.rebalance_timeout + SPARE)
+        return GroupAssignment(self.generation, assignor, decode_assignment(response["assignment"]), counts)
 
     async def _hand_out(
         self, members: Sequence[Mapping[str, Any]], assignor: str

@@ -204,11 +204,11 @@ class Cluster:
                 break
             try:
                 timeout = self.timeout(deadline)
-                answer = await self.connection(address).call(api_key, body, timeout, highest)
-                if api_key in CONTROLLED and _not_controller(answer.body):
+                response = await self.connection(address).call(api_key, body, timeout, highest)
+                if api_key in CONTROLLED and _not_controller(response.body):
                     moved, causes[address] = True, ControllerUnavailable(f"{address} is not the controller")
-                elif useful(answer.body):
-                    return answer
+                elif useful(response.body):
+                    return response
                 else:
                     causes[address] = await self._unready(address, timeout)
             except ClientError as failed:
@@ -223,10 +223,10 @@ class Cluster:
     async def _unready(self, address: Address, timeout: float) -> ClientError:
         """Why a node knows of no cluster, as it says itself: perhaps it waits for others before its first start."""
         body = {"include_cluster_authorized_operations": False, "endpoint_type": 1, "include_fenced_brokers": False}
-        said = None
+        text = None
         with suppress(ClientError):
-            said = (await self.connection(address).call(DESCRIBE_CLUSTER, body, timeout)).body.get("error_message")
-        return ControllerUnavailable(said or f"{address} has not caught up with its cluster yet")
+            text = (await self.connection(address).call(DESCRIBE_CLUSTER, body, timeout)).body.get("error_message")
+        return ControllerUnavailable(text or f"{address} has not caught up with its cluster yet")
 
     def unreachable_error(self, causes: dict[Address, ClientError]) -> ClientError:
         """The error if no node gave a useful answer: their common error, or one that lists them."""
@@ -287,10 +287,10 @@ class Cluster:
     async def _refresh(self, names: tuple[str, ...] | None, create: bool) -> None:
         wanted = None if names is None else [{"name": name} for name in names]
         body = {"topics": wanted, "allow_auto_topic_creation": create}
-        answer = await self.any_node(METADATA, body, self.loop.now + self.settings.request_timeout, useful=has_nodes)
-        self.metadata.take(answer.body)
+        response = await self.any_node(METADATA, body, self.loop.now + self.settings.request_timeout, useful=has_nodes)
+        self.metadata.take(response.body)
         if names is None:
-            listed = {row["name"] for row in answer.body["topics"]}
+            listed = {row["name"] for row in response.body["topics"]}
             for name in [name for name in self.metadata.topics if name not in listed]:
                 del self.metadata.topics[name]
         else:

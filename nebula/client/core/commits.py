@@ -45,12 +45,12 @@ class Coordinator:
         """A connection to the coordinator for one purpose. :raises NotCoordinator: the group has no coordinator right now."""
         if self._address is None:
             body = {"key": self.group, "key_type": self.kind[0]}
-            answer = (await self.cluster.any_node(apis.FIND_COORDINATOR, body, deadline)).body
-            if answer["error_code"]:
+            response = (await self.cluster.any_node(apis.FIND_COORDINATOR, body, deadline)).body
+            if response["error_code"]:
                 what = f"finding the coordinator of {self.kind[1]} {self.group!r}"
-                what += f": {answer['error_message']}" if answer.get("error_message") else ""
-                raise self.cluster.refusal(answer["error_code"], what, *self.kind[2:], self.group)
-            self._address = Address(answer["host"], answer["port"])
+                what += f": {response['error_message']}" if response.get("error_message") else ""
+                raise self.cluster.refusal(response["error_code"], what, *self.kind[2:], self.group)
+            self._address = Address(response["host"], response["port"])
         return self.cluster.connection(self._address, self._purpose(purpose), member=purpose == "group")
 
     def _purpose(self, purpose: str) -> str:
@@ -66,10 +66,10 @@ class Coordinator:
         """
         try:
             connection = await self.connection(purpose, self.cluster.loop.now + timeout)
-            answer = (await connection.call(api_key, body, timeout)).body
-            if answer.get("error_code"):
-                self.refused(answer["error_code"])
-            return answer
+            response = (await connection.call(api_key, body, timeout)).body
+            if response.get("error_code"):
+                self.refused(response["error_code"])
+            return response
         except ClientError as failed:
             if failed.kafka_code is None and failed.retriable:
                 self.forget()
@@ -107,9 +107,9 @@ async def fetch_committed(
     body = {"group_id": coordinator.group, "topics": rows, "require_stable": stable}
 
     async def ask() -> dict[TopicPartition, CommittedOffset]:
-        answer = await coordinator.call("commit", apis.OFFSET_FETCH, body, coordinator.cluster.timeout(deadline))
+        response = await coordinator.call("commit", apis.OFFSET_FETCH, body, coordinator.cluster.timeout(deadline))
         found = {}
-        for topic in answer["topics"]:
+        for topic in response["topics"]:
             for row in topic["partitions"]:
                 place = TopicPartition(topic["name"], row["partition_index"])
                 if row["error_code"]:
@@ -146,8 +146,8 @@ async def commit(
         "topics": apis.by_topic(rows),
     }
     api_key = apis.OFFSET_COMMIT if producer is None else apis.TXN_OFFSET_COMMIT
-    answer = await coordinator.call("commit", api_key, body, coordinator.cluster.timeout(deadline))
-    for topic in answer["topics"]:
+    response = await coordinator.call("commit", api_key, body, coordinator.cluster.timeout(deadline))
+    for topic in response["topics"]:
         for row in topic["partitions"]:
             if row["error_code"]:
                 coordinator.refused(row["error_code"], f", {topic['name']}-{row['partition_index']}")

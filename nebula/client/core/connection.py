@@ -381,12 +381,12 @@ async def authenticate(settings: Settings, secure: bool, ask: SaslCall) -> float
         raise from_kafka(chosen["error_code"], f"the broker does not take {mechanism}; it takes {there}")
     token, seconds = next(tokens), 0.0
     while True:
-        answer = await ask(SASL_AUTHENTICATE, {"auth_bytes": token})
-        if answer["error_code"]:
-            raise from_kafka(answer["error_code"], answer["error_message"] or "")
-        seconds = answer.get("session_lifetime_ms", 0) / 1000
+        response = await ask(SASL_AUTHENTICATE, {"auth_bytes": token})
+        if response["error_code"]:
+            raise from_kafka(response["error_code"], response["error_message"] or "")
+        seconds = response.get("session_lifetime_ms", 0) / 1000
         try:
-            token = tokens.send(bytes(answer["auth_bytes"]))
+            token = tokens.send(bytes(response["auth_bytes"]))
         except StopIteration:
             return seconds
 

@@ -122,8 +122,8 @@ class Consumer:
 
     # Records.
 
-    def poll(self, most: int = DEFAULT_MAX_RECORDS, mark: bool = True) -> list[Message]:
-        """Return the fetched records, at most `most`. With `mark`, the records returned before now count as processed.
+    def poll(self, max_records: int = DEFAULT_MAX_RECORDS, mark: bool = True) -> list[Message]:
+        """Return the fetched records, at most `max_records`. With `mark`, the records returned before now count as processed.
 
         :raises OffsetOutOfRange: a partition does not hold the next offset. :raises ClientError: another error stops the consumer.
         """
@@ -137,8 +137,8 @@ class Consumer:
         records: list[Message] = []
         for step in range(len(positions)):
             each = positions[(self._turn + step) % len(positions)]
-            if each.has_records and len(records) < most:
-                self._take(each, records, most, mark)
+            if each.has_records and len(records) < max_records:
+                self._take(each, records, max_records, mark)
             each.settle()
         self._turn += 1
         self._fetcher.pump_soon()
@@ -155,9 +155,9 @@ class Consumer:
             self._fetcher.pump_soon()
         return error
 
-    def _take(self, each: ReadPosition, records: list[Message], most: int, mark: bool) -> None:
+    def _take(self, each: ReadPosition, records: list[Message], max_records: int, mark: bool) -> None:
         try:
-            records += each.take(most - len(records), mark)
+            records += each.take(max_records - len(records), mark)
         except CorruptRecords as corrupt:
             each.error = corrupt
 
@@ -180,11 +180,11 @@ class Consumer:
             promise.canceller = lambda: self._waiting.remove(promise) if promise in self._waiting else None
         return promise
 
-    async def records(self, most: int, timeout: float | None, mark: bool = True) -> list[Message]:
+    async def records(self, max_records: int, timeout: float | None, mark: bool = True) -> list[Message]:
         """Wait for records and return them. Returns none after `timeout` seconds (None: wait forever), and at the end, if there is one."""
         deadline = None if timeout is None else self._loop.now + timeout
         while True:
-            found = self.poll(most, mark)
+            found = self.poll(max_records, mark)
             if found or self.at_end:
                 return found
             waiting = self.wait()
@@ -372,12 +372,12 @@ class Fetcher:
             connection = self._cluster.node(node, purpose)
             if connection.muted_until > self._loop.now:
                 await self._loop.sleep(connection.muted_until - self._loop.now)
-            answer = await self._ask(connection, positions)
+            response = await self._ask(connection, positions)
         except ClientError as failed:
             for each in positions:
                 self._passed(each, failed)
         else:
-            self._take(answer, dict(zip(positions, tokens, strict=True)))
+            self._take(response, dict(zip(positions, tokens, strict=True)))
         finally:
             self._busy.discard((node, purpose))
             for each in positions:
@@ -392,14 +392,14 @@ class Fetcher:
 
     # Handling responses.
 
-    def _take(self, answer: NodeResponse, tokens: dict[ReadPosition, int]) -> None:
+    def _take(self, response: NodeResponse, tokens: dict[ReadPosition, int]) -> None:
         by_place = {each.place: each for each in tokens}
-        if answer.body.get("error_code"):
-            error = from_kafka(answer.body["error_code"], "fetching")
+        if response.body.get("error_code"):
+            error = from_kafka(response.body["error_code"], "fetching")
             for each in tokens:
                 self._passed(each, error)
             return
-        for topic in answer.body["responses"]:
+        for topic in response.body["responses"]:
             for row in topic["partitions"]:
                 found = by_place.get(TopicPartition(topic["topic"], row["partition_index"]))
                 if found is not None and found.token == tokens[found]:

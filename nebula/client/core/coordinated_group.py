@@ -108,12 +108,12 @@ class CoordinatedMembership:
             "topic_partitions": [] if joins else None if owned is None else _by_topic(owned),
             "from_start": self.from_start,
         }
-        answer = await self._call(body, self._cluster.settings.request_timeout)
-        self.generation, self.interval = answer["member_epoch"], answer["heartbeat_interval_ms"] / 1000
-        self.member, self._whole = answer["member_id"] or self.member, False
-        if answer["assignment"] is None:
+        response = await self._call(body, self._cluster.settings.request_timeout)
+        self.generation, self.interval = response["member_epoch"], response["heartbeat_interval_ms"] / 1000
+        self.member, self._whole = response["member_id"] or self.member, False
+        if response["assignment"] is None:
             return None
-        rows = answer["assignment"]["topic_partitions"]
+        rows = response["assignment"]["topic_partitions"]
         return frozenset(
             IdentifiedPartition(bytes(row["topic_id"]), number) for row in rows for number in row["partitions"]
         )
@@ -137,10 +137,10 @@ class CoordinatedMembership:
         coordinator = self.coordinator
         try:
             connection = await coordinator.connection("group", self._cluster.loop.now + timeout)
-            version, answer = await connection.call(self._heartbeat, body, timeout)
-            if answer["error_code"]:
-                said = answer["error_message"]
-                coordinator.refused(answer["error_code"], f": {said}" if said else "")
+            version, response = await connection.call(self._heartbeat, body, timeout)
+            if response["error_code"]:
+                text = response["error_message"]
+                coordinator.refused(response["error_code"], f": {text}" if text else "")
         except UnsupportedByBroker as old:
             raise UnsupportedByBroker(f"{OLD_BROKER}; {old.text}", kafka_code=old.kafka_code) from old
         except ClientError as failed:
@@ -149,7 +149,7 @@ class CoordinatedMembership:
             raise
         if self.pattern and version < WITH_PATTERNS:
             raise UnsupportedByBroker(f"{connection.address} knows no subscriptions by a regular expression")
-        return answer
+        return response
 
 
 def is_pattern(topic: str) -> bool:
@@ -176,10 +176,10 @@ async def names_of(cluster: Cluster, ids: set[bytes]) -> dict[bytes, str]:
         body = {
             "topics": [{"topic_id": each, "name": None} for each in sorted(ids)], "allow_auto_topic_creation": False,
         }  # fmt: skip
-        answer = (await cluster.any_node(METADATA, body, cluster.loop.now + cluster.settings.request_timeout)).body
-        if answer.get("error_code"):
-            raise from_kafka(answer["error_code"], "asking for the names of topics")
-        cluster.metadata.take(answer)
+        response = (await cluster.any_node(METADATA, body, cluster.loop.now + cluster.settings.request_timeout)).body
+        if response.get("error_code"):
+            raise from_kafka(response["error_code"], "asking for the names of topics")
+        cluster.metadata.take(response)
     return known()
 
 

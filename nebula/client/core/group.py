@@ -201,13 +201,13 @@ class GroupConsumer(Consumer):
         stays = self._polls or self.membership.instance is not None or any(p.paused for p in self.positions.values())
         return not stays and (self._auto_commit or not self._todo(done=False))
 
-    async def records(self, most: int, timeout: float | None, mark: bool = True) -> list[Message]:
+    async def records(self, max_records: int, timeout: float | None, mark: bool = True) -> list[Message]:
         """As in `Consumer`. A loop with a short timeout must not end while the member comes back to its group."""
         self.loop_over, self.polled_at = False, self._loop.now
         rested, self._rested, until = self._rested, False, self._loop.now + RETURN_S
         while rested and not mark and not self.positions and self.closed is None and self._loop.now < until:
             await self._loop.sleep(DROP_S)
-        return await super().records(most, timeout, mark)
+        return await super().records(max_records, timeout, mark)
 
     # Rebalances.
 

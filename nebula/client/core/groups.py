@@ -100,9 +100,9 @@ class GroupCalls:
         for node, address in cluster.metadata.nodes.items():
             try:
                 body: dict[str, list[str]] = {"states_filter": [], "types_filter": []}
-                answer = (await cluster.node(node).call(apis.LIST_GROUPS, body, cluster.timeout(deadline))).body
-                if answer["error_code"]:
-                    raise from_kafka(answer["error_code"], f"listing groups of node {node}")
+                response = (await cluster.node(node).call(apis.LIST_GROUPS, body, cluster.timeout(deadline))).body
+                if response["error_code"]:
+                    raise from_kafka(response["error_code"], f"listing groups of node {node}")
                 rows |= {
                     GroupRow(
                         row["group_id"],
@@ -110,7 +110,7 @@ class GroupCalls:
                         row["protocol_type"],
                         row.get("group_type", "").lower(),
                     )
-                    for row in answer["groups"]
+                    for row in response["groups"]
                 }
             except ClientError as failed:
                 failures[address] = failed
@@ -215,10 +215,10 @@ class GroupCalls:
     async def share_offsets(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, int]]:
         """Where a share group is in each partition, and how many records it has not settled there."""
         body = {"groups": [{"group_id": name, "topics": None}]}
-        answer = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, "groups", deadline)
+        response = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, "groups", deadline)
         return {
             TopicPartition(topic["topic_name"], row["partition_index"]): (row["start_offset"], row.get("lag", -1))
-            for topic in answer["topics"]
+            for topic in response["topics"]
             for row in topic["partitions"]
             if row["start_offset"] >= 0
         }
@@ -294,8 +294,10 @@ class GroupCalls:
         if await self._is_shared(name, deadline):
             starts = ((at, {"partition_index": at.partition, "start_offset": offset}) for at, offset in offsets.items())
             rows = apis.by_topic(starts, "topic_name")
-            answer = await self._ask(name, apis.ALTER_SHARE_OFFSETS, {"group_id": name, "topics": rows}, None, deadline)
-            for row in (row for topic in answer["responses"] for row in topic["partitions"] if row["error_code"]):
+            response = await self._ask(
+                name, apis.ALTER_SHARE_OFFSETS, {"group_id": name, "topics": rows}, None, deadline
+            )
+            for row in (row for topic in response["responses"] for row in topic["partitions"] if row["error_code"]):
                 raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'refused'}")
             return
         coordinator = NonMemberCoordinator(self._cluster, name)
@@ -323,8 +325,8 @@ class GroupCalls:
     async def delete_offsets(self, name: str, places: Sequence[TopicPartition], deadline: float) -> None:
         """Delete committed offsets. :raises GroupNotEmpty: the group's members read the topic."""
         rows = apis.by_topic((place, {"partition_index": place.partition}) for place in places)
-        answer = await self._ask(name, apis.OFFSET_DELETE, {"group_id": name, "topics": rows}, None, deadline)
-        for topic in answer["topics"]:
+        response = await self._ask(name, apis.OFFSET_DELETE, {"group_id": name, "topics": rows}, None, deadline)
+        for topic in response["topics"]:
             for row in topic["partitions"]:
                 if row["error_code"]:
                     raise from_kafka(row["error_code"], f"group {name!r}, {topic['name']}-{row['partition_index']}")
@@ -345,8 +347,8 @@ class GroupCalls:
 
         async def ask() -> dict[str, Any]:
             try:
-                answer = await coordinator.call("main", api_key, body, self._cluster.timeout(deadline))
-                row: dict[str, Any] = answer[rows][0] if rows is not None else answer
+                response = await coordinator.call("main", api_key, body, self._cluster.timeout(deadline))
+                row: dict[str, Any] = response[rows][0] if rows is not None else response
                 if row["error_code"]:
                     coordinator.refused(row["error_code"])
                 return row

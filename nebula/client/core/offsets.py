@@ -118,11 +118,11 @@ class ClusterLookup:
             await running
 
 
-def fetch_body(wanted: Mapping[TopicPartition, int], part: int, most: int, isolation: int = 0) -> dict[str, Any]:
-    """A fetch that does not wait, for `part` bytes from each of these offsets, and `most` in all."""
+def fetch_body(wanted: Mapping[TopicPartition, int], part: int, max_bytes: int, isolation: int = 0) -> dict[str, Any]:
+    """A fetch that does not wait, for `part` bytes from each of these offsets, and `max_bytes` in all."""
     rows = ((at, {"partition": at.partition, "fetch_offset": wanted[at], "partition_max_bytes": part}) for at in wanted)
     return {
-        "max_wait_ms": 0, "min_bytes": 1, "max_bytes": most, "isolation_level": isolation, "session_epoch": -1, "rack_id": "",
+        "max_wait_ms": 0, "min_bytes": 1, "max_bytes": max_bytes, "isolation_level": isolation, "session_epoch": -1, "rack_id": "",
         "topics": by_topic(rows, "topic"), "forgotten_topics_data": [],
     }  # fmt: skip
 
@@ -157,7 +157,7 @@ async def _ask(
     rows = ((place, {"partition_index": place.partition, "timestamp": when}) for place, when in wanted.items())
     body = {"replica_id": -1, "isolation_level": isolation, "topics": by_topic(rows)}
     try:
-        answer: dict[str, Any] = (await cluster.node(leader).call(LIST_OFFSETS, body, cluster.timeout(deadline))).body
+        response: dict[str, Any] = (await cluster.node(leader).call(LIST_OFFSETS, body, cluster.timeout(deadline))).body
     except ClientError as failed:
         for place in wanted:
             cluster.metadata.lost(place)
@@ -165,7 +165,7 @@ async def _ask(
             raise
         return failed
     passing: ClientError | None = None
-    for topic in answer["topics"]:
+    for topic in response["topics"]:
         for row in topic["partitions"]:
             place = TopicPartition(topic["name"], row["partition_index"])
             if not row["error_code"]:
@@ -204,12 +204,12 @@ async def timestamps(
         budget = BUDGET
         while left and budget > 0 and cluster.loop.now < deadline:
             try:
-                answer = (
+                response = (
                     await cluster.node(leader).call(FETCH, fetch_body(left, PART, ANSWER), cluster.timeout(deadline))
                 ).body
             except ClientError:
                 break
-            times, size = _times(answer, left)
+            times, size = _times(response, left)
             if not times:
                 break
             found.update((place, when) for place, when in times.items() if when >= 0)
@@ -218,10 +218,10 @@ async def timestamps(
     return found
 
 
-def _times(answer: dict[str, Any], wanted: Mapping[TopicPartition, int]) -> tuple[dict[TopicPartition, int], int]:
+def _times(response: dict[str, Any], wanted: Mapping[TopicPartition, int]) -> tuple[dict[TopicPartition, int], int]:
     """The timestamps in a response (-1 for errors), and its size. Partitions that did not fit into it are omitted."""
     times, size = {}, 0
-    for topic in answer["responses"]:
+    for topic in response["responses"]:
         for row in topic["partitions"]:
             place, data = TopicPartition(topic["topic"], row["partition_index"]), row["records"] or memoryview(b"")
             size += len(data)
@@ -268,8 +268,8 @@ async def fetch_batches(cluster: Cluster, place: TopicPartition, offset: Offset,
 
 async def _fetched(cluster: Cluster, place: TopicPartition, body: dict[str, Any], deadline: float) -> Fetched:
     async def ask(connection: Connection) -> Fetched:
-        answer = (await connection.call(FETCH, body, cluster.settings.request_timeout)).body
-        for topic in answer["responses"]:
+        response = (await connection.call(FETCH, body, cluster.settings.request_timeout)).body
+        for topic in response["responses"]:
             row = topic["partitions"][0]
             if row["error_code"]:
                 raise cluster.refusal(row["error_code"], f"reading {place}", "READ", "TOPIC", place.topic)

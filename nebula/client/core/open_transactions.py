@@ -107,10 +107,10 @@ async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadlin
         while groups:
             asked = groups.pop()
             rows = apis.numbers_by_topic(asked, "partition_indexes")
-            answer = await cluster.node(leader).call(
+            response = await cluster.node(leader).call(
                 apis.DESCRIBE_PRODUCERS, {"topics": rows}, cluster.timeout(deadline)
             )
-            for topic in answer.body["topics"]:
+            for topic in response.body["topics"]:
                 for row in topic["partitions"]:
                     place = TopicPartition(topic["name"], row["partition_index"])
                     if row["error_code"] == errors.INVALID_REQUEST and len(asked) > 1:
@@ -186,8 +186,8 @@ async def abort_transaction(cluster: Cluster, given: OpenTransaction, deadline: 
         }  # fmt: skip
 
         async def end(connection: Any, place: TopicPartition = place, marker: dict[str, Any] = marker) -> None:
-            answer = await connection.call(apis.WRITE_TXN_MARKERS, {"markers": [marker]}, cluster.timeout(deadline))
-            code = answer.body["markers"][0]["topics"][0]["partitions"][0]["error_code"]
+            response = await connection.call(apis.WRITE_TXN_MARKERS, {"markers": [marker]}, cluster.timeout(deadline))
+            code = response.body["markers"][0]["topics"][0]["partitions"][0]["error_code"]
             if code:
                 raise cluster.refusal(code, f"ending a transaction in {place}", "ALTER", "CLUSTER", "kafka-cluster")
 

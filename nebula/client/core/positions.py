@@ -125,14 +125,14 @@ class ReadPosition:
     def has_records(self) -> bool:
         return not self.paused and (bool(self._chunks) or self._at < len(self._records))
 
-    def take(self, most: int, mark: bool) -> list[Message]:
-        """Return up to `most` records; they are decoded one response at a time. `mark` counts them as delivered to the program.
+    def take(self, max_records: int, mark: bool) -> list[Message]:
+        """Return up to `max_records` records; they are decoded one response at a time. `mark` counts them as delivered to the program.
 
         :raises CorruptRecords: the fetched batches are corrupt.
         """
         while self._at >= len(self._records) and self._chunks:
             self._decode(self._chunks.popleft())
-        taken = self._records[self._at : self._at + most]
+        taken = self._records[self._at : self._at + max_records]
         self._at += len(taken)
         if taken:
             self.taken = taken[-1].offset + 1

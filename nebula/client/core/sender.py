@@ -425,10 +425,10 @@ class ProducerIdentity:
 
         async def once() -> None:
             deadline = cluster.loop.now + settings.request_timeout
-            answer = (await cluster.any_node(INIT_PRODUCER_ID, NOT_TRANSACTIONAL, deadline)).body
-            if answer["error_code"]:
-                raise from_kafka(answer["error_code"], "asking for a producer id")
-            self.given = answer["producer_id"], answer["producer_epoch"]
+            response = (await cluster.any_node(INIT_PRODUCER_ID, NOT_TRANSACTIONAL, deadline)).body
+            if response["error_code"]:
+                raise from_kafka(response["error_code"], "asking for a producer id")
+            self.given = response["producer_id"], response["producer_epoch"]
 
         try:
             await cluster.retried("asking for a producer id", once, cluster.loop.now + settings.delivery_timeout)

@@ -77,14 +77,14 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
                     "With offset='latest', a new group skips them"
                 )
 
-    def poll(self, most: int = DEFAULT_MAX_RECORDS, mark: bool = True) -> list[Message]:
-        """As in `Consumer`. Unless `most` is given, there are as many records as the program can do in about a second."""
-        self._shares.most = min(most, MAX_RECORDS_AT_ONCE)
+    def poll(self, max_records: int = DEFAULT_MAX_RECORDS, mark: bool = True) -> list[Message]:
+        """As in `Consumer`. Unless `max_records` is given, there are as many records as the program can do in about a second."""
+        self._shares.max_records = min(max_records, MAX_RECORDS_AT_ONCE)
         self._shares.lost = False
         for each in self._shares.positions.values():
             if each.taken == each.handed:  # whoever asks for more has processed what came, also before the loop began
                 each.done = each.handed
-        return super().poll(most, mark)
+        return super().poll(max_records, mark)
 
     def wait(self) -> Promise[None]:
         """As in `Consumer`. Processed records are acknowledged with the next fetch."""
@@ -93,7 +93,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
     def _loop_stays_over(self) -> None:
         super()._loop_stays_over()
         if self._may_rest():
-            self._shares.most = 0  # a record that it took now would wait for the next loop
+            self._shares.max_records = 0  # a record that it took now would wait for the next loop
             self._loop.at(self._loop.now + REST_S, self._beat_soon)
 
     def _lose(self) -> None:

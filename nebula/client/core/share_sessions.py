@@ -148,7 +148,7 @@ class ShareFetcher:
         self.positions: dict[TopicPartition, SharePosition] = {}
         self.lost = False
         """Others may have records that the program has got since it last asked for some."""
-        self.most = MAX_RECORDS_AT_ONCE
+        self.max_records = MAX_RECORDS_AT_ONCE
         """Records that the program wants at most."""
         self.delay_max_ms = 0
         """The longest delay with which the brokers take a record back; 0 if they know no delays."""
@@ -177,7 +177,7 @@ class ShareFetcher:
         if (
             self.closed
             or self._cluster.closed
-            or not self.most
+            or not self.max_records
             or not all(each.finished for each in self.positions.values())
         ):
             return
@@ -196,7 +196,7 @@ class ShareFetcher:
             if any(session.fetching for session in self._sessions.values()):
                 return
             by_leader = {alone[0]: by_leader[alone[0]]}
-        records = max(1, min(self.most, int(self._pace)) // max(1, len(by_leader)))
+        records = max(1, min(self.max_records, int(self._pace)) // max(1, len(by_leader)))
         for leader, positions in by_leader.items():
             session = self._sessions.setdefault(leader, LeaderSession())
             if not session.fetching:
@@ -224,11 +224,11 @@ class ShareFetcher:
             if alone:  # what is done must not count as failed, if the next record is deadly
                 await self.answer(but=leader)
             here = {each.identity: each for each in positions}
-            answers = {each.identity: _batches(each.processed(), ACCEPT) for each in positions if session.epoch}
+            accepted = {each.identity: _batches(each.processed(), ACCEPT) for each in positions if session.epoch}
             acknowledgements = {
-                identity: answers.get(identity, [])
+                identity: accepted.get(identity, [])
                 for identity in here
-                if identity not in session.known or answers.get(identity)
+                if identity not in session.known or accepted.get(identity)
             }
             body = {
                 "max_wait_ms": 0 if alone else int(settings.fetch_max_wait * 1000), "min_bytes": 1,
@@ -236,11 +236,11 @@ class ShareFetcher:
                 "max_records": records, "batch_size": records, "share_acquire_mode": STRICT, "is_renew_ack": False,
                 "topics": _rows(acknowledgements), "forgotten_topics_data": _forgotten(session.known - here.keys()),
             }  # fmt: skip
-            answer = await self._ask(leader, session, SHARE_FETCH, body, settings.fetch_max_wait)
-            session.known, session.last_try = set(here), answer.get("last_try", False)
-            self.delay_max_ms = answer.get("delay_max_ms", 0)
-            self._lock_s = answer["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
-            for topic in answer["responses"]:
+            response = await self._ask(leader, session, SHARE_FETCH, body, settings.fetch_max_wait)
+            session.known, session.last_try = set(here), response.get("last_try", False)
+            self.delay_max_ms = response.get("delay_max_ms", 0)
+            self._lock_s = response["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
+            for topic in response["responses"]:
                 for row in topic["partitions"]:
                     each = here.get(IdentifiedPartition(bytes(topic["topic_id"]), row["partition_index"]))
                     if each is not None and each is self.positions.get(each.place):
@@ -286,11 +286,13 @@ class ShareFetcher:
         try:
             connection = self._cluster.node(leader, self._purpose)
             timeout = self._cluster.settings.request_timeout + wait_s
-            answer = (await connection.call(key, {**who, **body}, timeout)).body
-            if answer["error_code"]:
-                raise from_kafka(answer["error_code"], f"group {self._group!r}: {answer['error_message'] or 'refused'}")
+            response = (await connection.call(key, {**who, **body}, timeout)).body
+            if response["error_code"]:
+                raise from_kafka(
+                    response["error_code"], f"group {self._group!r}: {response['error_message'] or 'refused'}"
+                )
             session.epoch += 1
-            return answer
+            return response
         except ClientError:
             session.reset()
             if connection is not None:
@@ -341,12 +343,12 @@ class ShareFetcher:
         renew: bool,
     ) -> list[ClientError]:
         try:
-            answer = await self._ask(
+            response = await self._ask(
                 leader, session, SHARE_ACKNOWLEDGE, {"is_renew_ack": renew, "topics": _rows(acknowledgements)}, 0.0
             )
         except ClientError as failed:
             return [failed]
-        codes = {row["error_code"] for topic in answer["responses"] for row in topic["partitions"]}
+        codes = {row["error_code"] for topic in response["responses"] for row in topic["partitions"]}
         return [from_kafka(code, f"records of group {self._group!r}") for code in codes - {errors.NONE}]
 
     def _renew_soon(self) -> None:

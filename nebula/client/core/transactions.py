@@ -170,10 +170,10 @@ class ClientTransactions:
         async def once() -> None:
             if places is not self._places:
                 return
-            answer = await self._call(ADD_PARTITIONS_TO_TXN, body, deadline)
+            response = await self._call(ADD_PARTITIONS_TO_TXN, body, deadline)
             codes = {
                 row["partition_error_code"]
-                for topic in answer["results_by_topic_v3_and_below"]
+                for topic in response["results_by_topic_v3_and_below"]
                 for row in topic["results_by_partition"]
             }
             for code in codes - {errors.NONE, errors.OPERATION_NOT_ATTEMPTED}:
@@ -334,8 +334,10 @@ class ClientTransactions:
 
         async def once() -> None:
             timeout_ms = int(self._cluster.settings.transaction_timeout * 1000)
-            answer = await self._call(INIT_PRODUCER_ID, {**self._who(), "transaction_timeout_ms": timeout_ms}, deadline)
-            self._identity = answer["producer_id"], answer["producer_epoch"]
+            response = await self._call(
+                INIT_PRODUCER_ID, {**self._who(), "transaction_timeout_ms": timeout_ms}, deadline
+            )
+            self._identity = response["producer_id"], response["producer_epoch"]
 
         try:
             await self._cluster.retried(f"taking over the transactional id {self.name!r}", once, deadline)

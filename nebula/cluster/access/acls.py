@@ -203,7 +203,7 @@ def _describe_action(operation: Operation, resource: Resource, name: str, allow:
     return text.replace(" every ", " any ", 1) if name == EVERY and not allow else text
 
 
-def answered(who: str, operation: Operation, resource: Resource, name: str, decision: AccessDecision) -> str:
+def explain_decision(who: str, operation: Operation, resource: Resource, name: str, decision: AccessDecision) -> str:
     """Describe an access decision as a sentence without the final period."""
     if decision.rule is None and not decision.allowed:  # they may still do a part of it
         return f"{who} may not {_describe_action(operation, resource, name, True)}"

@@ -32,6 +32,6 @@ OnSaved = Callable[[GroupError | None], None]
 """Called when records are committed, or with the reason why they are not."""
 
 
-def answer_if_saved(reply: GroupReply[T], answer: T, member_id: str = "") -> OnSaved:
-    """Give `answer` only if the records that it relies on are committed."""
-    return lambda failed: reply(answer if failed is None else GroupError(failed.kafka_code, member_id=member_id))
+def answer_if_saved(reply: GroupReply[T], response: T, member_id: str = "") -> OnSaved:
+    """Give `response` only if the records that it relies on are committed."""
+    return lambda failed: reply(response if failed is None else GroupError(failed.kafka_code, member_id=member_id))

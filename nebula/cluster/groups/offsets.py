@@ -243,14 +243,14 @@ ROWS_AT_ONCE = 5_000
 """How many groups and offsets are read in one reactor turn. They take some 10 ms."""
 
 
-def group_chunks(groups: Iterable[OffsetsOwner], most: int = ROWS_AT_ONCE) -> Iterator[list[OffsetsOwner]]:
+def group_chunks(groups: Iterable[OffsetsOwner], limit: int = ROWS_AT_ONCE) -> Iterator[list[OffsetsOwner]]:
     """The groups in portions, each small enough for one reactor turn."""
     some: list[OffsetsOwner] = []
     size = 0
     for group in groups:
         some.append(group)
         size += 1 + len(group.offsets)
-        if size >= most:
+        if size >= limit:
             yield some
             some, size = [], 0
     if some:

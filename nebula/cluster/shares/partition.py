@@ -306,20 +306,20 @@ class SharePartition:
         return [OffsetRange(first, min(end, below)) for first, end in found if first < below]
 
     def acquire(
-        self, member: str, first: Offset, end: Offset, most: int, now: float, settings: ShareSettings
+        self, member: str, first: Offset, end: Offset, limit: int, now: float, settings: ShareSettings
     ) -> list[Acquired]:
-        """Give a member what is available between two offsets, `most` records at most."""
+        """Give a member what is available between two offsets, `limit` records at most."""
         self._extend(end)
         found: list[Acquired] = []
         for span in self._between(first, end):
-            if span.state is not RecordState.AVAILABLE or span.until or most <= 0:
+            if span.state is not RecordState.AVAILABLE or span.until or limit <= 0:
                 continue
             if span.deliveries >= settings.deliveries:
                 self._set(span, lambda part: _given_up(part, settings))
                 self.version += 1
                 continue
-            taken = span.part(span.first, span.first + most)
-            most -= taken.size
+            taken = span.part(span.first, span.first + limit)
+            limit -= taken.size
             self.outcomes[ShareOutcome.ACQUIRED] += taken.size
             found.append(Acquired(taken.first, taken.end, taken.deliveries + 1))
             until = now + settings.lock_s

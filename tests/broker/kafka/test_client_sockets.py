@@ -91,7 +91,7 @@ class SocketCase(SynchronousTestCase):
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
         self.leader = Leader(folder.name)
-        self.leader.server.connections.most_each = 1000
+        self.leader.server.connections.max_per_address = 1000
         self.reactor = TurnReactor()
         self.addCleanup(self.close)
         self.patch(native, "EXTENSION", compiled_extension())

@@ -163,7 +163,7 @@ class IdleTests(SynchronousTestCase):
 
     def test_no_more_than_there_are_descriptors_for(self) -> None:
         """If this failed, six hundred idle connections could end a node, or keep every other client out."""
-        self.server.connections.most, self.now = 3, 1.0
+        self.server.connections.maximum, self.now = 3, 1.0
         asked = [self.connect(VERSIONS) for _ in range(2)]
         silent = [self.connect() for _ in range(3)]
         self.assertEqual([each.disconnected for each in (*asked, *silent)], [False, False, True, True, False])
@@ -174,7 +174,7 @@ class IdleTests(SynchronousTestCase):
 
     def test_one_address(self) -> None:
         """If this failed, one machine could take all places, and clients on others would be refused."""
-        self.server.connections.most_each, self.now = 2, 1.0
+        self.server.connections.max_per_address, self.now = 2, 1.0
         ours = [self.connect(VERSIONS, "10.0.0.1") for _ in range(3)]
         others = [self.connect(VERSIONS, "10.0.0.2") for _ in range(2)]
         self.assertEqual([each.disconnected for each in (*ours, *others)], [False, False, True, False, False])
@@ -183,7 +183,7 @@ class IdleTests(SynchronousTestCase):
 
     def test_a_newcomer_among_many(self) -> None:
         """If this failed, a flood of silent connections would push out a client whose first request was not read yet."""
-        self.server.connections.most, self.now = 4, 1.0
+        self.server.connections.maximum, self.now = 4, 1.0
         newcomer = self.connect(b"", "10.0.0.1")
         flood = [self.connect(b"", f"10.0.0.{number % 2 + 2}") for number in range(40)]
         self.assertFalse(newcomer.disconnected)

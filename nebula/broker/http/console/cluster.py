@@ -160,15 +160,15 @@ class ClusterHandlers:
             found.append(lost_partition(health.place, rows, unregistered))
         return [each for each in found if each is not None]
 
-    def _with_upgrade(self, said: Verdict) -> Verdict:
+    def _with_upgrade(self, result: Verdict) -> Verdict:
         """Mention a rolling upgrade in the verdict on a healthy cluster. The status stays, for playbooks check it between nodes."""
         hellos = self._links.hellos()
         levels = {name: level_of(hellos[name]) for name in self._snapshot.state.nodes if name in hellos}
         levels[self._snapshot.me] = NEWEST
         older = sorted(name for name, level in levels.items() if level < max(levels.values()))
-        if not older or said["status"] != "ok":
-            return said
-        return _verdict("ok", f"{said['text']} {upgrade_in_progress(older)}", NEXT_UPGRADE_STEP)
+        if not older or result["status"] != "ok":
+            return result
+        return _verdict("ok", f"{result['text']} {upgrade_in_progress(older)}", NEXT_UPGRADE_STEP)
 
     def cluster(self) -> ClusterHealth:
         """The overview."""
@@ -176,11 +176,13 @@ class ClusterHandlers:
         totals = snapshot.totals
         states, problems = totals.states, self._problems()
         lost = self._lost()
-        said = verdict(seen, [*totals.dead.values()], [*totals.tight.values()], [*totals.few.values()], problems, lost)
+        result = verdict(
+            seen, [*totals.dead.values()], [*totals.tight.values()], [*totals.few.values()], problems, lost
+        )
         rate = snapshot.rate()
         acks = [news.histograms["ack"] for news in snapshot.news.values() if "ack" in news.histograms]
         return {
-            "verdict": self._with_upgrade(said),
+            "verdict": self._with_upgrade(result),
             "troubles": problems,
             "lost": lost,
             "nodes": [self._node(node) for node in seen],

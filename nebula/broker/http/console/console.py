@@ -274,7 +274,7 @@ class Console:
         if topic is None:
             with self._readers.without_suggestions(reader):
                 raise no_topic(name, self._snapshot)
-        wish = asked(query, len(topic.partitions), self._wall_ms())
+        search_request = asked(query, len(topic.partitions), self._wall_ms())
         if self._searches >= MAX_SEARCHES:
             raise BadRequest(f"{self._searches} searches go on already.", "Wait for one to end, or stop one.", 503)
 
@@ -284,7 +284,7 @@ class Console:
             leader = None if here else self._cluster.live_leader(topic.partitions[index].group)[0]
             return self._ask(leader or self._cluster.me.node, call, [name, index, *params])
 
-        return self._counted(Search(ask, self._turns, wish).lines())
+        return self._counted(Search(ask, self._turns, search_request).lines())
 
     async def _counted(self, lines: AsyncIterator[SearchLine]) -> AsyncIterator[SearchLine]:
         self._searches += 1
@@ -310,12 +310,12 @@ class Console:
             )
         await self._rounds.fresh()
         with self._readers.without_suggestions(reader):
-            answer = await self._actions.act(name, body, reader)
-        if answer["done"]:
+            response = await self._actions.act(name, body, reader)
+        if response["done"]:
             self._rounds.invalidate()
             who = "" if reader.principal == ANONYMOUS else f"{reader.principal.removeprefix('User:')}: "
-            self._tell(name, f"{who}{answer['text']}")
-        return answer
+            self._tell(name, f"{who}{response['text']}")
+        return response
 
     def stop(self) -> None:
         """Ask the other nodes no more."""
@@ -407,10 +407,12 @@ class PathHandlers:
 
     async def _topic(self, name: str, reader: Caller) -> TopicResponse:
         """A topic, with those of its groups that the reader may know of."""
-        answer = await self._topics.one(name)
-        answer["groups"] = [row for row in answer["groups"] if self._readers.sees(reader, Resource.GROUP, row["group"])]
-        answer["may_publish"] = self._permissions_of(reader)["writes"] and self._readers.writes(reader, name)
-        return answer
+        response = await self._topics.one(name)
+        response["groups"] = [
+            row for row in response["groups"] if self._readers.sees(reader, Resource.GROUP, row["group"])
+        ]
+        response["may_publish"] = self._permissions_of(reader)["writes"] and self._readers.writes(reader, name)
+        return response
 
     def _overview(self, reader: Caller) -> ClusterResponse:
         snapshot = self._snapshot
@@ -522,7 +524,7 @@ class LiveStream:
         self.ended = False
         self._known: dict[str, ResponseBody] = {}
 
-    def news(self, events: MergedEvents, answers: dict[tuple[str, str], ResponseBody]) -> None:
+    def news(self, events: MergedEvents, responses: dict[tuple[str, str], ResponseBody]) -> None:
         """Send the updates. Every watched response is sent each time, if only to confirm when it was still current."""
         for entry in events.after(self._place):
             if entry.event is None or not self._kinds or entry.event["kind"] in self._kinds:
@@ -530,17 +532,17 @@ class LiveStream:
                 self.tell(kind, entry.place, cast(Mapping[str, object], what))
         self._place = events.place
         for path in self.watched:
-            answer = answers[path, self.reader.principal]
-            if "error" in answer:
+            response = responses[path, self.reader.principal]
+            if "error" in response:
                 self._known.pop(path, None)
-                self._answered({"path": path, "error": answer["error"]})
+                self._answered({"path": path, "error": response["error"]})
                 continue
-            changes = patch(self._known.get(path, {}), answer)
-            self._known[path] = answer
+            changes = patch(self._known.get(path, {}), response)
+            self._known[path] = response
             self._answered({"path": path, "patch": changes})
 
-    def _answered(self, answer: WatchedResponse) -> None:
-        self.tell("answer", "", answer)
+    def _answered(self, response: WatchedResponse) -> None:
+        self.tell("answer", "", response)
 
 
 class LiveStreams:
@@ -581,9 +583,9 @@ class LiveStreams:
             for each in followers
             for path, what in each.watched.items()
         }
-        answers = {key: await self._one(*what) for key, what in wanted.items()}
+        responses = {key: await self._one(*what) for key, what in wanted.items()}
         for follower in followers:
-            follower.news(self._events, answers)
+            follower.news(self._events, responses)
 
     async def _one(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         try:

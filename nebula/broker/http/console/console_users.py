@@ -44,7 +44,7 @@ class NoConnection:
     def resume_requests(self, leave: object) -> None:
         """There is no other request."""
 
-    def answer_limit(self) -> int:
+    def max_response_bytes(self) -> int:
         """Enough for everything that is asked here."""
         return 1 << 20
 
@@ -94,11 +94,11 @@ class ConsoleUsers:
             failure.trap(CredentialsRejected)
             self._authenticator.failed(host, HTTP, cast(CredentialsRejected, failure.value))
 
-        kind, _, said = authorization.partition(" ")
+        kind, _, header = authorization.partition(" ")
         if kind.lower() == "bearer":
-            return maybeDeferred(self._authenticator.by_bearer, said.strip()).addCallbacks(proved, failed)
+            return maybeDeferred(self._authenticator.by_bearer, header.strip()).addCallbacks(proved, failed)
         try:
-            user, _, password = base64.b64decode(said, validate=True).decode().partition(":")
+            user, _, password = base64.b64decode(header, validate=True).decode().partition(":")
         except ValueError:
             user = password = ""
         if kind.lower() != "basic" or not user:

@@ -92,12 +92,12 @@ class EventArchive:
             if size > HALF:
                 os.replace(self._path, self._old)
 
-    def _read(self, most: int = 2 * HALF) -> bytes:
+    def _read(self, max_bytes: int = 2 * HALF) -> bytes:
         """The newest bytes of both files, at most so many."""
         data = b""
         for path in (self._path, self._old):
             with suppress(OSError), open(path, "rb") as file:
-                file.seek(max(0, file.seek(0, os.SEEK_END) - (most - len(data))))
+                file.seek(max(0, file.seek(0, os.SEEK_END) - (max_bytes - len(data))))
                 data = file.read() + data
         return data
 

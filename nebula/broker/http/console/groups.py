@@ -199,8 +199,8 @@ async def open_everywhere(
             return None
 
     names = sorted(snapshot.heard)
-    answers = await gatherResults([Deferred.fromCoroutine(one(name)) for name in names])
-    return {name: each for name, each in zip(names, answers, strict=True) if each is not None}
+    responses = await gatherResults([Deferred.fromCoroutine(one(name)) for name in names])
+    return {name: each for name, each in zip(names, responses, strict=True) if each is not None}
 
 
 async def transactions(

@@ -70,9 +70,9 @@ class InternalCalls:
             nonlocal doubt
             node = self._cluster.me.node if coordinator is None else await coordinator()
             before, doubt = doubt, not body.get("validate_only")
-            answer = await self._ask(node, "errand", params)
-            found = [answer]
-            for name in filter(None, rows.split(".")) if not answer.get("error_code") else ():
+            response = await self._ask(node, "errand", params)
+            found = [response]
+            for name in filter(None, rows.split(".")) if not response.get("error_code") else ():
                 found = [row for each in found for row in each[name]]
             codes = {row["error_code"] for row in found}
             doubt = before or (doubt and errors.REQUEST_TIMED_OUT in codes)
@@ -80,7 +80,7 @@ class InternalCalls:
                 if row["error_code"] in PASSING:
                     raise LeaderMoving(row.get("error_message") or BY_KAFKA[row["error_code"]].what)
             check(row for row in found if not (doubt and row["error_code"] == DONE_ALREADY.get(call)))
-            return answer
+            return response
 
         return await with_retries(self._reactor, attempt)
 

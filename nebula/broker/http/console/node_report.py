@@ -223,10 +223,10 @@ class VersionedRows(Generic[K, V]):
             self._gone.clear()
         return many
 
-    def since(self, serial: int, most: int) -> tuple[int, list[V], list[K]]:
+    def since(self, serial: int, limit: int) -> tuple[int, list[V], list[K]]:
         """The serial number to ask with next time, at most so many rows that changed after `serial`, and the keys that are gone."""
         new = list(takewhile(lambda each: each[0] > serial, reversed(self._rows.values())))
-        rows = new[: -most - 1 : -1]
+        rows = new[: -limit - 1 : -1]
         last = rows[-1][0] if len(rows) < len(new) else self.serial
         return last, [row for _, row in rows], [key for key, dropped in self._gone.items() if 0 < serial < dropped]
 

@@ -31,8 +31,8 @@ from nebula.cluster.access.acls import (
     Requester,
     Resource,
     Rule,
-    answered,
     describe_rule,
+    explain_decision,
 )
 from nebula.cluster.access.quotas import USER, Entity
 from nebula.errors.permissions import KINDS, user
@@ -186,7 +186,7 @@ class AclHandlers:
             why = f"{user(principal)} is a super user." if verdict.allowed else "No rule allows it."
         command = ["nebula", "acl", "check", user(principal), words(operation.name), words(resource.name)]
         return {
-            "allowed": verdict.allowed, "text": f"{answered(user(principal), operation, resource, about, verdict)}.", "why": why,
+            "allowed": verdict.allowed, "text": f"{explain_decision(user(principal), operation, resource, about, verdict)}.", "why": why,
             "rule": None if verdict.rule is None else row_of(verdict.rule),
             "command": shlex.join([*command, *([] if resource is Resource.CLUSTER else [about])]),
         }  # fmt: skip

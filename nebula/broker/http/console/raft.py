@@ -95,20 +95,20 @@ class RaftHandlers:
     def _replica(self, name: NodeName, row: ReplicaRow | None, match: int | None) -> ReplicaSeen:
         snapshot = self._snapshot
         heard = name in snapshot.heard
-        said = _report(row) if row else None
+        report = _report(row) if row else None
         return {
             "node": name, "heard": heard, "age_s": snapshot.age(name) if name in snapshot.news else None,
-            **(said if said and heard else UNKNOWN), "match": match if heard else None, "last": said if not heard else None,
+            **(report if report and heard else UNKNOWN), "match": match if heard else None, "last": report if not heard else None,
         }  # fmt: skip
 
     def _links(self) -> list[NodeLink]:
         """Each node's view of its link to each other node."""
         snapshot, rows = self._snapshot, list[NodeLink]()
         for name, news in snapshot.news.items():
-            said = news.now["links"] if name in snapshot.heard else {}
+            report = news.now["links"] if name in snapshot.heard else {}
             for other in snapshot.news:
                 if other != name:
-                    raft, gossip = said.get(other, (None, None))
+                    raft, gossip = report.get(other, (None, None))
                     rows.append(
                         {"from": name, "to": other, "raft": raft, "gossip": gossip, "age_s": snapshot.age(name)}
                     )

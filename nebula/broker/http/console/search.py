@@ -119,13 +119,13 @@ def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
 
 
 class Search:
-    def __init__(self, ask: AskPartition, turns: Turns, wish: SearchRequest) -> None:
+    def __init__(self, ask: AskPartition, turns: Turns, request: SearchRequest) -> None:
         self._ask = ask
         self._turns, self._clock = turns, turns.clock
-        self._wish = wish
-        self._wanted = wish.wanted
-        self._newest = wish.newest
-        self._limit = wish.limit
+        self._request = request
+        self._wanted = request.wanted
+        self._newest = request.newest
+        self._limit = request.limit
         self._found: list[RecordRow] = []
         """Matches that are held until no partition can have an earlier one."""
         self._open: dict[int, set[Offset]] = {}
@@ -153,7 +153,7 @@ class Search:
         }  # fmt: skip
 
     async def _lines(self) -> AsyncIterator[SearchLine]:
-        parts = [await self._part(index) for index in self._wish.partitions]
+        parts = [await self._part(index) for index in self._request.partitions]
         ends = {part.index: part.end for part in parts}
         self._all = sum(part.high - part.low for part in parts)
         began = reported_at = self._clock.seconds()
@@ -171,7 +171,7 @@ class Search:
                 yield self._state()
             await pause(self._clock, max(0.0, began + self._bytes / BYTES_PER_S - now))
         self._newest = False  # new records are sent as they arrive
-        while self._wish.live and self._sent < self._limit:
+        while self._request.live and self._sent < self._limit:
             yield self._state()
             for index, end in ends.items():
                 if index in self._open:
@@ -191,14 +191,14 @@ class Search:
         """A partition from the beginning of the time range on, or from an offset on."""
         if index % AT_ONCE == AT_ONCE - 1:
             await self._turns.next()
-        first = self._wish.offset if since is None else since
+        first = self._request.offset if since is None else since
         low, high, each = await self._ask(index, "span", [self._wanted.from_ms, self._wanted.to_ms])
         return SearchedPartition(
             index, (low if first is None else max(low, first), high, each), self._newest and since is None
         )
 
     def _search_range(self, index: int, low: Offset, high: Offset) -> Awaitable[SearchedPiece]:
-        return self._ask(index, "look", [low, high, {**self._wanted.said, "marked": True}, self._wish.whole])
+        return self._ask(index, "look", [low, high, {**self._wanted.said, "marked": True}, self._request.whole])
 
     async def _piece(self, part: SearchedPartition) -> None:
         rows, count, nbytes = await part.piece(partial(self._search_range, part.index))
@@ -221,9 +221,9 @@ class Search:
     def _take(self, rows: list[RecordRow]) -> None:
         for row in rows:
             state = row.setdefault("transaction", None)  # nodes of earlier releases do not say it
-            if state is None or self._wish.uncommitted:
+            if state is None or self._request.uncommitted:
                 self._found.append(row)
-            elif state == "open" and self._wish.live:
+            elif state == "open" and self._request.live:
                 self._open.setdefault(row["partition"], set()).add(row["offset"])
 
     def _ready(self, edge: float) -> list[SearchLine]:

@@ -137,14 +137,14 @@ def text(body: ActionBody, name: str) -> str:
     return found
 
 
-def whole(body: ActionBody, name: str, default: int, most: int = 1 << 63) -> int:
+def whole(body: ActionBody, name: str, default: int, limit: int = 1 << 63) -> int:
     """A parameter that is a whole number. :raises BadRequest: it is none, or too large."""
     found = body.get(name)
     if found is None:
         return default
     if not isinstance(found, int) or isinstance(found, bool) or found < 0:
         raise BadRequest(f"{name} is {found!r}.", "It is a whole number.")
-    if found > most:
+    if found > limit:
         raise BadRequest(f"{name} is {found:,}.", "That is too large.")
     return found
 

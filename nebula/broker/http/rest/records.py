@@ -258,7 +258,7 @@ class HttpRecords:
         self._throttled: dict[tuple[str, str], float] = {}
         """Until when a principal has had enough of a call, by its quota."""
         self._readers = self._turn = 0
-        serve("relay", lambda *said: Deferred.fromCoroutine(self._relayed(*said)), (str, str, str))
+        serve("relay", lambda *text: Deferred.fromCoroutine(self._relayed(*text)), (str, str, str))
 
     async def answer(self, call: HttpCall, caller: Caller, still: Callable[[], object]) -> HttpReply:
         """:param still: fails once the caller's login is not valid any more. :raises RecordRequestRefused: with the reason."""
@@ -300,18 +300,18 @@ class HttpRecords:
             return None
         try:
             if node == self._cluster.me.node:
-                said = await within(self._clock, CALL_S, Deferred.fromCoroutine(self._here(frame, *who)))
+                encoded = await within(self._clock, CALL_S, Deferred.fromCoroutine(self._here(frame, *who)))
             else:
                 asked = self._peers.call(node, "relay", [base64.b64encode(frame).decode(), *who])
-                said = base64.b64decode(await within(self._clock, CALL_S, asked))
+                encoded = base64.b64decode(await within(self._clock, CALL_S, asked))
         except (NebulaError, TimeoutError):
             return None
-        answer = wire.decode_response(key, VERSIONS[name], memoryview(said))[1]
-        if answer["throttle_time_ms"]:
+        response = wire.decode_response(key, VERSIONS[name], memoryview(encoded))[1]
+        if response["throttle_time_ms"]:
             now = self._clock.seconds()
             self._throttled = {each: until for each, until in self._throttled.items() if until > now}
-            self._throttled[caller.principal, name] = now + answer["throttle_time_ms"] / 1000
-        return answer
+            self._throttled[caller.principal, name] = now + response["throttle_time_ms"] / 1000
+        return response
 
     def _held(self, caller: Caller, name: str) -> float:
         return max(0.0, self._throttled.get((caller.principal, name), -math.inf) - self._clock.seconds())
@@ -476,11 +476,11 @@ class HttpRecords:
         def pass_on(task: str, reading: HttpReading, row: dict[str, Any]) -> bytes:
             index, data = row["partition_index"], row["records"]
             span = reading.places[index], (reading.ends or {})[index]
-            said, reading.left = process.do(
+            text, reading.left = process.do(
                 task, index, *span, row["aborted_transactions"], base64.b64encode(data).decode()
             )
             reading.places[index] = max(header.end_offset for _at, header in walk(data))
-            return base64.b64decode(said)
+            return base64.b64decode(text)
 
         async def once(task: str, reading: HttpReading) -> AsyncGenerator[bytes, None]:
             anew = replace(reading, places=dict(reading.places))
@@ -496,9 +496,9 @@ class HttpRecords:
             if await self._waiting(partial(process.do, "is_empty")):
                 async for _nothing in once("sample", await self._newest(reading)):
                     pass
-            said, again, notices = await self._waiting(partial(process.do, "settle"))
+            text, again, notices = await self._waiting(partial(process.do, "settle"))
             yield "; ".join(notices)[:MAX_NOTICE_LENGTH].encode("unicode_escape")
-            yield base64.b64decode(said)
+            yield base64.b64decode(text)
             if again:
                 async for piece in once("write", reading):
                     yield piece
@@ -582,11 +582,11 @@ class HttpRecords:
                 await pause(self._clock, self._held(reading.caller, "Fetch"))
             offsets = {each: reading.places[each] for each in indexes}
             body = _fetch_body(reading.topic.name, offsets, WAIT_MS if reading.ends is None else 100)
-            answer = await self._call(node, "Fetch", body, reading.caller)
-            if answer is None or answer["responses"] or not answer["throttle_time_ms"]:
+            response = await self._call(node, "Fetch", body, reading.caller)
+            if response is None or response["responses"] or not response["throttle_time_ms"]:
                 break
         rows = {
-            row["partition_index"]: row for each in (answer or {}).get("responses", ()) for row in each["partitions"]
+            row["partition_index"]: row for each in (response or {}).get("responses", ()) for row in each["partitions"]
         }
         if not rows or any(row["error_code"] for row in rows.values()):
             await pause(self._clock, AGAIN_S)

@@ -75,14 +75,14 @@ class TaskProcess:
         key = sha256(line).digest() if self._remembers else b""
         with self._lock:
             said = self._answers.get(key) or self._ask(line)
-            answer = json.loads(said)
-            if "result" not in answer:
-                raise RegistryRefusal(answer["number"], answer["text"])
+            response = json.loads(said)
+            if "result" not in response:
+                raise RegistryRefusal(response["number"], response["text"])
             if self._remembers and key not in self._answers:
                 if self._size > MAX_CACHE_BYTES:
                     self._answers, self._size = {}, 0
                 self._answers[key], self._size = said, self._size + len(said) + 200
-        return answer["result"]
+        return response["result"]
 
     def _ask(self, line: bytes) -> bytes:
         for _ in range(2):  # it may have ended for being idle just now
@@ -233,9 +233,9 @@ class SchemaRegistry:
         while self._clock.seconds() < until:
             if self._schemas.topic is None and await self._schemas.catch_up() and self._schemas.topic is None:
                 call = self._call(request, caller)
-                answer = await call.answer()  # whoever is refused has not made a topic
+                response = await call.answer()  # whoever is refused has not made a topic
                 if not call.records:
-                    return answer
+                    return response
                 with suppress(NebulaError):  # another node was first, or no controller leads
                     await self._topics.create(
                         self._topics.plan(SCHEMAS_TOPIC, 1, configs={"cleanup.policy": "compact"})
@@ -292,9 +292,9 @@ class SchemaRegistry:
                     raise NotLeading("it cannot be read")
                 store, offset = schemas.store, schemas.offset
                 call = self._call(RegistryRequest(method, path, query, body), caller)
-                answer = await call.answer()
+                response = await call.answer()
                 if not call.records:
-                    return {"answer": answer}
+                    return {"answer": response}
                 replica = schemas.led_here()
                 if (schemas.store, replica.end.offset) != (store, offset):
                     raise NotLeading(f"something else was written, {NOT_ON_DISK}")
@@ -314,7 +314,7 @@ class SchemaRegistry:
             self._deciding.release()
         self._authorizer.audit.changed(caller, f"{method} in the schema registry", ["/".join(path)])
         await schemas.announce_write()
-        return {"answer": answer}
+        return {"answer": response}
 
     def _configs(self) -> Any:
         """The topic's. :raises RegistryRefusal: nothing may be written to it."""

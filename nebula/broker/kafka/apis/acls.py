@@ -91,13 +91,13 @@ class AclApi:
                 )
             rules.append(_rule(asked))
 
-        answer = await self.CREATED.each(body, take)
+        response = await self.CREATED.each(body, take)
         try:
             if rules:
                 result_or_raise(await self.cluster.submit(AddRules(tuple(rules))))
         except NebulaError as refused:
-            return {"results": [row if row["error_code"] else refusal(refused) for row in answer["results"]]}
-        return answer
+            return {"results": [row if row["error_code"] else refusal(refused) for row in response["results"]]}
+        return response
 
     async def delete_acls(self, body: bodies.DeleteAclsRequest, version: int, caller: Caller) -> Any:
         """Handle DeleteAcls: return the removed ACLs for each filter."""

@@ -90,10 +90,10 @@ class AssignedGroupApi:
             member = group.members.get(ask.member_id)
             if member is not None and member.pattern:
                 self.patterns.refresh(group, member.pattern, caller)
-            answer: bodies.ConsumerGroupHeartbeatResponse = heartbeat_answer(await done, group)
+            response: bodies.ConsumerGroupHeartbeatResponse = heartbeat_response(await done, group)
         except (GroupError, CallRefused) as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
-        return answer
+        return response
 
     def _consumer_asks(
         self, body: bodies.ConsumerGroupHeartbeatRequest, version: int, caller: Caller
@@ -163,10 +163,10 @@ class AssignedGroupApi:
             ask.from_start = bool(body.get("from_start")) and not self.shares.has_start(name)
             shard = self.groups.shard(name)
             group = known_group(shard, name) if ask.epoch != JOINS else shard.share_group(name)
-            answer: bodies.ShareGroupHeartbeatResponse = heartbeat_answer(await shard.heartbeat(group, ask), group)
+            response: bodies.ShareGroupHeartbeatResponse = heartbeat_response(await shard.heartbeat(group, ask), group)
         except (GroupError, CallRefused) as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "member_id": body["member_id"]}
-        return answer
+        return response
 
     def _share_asks(self, body: bodies.ShareGroupHeartbeatRequest, caller: Caller) -> ShareHeartbeat:
         """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
@@ -206,10 +206,10 @@ class AssignedGroupApi:
             ask = self._streams_asks(body, caller)
             shard = self.groups.shard(name)
             group = _streams_group(shard, name, ask)
-            answer = await shard.heartbeat(group, ask)
+            response = await shard.heartbeat(group, ask)
         except (GroupError, CallRefused) as refused:
             return {"error_code": code_of(refused), "error_message": str(refused), "member_id": "", "status": []}
-        return self._streams_answer(answer, group, body["endpoint_information_epoch"], caller)
+        return self._streams_response(response, group, body["endpoint_information_epoch"], caller)
 
     def _streams_asks(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsHeartbeat:
         """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
@@ -255,23 +255,23 @@ class AssignedGroupApi:
             self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, name)
         return topology
 
-    def _streams_answer(
-        self, answer: MembershipResult[StreamsTask], group: StreamsGroup, endpoint_epoch: int, caller: Caller
+    def _streams_response(
+        self, response: MembershipResult[StreamsTask], group: StreamsGroup, endpoint_epoch: int, caller: Caller
     ) -> bodies.StreamsGroupHeartbeatResponse:
         body: bodies.StreamsGroupHeartbeatResponse = {
-            "error_code": 0, "error_message": None, "member_id": answer.member_id,
-            "member_epoch": answer.epoch, "status": [],
+            "error_code": 0, "error_message": None, "member_id": response.member_id,
+            "member_epoch": response.epoch, "status": [],
         }  # fmt: skip
         member = group.members.get(body["member_id"])
-        if answer.epoch < 0 or member is None:
+        if response.epoch < 0 or member is None:
             return body
         heartbeat_s = group.settings.heartbeat_s
         body["heartbeat_interval_ms"] = round(heartbeat_s * 1000)
         body["endpoint_information_epoch"] = group.endpoint_epoch
-        if answer.assigned is not None:
-            body["active_tasks"] = task_rows(answer.assigned, TaskRole.ACTIVE)
-            body["standby_tasks"] = task_rows(answer.assigned, TaskRole.STANDBY)
-            body["warmup_tasks"] = task_rows(answer.assigned, TaskRole.WARMUP)
+        if response.assigned is not None:
+            body["active_tasks"] = task_rows(response.assigned, TaskRole.ACTIVE)
+            body["standby_tasks"] = task_rows(response.assigned, TaskRole.STANDBY)
+            body["warmup_tasks"] = task_rows(response.assigned, TaskRole.WARMUP)
         if group.endpoint_epoch != endpoint_epoch:
             body["partitions_by_user_endpoint"] = _endpoints(group)
         hindered, topics = "", group.topics
@@ -455,18 +455,18 @@ def group_of_kind(shard: GroupShard, name: str, kind: type[GroupOfKind], called:
     return group
 
 
-def heartbeat_answer(
-    answer: MembershipResult[TopicIdPartition], group: AssignedGroup[Any, Any, TopicIdPartition]
+def heartbeat_response(
+    response: MembershipResult[TopicIdPartition], group: AssignedGroup[Any, Any, TopicIdPartition]
 ) -> Any:
     """Build the heartbeat response for a member that is assigned partitions."""
     assignment = None
-    if answer.assigned is not None:
-        topics = by_topic(answer.assigned)
+    if response.assigned is not None:
+        topics = by_topic(response.assigned)
         rows = [{"topic_id": key, "partitions": numbers} for key, numbers in topics.items()]
         assignment = {"topic_partitions": rows}
     return {
-        "error_code": 0, "error_message": None, "member_id": answer.member_id, "member_epoch": answer.epoch,
-        "heartbeat_interval_ms": 0 if answer.epoch < 0 else round(group.settings.heartbeat_s * 1000),
+        "error_code": 0, "error_message": None, "member_id": response.member_id, "member_epoch": response.epoch,
+        "heartbeat_interval_ms": 0 if response.epoch < 0 else round(group.settings.heartbeat_s * 1000),
         "assignment": assignment,
     }  # fmt: skip
 

@@ -216,8 +216,8 @@ class QuorumApi:
                 members.add(row["replica_id"])
             return quorum
 
-        answer = await self.DESCRIBED.each_partition(body, describe)
-        return {"error_code": 0, "error_message": None, "nodes": self._nodes(members), **answer}
+        response = await self.DESCRIBED.each_partition(body, describe)
+        return {"error_code": 0, "error_message": None, "nodes": self._nodes(members), **response}
 
     async def _ask_leader(self, group: GroupID | None) -> dict[str, Any]:
         """Get a group's description from its leader. :raises CallRefused: there is no such group, or its leader does not respond."""

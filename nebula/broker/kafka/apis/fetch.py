@@ -107,18 +107,18 @@ class FetchAttempts:
             outcome = next(steps)
         return outcome
 
-    def _checked(self, answer: bodies.FetchResponse) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
-        return Deferred.fromCoroutine(self._confirmed(answer)) if self._bad_news else self._remember(answer)
+    def _checked(self, response: bodies.FetchResponse) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
+        return Deferred.fromCoroutine(self._confirmed(response)) if self._bad_news else self._remember(response)
 
-    async def _confirmed(self, answer: bodies.FetchResponse) -> bodies.FetchResponse:
+    async def _confirmed(self, response: bodies.FetchResponse) -> bodies.FetchResponse:
         """The answer, once no leader that was replaced tells bad news."""
         await all_done(confirm_leadership(replica, row) for replica, row in self._bad_news)
-        return self._remember(answer)
+        return self._remember(response)
 
-    def _remember(self, answer: bodies.FetchResponse) -> bodies.FetchResponse:
+    def _remember(self, response: bodies.FetchResponse) -> bodies.FetchResponse:
         """Record the response in the session, which need not report the same again."""
         session = self._session
-        answer["session_id"] = session.id
+        response["session_id"] = session.id
         reported, self._reported = self._reported, []  # or the records would live as long as this object
         for part, row in reported:
             part.sent = None if row["error_code"] else (row["high_watermark"], row["log_start_offset"])
@@ -126,7 +126,7 @@ class FetchAttempts:
                 session.rotate(part)
             _set_quiet_if_idle(part, row)
         self._finish()
-        return answer
+        return response
 
     def _finish(self) -> None:
         """Leave the session."""
@@ -151,7 +151,7 @@ class FetchAttempts:
         self._bad_news = []
         self._more = False
         session = self._session
-        left = min(self._body["max_bytes"], self._max_bytes, self._caller.connection.answer_limit())
+        left = min(self._body["max_bytes"], self._max_bytes, self._caller.connection.max_response_bytes())
         total = work = 0
         is_long = False
         reported = []
@@ -178,14 +178,19 @@ class FetchAttempts:
             if rows or not self._incremental:
                 responses.append({"topic": fetched.name, "topic_id": fetched.topic_id, "partitions": rows})
         self._reported = reported if session.id else []
-        answer: bodies.FetchResponse = {"throttle_time_ms": 0, "error_code": 0, "session_id": 0, "responses": responses}
+        response: bodies.FetchResponse = {
+            "throttle_time_ms": 0,
+            "error_code": 0,
+            "session_id": 0,
+            "responses": responses,
+        }
         failed = [row["error_code"] for _part, row in reported if row["error_code"] or "diverging_epoch" in row]
         if self._version >= ENDPOINTS and any(code in MOVED for code in failed):
-            answer["node_endpoints"] = self._api.partitions.brokers(self._caller)
+            response["node_endpoints"] = self._api.partitions.brokers(self._caller)
         if is_long:  # remembering and encoding it takes a turn too
             yield None
         is_enough = self._more or total >= self._min_bytes or self._body["max_wait_ms"] <= 0
-        yield answer, bool(failed) or is_enough or not session.size
+        yield response, bool(failed) or is_enough or not session.size
 
     def _resolve(self, fetched: FetchedTopic) -> tuple[Topic | None, bool]:
         """Return the cluster's topic, and whether the client may not read it."""

@@ -409,9 +409,9 @@ class CachedTopicRow:
         self._at = 0
         self._parts: list[Buffer] = []
 
-    def go_on(self, topic: Topic, form: MetadataForm, rows: TopicRows, most: int) -> int:
-        """Encode at most `most` more partitions, and return the number encoded."""
-        first, end = self._at, min(len(topic.partitions), self._at + most)
+    def go_on(self, topic: Topic, form: MetadataForm, rows: TopicRows, limit: int) -> int:
+        """Encode at most `limit` more partitions, and return the number encoded."""
+        first, end = self._at, min(len(topic.partitions), self._at + limit)
         some = [rows.partition(topic, index) for index in range(first, end)]
         self._parts += wire.encode_rows(METADATA, form.version, "topics.partitions", some).data
         self._at = end

@@ -71,12 +71,12 @@ MIN_WAIT_S = 1.0
 class _Produce:
     """One produce request: its response, filled in batch by batch, and the number of uncommitted batches."""
 
-    __slots__ = ("answer", "body", "caller", "done", "left", "looked_at", "place", "version")
+    __slots__ = ("body", "caller", "done", "left", "looked_at", "place", "response", "version")
 
     def __init__(
-        self, answer: bodies.ProduceResponse, body: bodies.ProduceRequest, caller: Caller, version: int
+        self, response: bodies.ProduceResponse, body: bodies.ProduceRequest, caller: Caller, version: int
     ) -> None:
-        self.answer = answer
+        self.response = response
         self.body = body
         self.caller = caller
         self.version = version
@@ -112,7 +112,7 @@ class _Produce:
                 self.caller.connection.refused.note(place, header, row["error_code"])
             self.left -= 1
             if not self.left and self.done is not None:
-                self.done.callback(self.answer)
+                self.done.callback(self.response)
 
         return done
 
@@ -189,9 +189,9 @@ class ProduceApi:
             _close_if_refused(responses)
             return None
         if version >= ENDPOINTS and _moved(responses):
-            call.answer["node_endpoints"] = self.partitions.brokers(caller)
+            call.response["node_endpoints"] = self.partitions.brokers(caller)
         if not call.left:
-            return call.answer
+            return call.response
         call.done = Deferred()
         return call.done
 

@@ -89,10 +89,10 @@ class ShareSession:
 
 
 class ShareSessions:
-    def __init__(self, over: Callable[[MemberKey], None], most: int = SESSIONS, partitions: int = PARTITIONS) -> None:
+    def __init__(self, over: Callable[[MemberKey], None], limit: int = SESSIONS, partitions: int = PARTITIONS) -> None:
         """`over` is called with the member whose session has ended."""
         self._over = over
-        self._most = most
+        self._most = limit
         self._partitions = partitions
         self._sessions: dict[MemberKey, ShareSession] = {}
         self._size = 0
@@ -203,7 +203,7 @@ class ShareFetchAttempts:
         rows: ShareRows = {}
         self._watched = []
         left = self._wanted
-        left = left._replace(nbytes=min(left.nbytes, self._caller.connection.answer_limit()))
+        left = left._replace(nbytes=min(left.nbytes, self._caller.connection.max_response_bytes()))
         if left.nbytes <= 0 or left.records <= 0:
             return rows, False
         if self._least > 1 and not last and not self._is_enough(left):
@@ -297,13 +297,15 @@ class ShareApi:
     def _session(self, body: bodies.ShareFetchRequest, member: MemberKey, caller: Caller) -> ShareSession:
         """The session of a request. :raises CallRefused: it cannot have one, or contradicts itself."""
         epoch = body["share_session_epoch"]
-        answers = any(row["acknowledgement_batches"] for topic in body["topics"] for row in topic["partitions"])
+        has_acknowledgements = any(
+            row["acknowledgement_batches"] for topic in body["topics"] for row in topic["partitions"]
+        )
         limits = ("max_bytes", "min_bytes", "max_records", "max_wait_ms")
         wrong = [name for name in limits if body[name]] if body.get("is_renew_ack") else []  # type: ignore[literal-required]
         if wrong:
             text = f"A request that asks for more time gets no records: {', '.join(wrong)} must be 0."
             raise CallRefused(errors.INVALID_REQUEST, text)
-        if epoch == BEGINS and answers:
+        if epoch == BEGINS and has_acknowledgements:
             raise CallRefused(errors.INVALID_REQUEST, "The first request of a share session cannot answer for records.")
         sessions = self.share_sessions
         session = sessions.begin(member, caller.connection) if epoch == BEGINS else sessions.of(member, epoch)
@@ -334,11 +336,11 @@ class ShareApi:
             rows = {place: rows.get(place) or blank(place) for place in session.places}
         if ends:
             self.share_sessions.end(member)
-        answer = self._answer(caller, member, rows, outcomes)
+        response = self._answer(caller, member, rows, outcomes)
         if body.get("last_tries"):
-            answer["last_try"] = attempts.last_try
-            answer["delay_max_ms"] = MAX_DELAY_MS if self.cluster.finalized(FOURTH) else 0
-        return answer
+            response["last_try"] = attempts.last_try
+            response["delay_max_ms"] = MAX_DELAY_MS if self.cluster.finalized(FOURTH) else 0
+        return response
 
     def _answer(
         self,
@@ -389,13 +391,13 @@ class ShareApi:
             for row in topic["partitions"]:
                 place = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
                 try:
-                    answers = _answers(row["acknowledgement_batches"], renews)
-                    if any(each.delay_ms for each in answers) and not self.cluster.finalized(FOURTH):
+                    acknowledgements = _acknowledgements(row["acknowledgement_batches"], renews)
+                    if any(each.delay_ms for each in acknowledgements) and not self.cluster.finalized(FOURTH):
                         raise CallRefused(
                             errors.UNSUPPORTED_VERSION, "Some node knows no delays yet. Finish the upgrade first."
                         )
                     led = self.led_partition(caller, member.group, place)
-                    waits[place] = led.answer(member.member, answers) if answers else succeed(0)
+                    waits[place] = led.answer(member.member, acknowledgements) if acknowledgements else succeed(0)
                 except (CallRefused, ShareRefused) as refused:
                     waits[place] = AcknowledgementOutcome(code_of(refused), str(refused) or None)
         return {
@@ -457,7 +459,7 @@ def _answering(body: bodies.ShareFetchRequest) -> list[Any]:
     return [topic for topic in topics if topic["partitions"]]
 
 
-def _answers(batches: Iterable[Any], renews: bool) -> list[MemberAcknowledgements]:
+def _acknowledgements(batches: Iterable[Any], renews: bool) -> list[MemberAcknowledgements]:
     """Parse acknowledgement batches. :raises CallRefused: they are out of order, or renew locks in a request not marked for that."""
     found: list[MemberAcknowledgements] = []
     for batch in batches:

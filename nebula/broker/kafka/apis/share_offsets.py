@@ -106,8 +106,8 @@ class ShareOffsetApi:
                     log = OffsetRange(replica.log_start, replica.records_end)
                 elif leader is not None and leader != self.cluster.me.node:
                     try:
-                        [answer] = await self.peers.call(leader, "lags", [(topic.name, number, 0)])
-                        log = OffsetRange(answer[2], answer[0]) if answer is not None else log
+                        [response] = await self.peers.call(leader, "lags", [(topic.name, number, 0)])
+                        log = OffsetRange(response[2], response[0]) if response is not None else log
                     except NebulaError:
                         pass
             found.append(log)

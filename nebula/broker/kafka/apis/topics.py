@@ -102,9 +102,9 @@ class TopicApi:
                 "replication_factor": len(command.partitions[0][1]),
             }
 
-        answer = await self.CREATED.each(body, create, twice="Duplicate topic name.")
+        response = await self.CREATED.each(body, create, twice="Duplicate topic name.")
         await self._have_leaders(made)
-        return answer
+        return response
 
     def _asked_for(self, wanted: bodies.CreateTopicsRequestTopics) -> int:
         count = wanted["num_partitions"]
@@ -173,9 +173,9 @@ class TopicApi:
                 await self.topics.create(command)
                 made[wanted["name"]] = wanted["count"]
 
-        answer = await self.GROWN.each(body, grow, twice="Duplicate topic name.")
+        response = await self.GROWN.each(body, grow, twice="Duplicate topic name.")
         await self._have_leaders(made)
-        return answer
+        return response
 
     def _growth(
         self,

@@ -93,12 +93,12 @@ class TransactionApi:
             name, topics = body["v3_and_below_transactional_id"], body["v3_and_below_topics"]
             rows = await self._added(name, asker, topics, version)
             return {"results_by_topic_v3_and_below": rows}
-        answers: list[bodies.AddPartitionsToTxnResponseResultsByTransaction] = []
+        responses: list[bodies.AddPartitionsToTxnResponseResultsByTransaction] = []
         for one in body["transactions"]:
             name, asker = one["transactional_id"], ProducerEpoch(one["producer_id"], one["producer_epoch"])
             rows = await self._added(name, asker, one["topics"], version, verify=one["verify_only"])
-            answers.append({"transactional_id": name, "topic_results": rows})
-        return {"error_code": 0, "results_by_transaction": answers}
+            responses.append({"transactional_id": name, "topic_results": rows})
+        return {"error_code": 0, "results_by_transaction": responses}
 
     async def _added(
         self, name: str, asker: ProducerEpoch, topics: AddedTopics, version: int, *, verify: bool = False
@@ -238,7 +238,7 @@ class TransactionApi:
     ) -> bodies.WriteTxnMarkersResponse:
         """Handle WriteTxnMarkers for partitions that this node leads. One request covers many transactions."""
         codes: dict[MarkerRow, int] = {}
-        answers: list[bodies.WriteTxnMarkersResponseMarkers] = []
+        responses: list[bodies.WriteTxnMarkersResponseMarkers] = []
         wanted: list[list[tuple[str, list[MarkerRow]]]] = []
         for marker in body["markers"]:
             ending = (
@@ -259,8 +259,8 @@ class TransactionApi:
                 {"name": name, "partitions": [{"partition_index": row[1], "error_code": codes[row]} for row in rows]}
                 for name, rows in topics
             ]
-            answers.append({"producer_id": marker["producer_id"], "topics": results})
-        return {"markers": answers}
+            responses.append({"producer_id": marker["producer_id"], "topics": results})
+        return {"markers": responses}
 
     def _refusal(self, row: MarkerRow) -> int:
         """The error code that prevents writing a marker; 0 if it may be written."""

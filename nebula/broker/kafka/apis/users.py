@@ -206,9 +206,9 @@ class TokenApi:
         if len(renewers) > MAX_RENEWERS or max(map(len, (owner, caller.principal, *renewers))) > MAX_PRINCIPAL_LENGTH:
             raise CallRefused(errors.INVALID_REQUEST)
         now, wanted = self.wall_ms(), body["max_lifetime_ms"]
-        most = now + (min(wanted, MAX_TOKEN_LIFETIME_MS) if wanted > 0 else MAX_TOKEN_LIFETIME_MS)
+        max_ms = now + (min(wanted, MAX_TOKEN_LIFETIME_MS) if wanted > 0 else MAX_TOKEN_LIFETIME_MS)
         return DelegationToken(
-            str(uuid4()), owner, caller.principal, renewers, now, most, min(most, now + RENEWED_MS), secret
+            str(uuid4()), owner, caller.principal, renewers, now, max_ms, min(max_ms, now + RENEWED_MS), secret
         )
 
     def _token_fields(self, token: DelegationToken) -> bodies.CreateDelegationTokenResponse:

@@ -191,7 +191,7 @@ class Provider:
             with open(os.path.expanduser(self._place), "rb") as file:
                 return file.read(MAX_RESPONSE_BYTES)
         asked = urllib.request.Request(self._place, headers={"user-agent": NAME, "accept": "application/json"})
-        with urllib.request.urlopen(asked, timeout=LATE_S) as answer:
-            if not str(answer.url).startswith("https://"):
+        with urllib.request.urlopen(asked, timeout=LATE_S) as response:
+            if not str(response.url).startswith("https://"):
                 raise ValueError("it was redirected to an address without https")
-            return answer.read(MAX_RESPONSE_BYTES)
+            return response.read(MAX_RESPONSE_BYTES)

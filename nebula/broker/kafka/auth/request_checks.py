@@ -37,11 +37,11 @@ Finish = Callable[[Any], Any]
 
 
 class RequestRefused(Exception):
-    """The whole request is denied. `answer` is the error response."""
+    """The whole request is denied. `response` is the error response."""
 
-    def __init__(self, answer: Any) -> None:
+    def __init__(self, response: Any) -> None:
         super().__init__()
-        self.answer = answer
+        self.response = response
 
 
 @dataclass(slots=True)
@@ -124,7 +124,7 @@ class EachRow(RequiredAcl):
         if not refused:
             return None
         asked.body = {**asked.body, field: left}
-        return lambda answer: {**answer, rows.answered: [*answer[rows.answered], *refused]}
+        return lambda response: {**response, rows.answered: [*response[rows.answered], *refused]}
 
     def _named(self, asked: CheckedRequest, row: Any) -> AclTarget | None:
         """The resource that a row names. None for an unknown topic ID, which the handler rejects."""
@@ -147,11 +147,11 @@ class ShownRows(RequiredAcl):
         if self.or_cluster and asked.may(self.operation, Resource.CLUSTER, CLUSTER_NAME):
             return None
 
-        def seen(answer: Any) -> Any:
+        def seen(response: Any) -> Any:
             field, (name,) = asked.rows.answered, asked.rows.named
             return {
-                **answer,
-                field: [row for row in answer[field] if asked.may(self.operation, self.resource, row[name])],
+                **response,
+                field: [row for row in response[field] if asked.may(self.operation, self.resource, row[name])],
             }
 
         return seen
@@ -162,26 +162,26 @@ def call_authorized(required: tuple[RequiredAcl, ...], call: Callable[[Any], Any
     try:
         finishes = [finish for acl in required if (finish := acl.authorize(asked)) is not None]
     except RequestRefused as refused:
-        return _unless_silent(asked.body, refused.answer)
+        return _unless_silent(asked.body, refused.response)
     outcome = call(asked.body)
     if not finishes:
         return outcome
 
-    def finished(answer: Any) -> Any:
+    def finished(response: Any) -> Any:
         for finish in finishes:
-            answer = finish(answer)
-        return answer
+            response = finish(response)
+        return response
 
     if isinstance(outcome, Deferred):
         return outcome.addCallback(finished)
     return finished(_unless_silent(asked.body, outcome))
 
 
-def _unless_silent(body: Any, answer: Any) -> Any:
+def _unless_silent(body: Any, response: Any) -> Any:
     """Return the error response, or close the connection of a producer that expects no response (acks=0, gotcha 8)."""
     if body.get("acks") == 0:
         raise CloseConnection
-    return answer
+    return response
 
 
 # Short names for the API table, and the checks that only some APIs need.

@@ -169,13 +169,13 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         if self._refusal:
             raise GroupError(self._refusal)
         self._check(ask)
-        answer = self._leave(ask, now) if leaves(ask) else self.beat(ask, now)
+        response = self._leave(ask, now) if leaves(ask) else self.beat(ask, now)
         member = self.roster.get(ask.member_id)
 
         def stored(failed: GroupError | None) -> None:
-            if failed is None and member is not None and answer.assigned == tuple(sorted(member.assigned)):
+            if failed is None and member is not None and response.assigned == tuple(sorted(member.assigned)):
                 member.assignment_sent = True
-            reply(failed or answer)
+            reply(failed or response)
 
         self._journal.write(stored)
 

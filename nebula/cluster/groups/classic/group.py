@@ -207,10 +207,10 @@ class Group(OffsetsOwner):
                 self.prepare(Cause.RETURNED, f"static member {ask.instance_id} came back as {called(new_id)}", now)
             return
         if ask.can_skip:
-            answer = self._joined(member)._replace(skip_assignment=self.leader == new_id)
+            response = self._joined(member)._replace(skip_assignment=self.leader == new_id)
         else:  # with the old id as the leader, the client asks for its assignment and does not make one (KIP-814)
-            answer = self._joined(member)._replace(leader=before or "", members=())
-        self._host.persist(self, answer_if_saved(reply, answer, new_id))
+            response = self._joined(member)._replace(leader=before or "", members=())
+        self._host.persist(self, answer_if_saved(reply, response, new_id))
 
     def _asks_the_same(self, member: GroupMember, ask: JoinRequest) -> bool:
         """Would a rebalance have the same result? Only topics are compared, because a restarted member owns no partitions."""

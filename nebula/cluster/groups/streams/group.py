@@ -216,18 +216,18 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         if not self.live:  # others start at the same time, and each would move tasks
             self._assign_at = max(self._assign_at, now + self.settings.initial_delay_s)
             self._delay = "initial rebalance delay"
-        answer = super().beat(ask, now)
+        response = super().beat(ask, now)
         if ask.shutdown:
             self._shutdown_by = self._shutdown_by or ask.member_id
-        if answer.assigned is not None and self.members[ask.member_id].endpoint is not None:
+        if response.assigned is not None and self.members[ask.member_id].endpoint is not None:
             self.endpoint_epoch += 1
-        return answer
+        return response
 
     def _leave(self, ask: StreamsHeartbeat, now: float) -> MembershipResult[StreamsTask]:
-        answer = super()._leave(ask, now)
+        response = super()._leave(ask, now)
         if ask.shutdown and self.live:
             self._shutdown_by = self._shutdown_by or ask.member_id
-        return answer
+        return response
 
     def _joining(self, ask: StreamsHeartbeat) -> StreamsMember | None:
         """A member that finds nobody brings its own topology. The next ones must run the same."""

@@ -83,7 +83,7 @@ class ReferencePage:
 
     def text(self) -> str:
         read = list(answers())
-        index = [f"| [`{path}`](#get-{_anchor(path)}) | {_about(answer)} |\n" for path, answer, _takes in read]
+        index = [f"| [`{path}`](#get-{_anchor(path)}) | {_about(response)} |\n" for path, response, _takes in read]
         index.append("| [`/api/events`](#get-apievents) | What happens, as a stream. |\n")
         index.append("| [`/api/records`](#get-apirecords) | Records that a search finds. |\n")
         index.append("| [`/api/actions/NAME`](#post-apiactionsname) | Changes. |\n")
@@ -94,10 +94,15 @@ class ReferencePage:
             "\n## Read\n\nEvery answer has these fields, too:\n\n",
         ]
         parts += [*self._fields(ResponseTime), "\n", LISTS, *_parameters(LIST)]
-        for path, answer, takes in read:
+        for path, response, takes in read:
             own = {name: meaning for name, meaning in takes.items() if name not in LIST}
             more = " It is a [list](#lists)." if LIST.items() <= takes.items() else ""
-            parts += [f"### GET {path}\n\n{_about(answer)}{more}\n\n", *_parameters(own), *self._fields(answer), "\n"]
+            parts += [
+                f"### GET {path}\n\n{_about(response)}{more}\n\n",
+                *_parameters(own),
+                *self._fields(response),
+                "\n",
+            ]
         parts += ["### GET /api/events\n\n", EVENTS, "\n\n", *_parameters(FOLLOW)]
         parts += ["### GET /api/records\n\n", RECORDS, "\n\n", *_parameters(SEARCH), *self._fields(SearchLine)]
         parts += ["\n## Change\n\n### POST /api/actions/NAME\n\n", CHANGES]
