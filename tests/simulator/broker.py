@@ -192,5 +192,5 @@ class BrokerInHand(ManualHost):
     client_addresses = (("127.0.0.1", 7001),)
     listening_at, advertised_as = ["PLAINTEXT://127.0.0.1:7001"], ["PLAINTEXT://broker.example:7001"]
 
-    def told(self, _number: int, local: tuple[str, int] | None) -> tuple[str, int] | None:
+    def address_for_client(self, _number: int, local: tuple[str, int] | None) -> tuple[str, int] | None:
         return local

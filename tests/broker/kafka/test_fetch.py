@@ -47,7 +47,7 @@ class FakePartition:
         self.unwatch = self.watchers.remove
         self.log = SimpleNamespace(epoch_end=lambda term: (term, self.high), read_to=0)
         self.producers = SimpleNamespace(last_stable=lambda high: high)
-        self.damaged = self.told.append
+        self.read_failed = self.told.append
 
     @property
     def high_watermark(self) -> int:

@@ -27,7 +27,7 @@ class TroubleTests(SynchronousTestCase):
             serving=False, producers=SimpleNamespace(state=SimpleNamespace(transactions=self.open))
         )
         replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica})
-        nothing = SimpleNamespace(rows=list, shards=list, lately=list, blocked_dead_letters=list)
+        nothing = SimpleNamespace(rows=list, shards=list, recent=list, blocked_dead_letters=list)
         self.troubles = HealthChecks(
             clock, cluster, replicas, None, nothing, nothing, nothing, nothing, list, lambda: (self.free, 1000)
         )
