@@ -21,7 +21,7 @@ from nebula.tables.shapes import Shape
 
 if TYPE_CHECKING:
     from nebula.client.core.loop import Promise
-    from nebula.client.core.starts import Start
+    from nebula.client.core.starts import Start, starts_by_partition
     from nebula.client.host import ClientHost
 
 log = logging.getLogger("nebula.client")
@@ -88,14 +88,14 @@ class TableBatches:
                 raise InvalidArgument(
                     f"partitions is {list(partitions)}, and {topic} has {counted(count, 'partition')}"
                 )
-            places = [TopicPartition(topic, number) for number in sorted(set(partitions or range(count)))]
+            numbers = sorted(set(partitions or range(count)))
             first, last, stable = [
-                await offsets_at(cluster, dict.fromkeys(places, at), deadline, COMMITTED)
-                for at in (since, until, "latest")
+                await offsets_at(cluster, starts_by_partition(at, topic, count, numbers, default), deadline, COMMITTED)
+                for at, default in ((since, "earliest"), (until, "latest"), ("latest", "latest"))
             ]
             return {
                 place: (first[place], end)
-                for place in places
+                for place in sorted(first)
                 if first[place] < (end := min(last[place], stable[place]))
             }
 

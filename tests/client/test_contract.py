@@ -19,7 +19,15 @@ from twisted.trial.unittest import TestCase
 from nebula.client import NebulaClient, aio, deferred
 from nebula.client.core import client as core
 from nebula.client.core import group, share_group
-from nebula.errors import BufferFull, ClientClosed, CommitFailed, InvalidRecord, NoSuchTopic, TransactionAborted
+from nebula.errors import (
+    BufferFull,
+    ClientClosed,
+    CommitFailed,
+    InvalidArgument,
+    InvalidRecord,
+    NoSuchTopic,
+    TransactionAborted,
+)
 from nebula.testing import Broker
 
 NUMBERS = [str(number) for number in range(20)]
@@ -279,6 +287,26 @@ class ThreadTests(Contract, TestCase):
             for count in (1, 3, 8, 9, 100):
                 last = self.other.consume("out", offset=-count, until_end=True)
                 self.assertEqual([record.text() for record in last], wanted[-count:])
+
+    def test_an_offset_for_each_partition(self) -> None:
+        """If this failed, a position copied from the HTTP API would be refused, or "10:30" would read the whole topic."""
+        client = self.other
+        client.create_topic("three", 3)
+        for partition in range(3):
+            for number in range(3):
+                client.publish("three", None, f"{partition}{number}", partition=partition)
+        found = client.consume("three", offset="0:2,1:1", until="1:2,2:1")
+        self.assertEqual(sorted(record.text() for record in found), ["02", "11", "20"])
+        with client.consume("three", 1, "latest") as records:
+            records.seek("three", 1, "0:0,1:2")
+            self.assertEqual(next(records).text(), "12")
+            self.assertRaises(InvalidArgument, records.seek, "three", 1, "0:0")
+        client.reset_group("g", "three", "latest")
+        client.reset_group("g", "three", "1:1")
+        self.assertEqual(client.group_offsets("g"), {("three", 0): 3, ("three", 1): 1, ("three", 2): 3})
+        self.assertRaises(InvalidArgument, client.reset_group, "g", "three", "1:1", [0])
+        for wrong in {"offset": "10:30"}, {"until": "3:0"}, {"offset": "0:1", "group": "g"}, {"reset": "0:1"}:
+            self.assertRaises(InvalidArgument, client.consume, "three", **wrong)
 
     def test_members_say_where_they_run(self) -> None:
         """If this failed, nobody could tell which worker of a group is slow."""

@@ -25,7 +25,7 @@ from nebula.client.core.positions import ReadPosition
 from nebula.client.core.producer import Producer, Publisher
 from nebula.client.core.settings import Settings, Span
 from nebula.client.core.share_group import ShareGroupConsumer
-from nebula.client.core.starts import Start
+from nebula.client.core.starts import Start, partition_offsets, starts_by_partition
 from nebula.client.core.transactions import ABORT_S, TransactionPhase
 from nebula.client.core.values import refused
 from nebula.errors.client import ControllerUnavailable, InvalidArgument, NoSuchTopic, TimedOut
@@ -99,6 +99,10 @@ class Consume:
             raise InvalidArgument(
                 "a group assigns the partitions itself: leave out partition, until and until_end, or group"
             )
+        if partition_offsets(self.reset):
+            raise refused("reset", self.reset, "one position for all partitions")
+        if self.group is not None and partition_offsets(self.start):
+            raise refused("offset", self.start, "one position for all partitions in a group; use reset_group instead")
         if self.protocol == "classic":
             for topic in [topics] if isinstance(topics, str) else topics:
                 if is_pattern(topic):
@@ -213,6 +217,7 @@ class Core:
             assignor = None if given.assignors == DEFAULT_ASSIGNORS else given.assignors[0]
             return CoordinatedGroupConsumer(self.cluster, name, given.group, topics, assignor=assignor, **more)
         places: dict[TopicPartition, Start] = {}
+        ends: dict[TopicPartition, Start] = {}
         for topic in topics:
             notice = self.loop.at(self.loop.now + NOTICE_S, self._tell_missing, topic)
             try:
@@ -223,11 +228,13 @@ class Core:
             for number in wanted:
                 if not 0 <= number < len(known.leaders):
                     raise NoSuchTopic(f"{topic}-{number}: the topic has {len(known.leaders)} partitions")
-                places[TopicPartition(topic, number)] = given.start
+            places |= starts_by_partition(given.start, topic, len(known.leaders), wanted, "earliest")
+            if given.end is not None:
+                ends |= starts_by_partition(given.end, topic, len(known.leaders), wanted, "latest")
         made = Consumer(self.cluster, name)
         made.assign(places, given.reset)
         if given.end is not None:
-            await made.end_at(given.end, deadline)
+            await made.end_at(ends, deadline)
         return made
 
     def _tell_missing(self, topic: str) -> None:

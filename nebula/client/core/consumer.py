@@ -13,11 +13,12 @@ from nebula.client.core.loop import Alarm, Loop, Promise
 from nebula.client.core.offsets import EARLIEST, LATEST, fetch_body, list_offsets, offsets_at
 from nebula.client.core.outage import NOTICE_S, Outage
 from nebula.client.core.positions import ReadPosition
-from nebula.client.core.starts import Start, time_hint
+from nebula.client.core.starts import Start, partition_offsets, time_hint
 from nebula.errors.client import (
     ClientClosed,
     ClientError,
     CorruptRecords,
+    InvalidArgument,
     NotAssigned,
     OffsetOutOfRange,
     ServerError,
@@ -106,6 +107,10 @@ class Consumer:
 
     def seek(self, place: TopicPartition, start: Start) -> None:
         """Continue from another offset. :raises NotAssigned: this consumer does not read the partition."""
+        if offsets := partition_offsets(start):
+            if place.partition not in offsets:
+                raise InvalidArgument(f"the position {start!r} has no offset for {place}")
+            start = offsets[place.partition]
         self.position(place).seek(start)
         self.loop_over = False
         self._fetcher.pump_soon()
@@ -237,13 +242,13 @@ class Consumer:
 
     # The end.
 
-    async def end_at(self, end: Start, deadline: float) -> None:
+    async def end_at(self, ends: Mapping[TopicPartition, Start], deadline: float) -> None:
         """Stop reading there, or at the present end of a partition that does not reach so far.
 
         :raises OffsetOutOfRange: reading would begin behind the present end.
         """
         isolation = 1 if self._cluster.settings.isolation == "read_committed" else 0
-        found = await offsets_at(self._cluster, dict.fromkeys(self.positions, end), deadline, isolation)
+        found = await offsets_at(self._cluster, ends, deadline, isolation)
         self._bounded = True
         for place, offset in found.items():
             self.positions[place].stop = offset

@@ -15,8 +15,16 @@ from nebula.client.core.coordinated_group import LEAVES
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.offsets import EARLIEST, list_offsets, offsets_at, timestamps
 from nebula.client.core.offsets import ends as list_ends
-from nebula.client.core.starts import Start
-from nebula.errors.client import ClientError, GroupNotEmpty, InvalidGroup, NoSuchTopic, UnsupportedByBroker, from_kafka
+from nebula.client.core.starts import Start, partition_offsets, starts_by_partition
+from nebula.errors.client import (
+    ClientError,
+    GroupNotEmpty,
+    InvalidArgument,
+    InvalidGroup,
+    NoSuchTopic,
+    UnsupportedByBroker,
+    from_kafka,
+)
 from nebula.model import DecodeError, TopicPartition
 
 DEAD = "Dead"
@@ -284,7 +292,12 @@ class GroupCalls:
         for number in wanted:
             if not 0 <= number < len(known.leaders):
                 raise NoSuchTopic(f"{topic}-{number}: the topic has {len(known.leaders)} partitions")
-        offsets = await offsets_at(cluster, {TopicPartition(topic, number): to for number in wanted}, deadline)
+        if named := partition_offsets(to):  # the other partitions keep their offsets
+            wanted = [number for number in wanted if number in named]
+        starts = starts_by_partition(to, topic, len(known.leaders), wanted, to)
+        if not starts and named:
+            raise InvalidArgument(f"the position {to!r} has no offset for the partitions {partitions}")
+        offsets = await offsets_at(cluster, starts, deadline)
         if not dry:
             await self.set_offsets(name, offsets, deadline)
         return offsets

@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta
 from typing import Any
 
 from nebula.client.core.values import LONG, MILLISECOND, RECENT_SECONDS, of_datetime, refused, whole
+from nebula.errors.client import InvalidArgument
+from nebula.errors.words import counted
+from nebula.model import TopicPartition
 
 Start = int | str
 """As the core knows it: an offset; "earliest" or "latest"; "@MILLISECONDS" for the first record not older than that; below 0 the number
-of records before the end."""
+of records before the end; or "0:12,1:40", which `starts_by_partition` splits into offsets."""
 Where = int | str | datetime | date | timedelta
 """As callers say it: an offset, -10 for the last ten records, "earliest", "latest", a moment as datetime, as ISO text or as
-"@MILLISECONDS", or an age as timedelta or text: "30s", "10m", "2h", "3d", "1w"."""
+"@MILLISECONDS", or an age as timedelta or text: "30s", "10m", "2h", "3d", "1w". "0:12,1:40" is an offset for each partition."""
 WANTED = "an offset, 'earliest', 'latest', a moment (a datetime or '2026-11-25T10:00:00') or an age ('10m')"
-TEXT_FORMS = "earliest, latest, an offset, -10, 10m (or s, h, d, w), @SECONDS, @MILLISECONDS or a date"
+TEXT_FORMS = "earliest, latest, an offset, -10, 10m (or s, h, d, w), @SECONDS, @MILLISECONDS, a date, or 0:12,1:40 for each partition"
 """The forms of a position on the command line and in a URL, for error messages."""
 NAMES = {
     "earliest": "earliest", "beginning": "earliest", "start": "earliest", "latest": "latest", "end": "latest",
@@ -54,6 +58,28 @@ def offsets_by_partition(text: str) -> tuple[dict[int, int], str] | None:
     return {int(partition): int(offset) for partition, _, offset in pairs}, found[2] or ""
 
 
+def partition_offsets(start: Start | None) -> dict[int, int]:
+    """The offsets of a position that has one for each partition; empty for any other form."""
+    found = offsets_by_partition(start) if isinstance(start, str) else None
+    return found[0] if found else {}
+
+
+def starts_by_partition(
+    start: Start, topic: str, count: int, numbers: Iterable[int], default: Start
+) -> dict[TopicPartition, Start]:
+    """The position in each of the partitions `numbers`, of a topic that has `count` partitions.
+
+    :param default: the position in partitions that a list of offsets leaves out.
+    :raises InvalidArgument: the list names a partition that does not exist, as a time of day such as "10:30" would.
+    """
+    offsets = partition_offsets(start)
+    if max(offsets, default=-1) >= count:
+        raise InvalidArgument(
+            f"the position {start!r} names partition {max(offsets)}, but {topic} has {counted(count, 'partition')}"
+        )
+    return {TopicPartition(topic, number): offsets.get(number, default if offsets else start) for number in numbers}
+
+
 def time_hint(offset: int) -> str:
     """The end of a message about an offset that a partition does not hold: what to write if it is a time."""
     return f"; the time is written '@{offset}'" if offset in MILLISECONDS or offset in RECENT_SECONDS else ""
@@ -72,6 +98,8 @@ def _of_text(name: str, where: str, now_ms: int) -> Start:
     if re.fullmatch(r"@[0-9]{1,18}", where):
         number = int(where[1:])
         return _moment(number * 1000 if number in SECONDS else number)
+    if (offsets := offsets_by_partition(where)) and not offsets[1]:  # only HTTP's event ids have a tag
+        return where
     age = AGE.fullmatch(where.lower())
     if age is not None:
         return _moment(now_ms - int(float(age[1]) * UNITS_MS[age[2]]))

@@ -206,7 +206,7 @@ class RelayedLookup:
         try:
             start = start_of(name, text, now_ms)
         except InvalidArgument:
-            message = f"{name} is {text[:50]!r}. It should be {TEXT_FORMS}, or 0:12,1:40 for each partition."
+            message = f"{name} is {text[:50]!r}. It should be {TEXT_FORMS}."
             raise RecordRequestRefused(400, message) from None
         try:
             return await self.resolve(start, indexes)
