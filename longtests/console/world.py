@@ -556,11 +556,13 @@ class World:
             value = {"kind": "hex", "text": "0a0b6e6562756c61ff0012083d", "cut": False}
         size = len(str(value["text"])) // (2 if value["kind"] == "hex" else 1)
         key = f"k{38_600 - number}"
+        timestamp = int(time.time() * 1000) - 370 * number
         return {
             "topic": topic,
             "partition": partition,
             "offset": self.end(topic, partition) - 1 - number // self.topics[topic],
-            "ts": round(time.time() - 0.37 * number, 3),
+            "ts": timestamp / 1000,
+            "timestamp": timestamp,
             "key": {"kind": "text", "text": key, "bytes": len(key), "cut": False},
             "value": None if number % 11 == 9 else {**value, "bytes": size},
             "transaction": None,

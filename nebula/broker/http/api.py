@@ -19,7 +19,7 @@ from nebula.broker.http.console.responses.changes import ActionResponse
 from nebula.broker.http.console.responses.paths import ApiPages
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.downloads import encoded, form_of
-from nebula.broker.http.events import MAX_STREAMS, Stream, message, stream_headers
+from nebula.broker.http.events import Streams, message
 from nebula.broker.http.source import Query, Tell, parse_query
 from nebula.model import NebulaError
 
@@ -107,11 +107,10 @@ class EventsLeaf(Leaf):
 
     def __init__(self, console: Callable[[], ConsoleSource], reactor: IReactorTime) -> None:
         super().__init__(console)
-        self._reactor = reactor
-        self.streams: set[Stream] = set()
+        self.streams = Streams(reactor)
 
     def render_GET(self, request: Request) -> int:
-        if len(self.streams) >= MAX_STREAMS:
+        if self.streams.full:
             text = {
                 "code": "NEB-2402",
                 "text": "Too many follow already.",
@@ -125,13 +124,9 @@ class EventsLeaf(Leaf):
         except Exception as error:
             send(request, *self.failed(error, request))
             return NOT_DONE_YET
-        if request.method == b"HEAD":
-            stream_headers(request)
-            request.finish()
+        stream = self.streams.open(request, b"events of all nodes")
+        if stream is None:
             return NOT_DONE_YET
-        stream = Stream(request, self._reactor, self.streams.discard)
-        self.streams.add(stream)
-        stream.send(b": events of all nodes\n\n")
 
         def tell(name: str, place: str, data: Mapping[str, object]) -> None:
             try:
@@ -145,8 +140,7 @@ class EventsLeaf(Leaf):
         return NOT_DONE_YET
 
     def close(self) -> None:
-        for stream in list(self.streams):
-            stream.abort()
+        self.streams.close()
 
 
 async def following(lines: AsyncIterator[SearchLine]) -> SearchLine | None:

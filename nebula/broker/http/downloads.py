@@ -6,7 +6,7 @@ import csv
 import io
 import json
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 from nebula.broker.http.console.responses.records import RecordPart, RecordRow, SearchLine
 from nebula.model import NebulaError
@@ -18,6 +18,7 @@ LINES, TABLE = b"application/x-ndjson", b"text/csv; charset=utf-8"
 SAMPLE, SAMPLE_BYTES = 1000, 8 << 20
 """The columns of a table are those of so many first records, for its head has to be sent before the rest is found."""
 MAX_COLUMNS, MAX_DEPTH = 500, 8
+EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class IncompleteDownload(NebulaError):
@@ -69,7 +70,7 @@ def _plain(record: RecordRow) -> bytes:
     """A record as a line whose value is JSON where it was. That is copied letter by letter, so that long numbers keep their digits."""
     value = record["value"]
     head = {
-        "topic": record["topic"], "partition": record["partition"], "offset": record["offset"], "timestamp": round(record["ts"] * 1000),
+        "topic": record["topic"], "partition": record["partition"], "offset": record["offset"], "timestamp": _timestamp(record),
         "key": _text(record["key"]), "headers": [[each["name"], _text(each["value"])] for each in record["headers"]],
     }  # fmt: skip
     if value is None or _structure(value) is None:
@@ -107,7 +108,7 @@ class RecordTable:
         """Add a record, and return the bytes that can be sent now."""
         structure = _structure(record["value"])
         row: dict[str, object] = {
-            "partition": record["partition"], "offset": record["offset"], "time": _moment(record["ts"]), "key": _text(record["key"]),
+            "partition": record["partition"], "offset": record["offset"], "time": _moment(_timestamp(record)), "key": _text(record["key"]),
             **dict(_fields("value", _text(record["value"]) if structure is None else structure)),
             "headers": [[each["name"], _text(each["value"])] for each in record["headers"]] or None,
         }  # fmt: skip
@@ -139,9 +140,14 @@ class RecordTable:
         return text.getvalue().encode("utf-8", "replace")
 
 
-def _moment(seconds: float) -> str | None:
+def _timestamp(record: RecordRow) -> int:
+    """A record's time in milliseconds. Rows from nodes of earlier releases have only `ts`."""
+    return record.get("timestamp", round(record["ts"] * 1000))
+
+
+def _moment(ms: int) -> str | None:
     """A record's time in UTC, or in milliseconds if it is beyond the year 9999; None if it has none."""
     try:
-        return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds") if seconds >= 0 else None
-    except (ValueError, OverflowError, OSError):
-        return str(round(seconds * 1000))
+        return (EPOCH + timedelta(milliseconds=ms)).isoformat(timespec="milliseconds") if ms >= 0 else None
+    except OverflowError:
+        return str(ms)

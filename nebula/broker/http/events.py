@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from twisted.internet.interfaces import IPushProducer, IReactorTime
 from twisted.web.resource import Resource
@@ -120,6 +120,36 @@ class Stream:
         self._close()
 
 
+class Streams:
+    """The open event streams of one resource."""
+
+    def __init__(self, reactor: IReactorTime) -> None:
+        self._reactor = reactor
+        self._open: set[Stream] = set()
+
+    def __iter__(self) -> Iterator[Stream]:
+        return iter(self._open)
+
+    @property
+    def full(self) -> bool:
+        return len(self._open) >= MAX_STREAMS
+
+    def open(self, request: Request, comment: bytes) -> Stream | None:
+        """Start a stream with a comment. A HEAD request gets only the headers, and no stream."""
+        if request.method == b"HEAD":
+            stream_headers(request)
+            request.finish()
+            return None
+        stream = Stream(request, self._reactor, self._open.discard)
+        self._open.add(stream)
+        stream.send(b": %s\n\n" % comment)
+        return stream
+
+    def close(self) -> None:
+        for stream in list(self._open):
+            stream.abort()
+
+
 class Events(Resource):
     isLeaf = True
 
@@ -128,19 +158,14 @@ class Events(Resource):
         super().__init__()
         self._admit = admit
         self._source = source
-        self._reactor = reactor
-        self.streams: set[Stream] = set()
+        self.streams = Streams(reactor)
 
     def render_GET(self, request: Request) -> int | bytes:
-        if len(self.streams) >= MAX_STREAMS:
+        if self.streams.full:
             return unavailable(request, b"This node has too many event streams. Close one, or retry later.")
-        if request.method == b"HEAD":
-            stream_headers(request)
-            request.finish()
+        stream = self.streams.open(request, b"events of one node")
+        if stream is None:
             return NOT_DONE_YET
-        stream = Stream(request, self._reactor, self.streams.discard)
-        self.streams.add(stream)
-        stream.send(b": events of one node\n\n")
         kinds = set(parse_query(request.uri).get("kind", ()))
 
         def tell(event: Event) -> None:
@@ -165,5 +190,4 @@ class Events(Resource):
         return NOT_DONE_YET
 
     def close(self) -> None:
-        for stream in list(self.streams):
-            stream.abort()
+        self.streams.close()

@@ -14,13 +14,14 @@ from nebula.broker.http.downloads import SAMPLE, IncompleteDownload, form_of
 from nebula.cli.record_lines import parsed
 
 
-def saved(form: str, *values: bytes | None, why: str = "end", ts: float = 1766223594.5) -> bytes:
+def saved(form: str, *values: bytes | None, why: str = "end", timestamp: int = 1766223594500) -> bytes:
     """The file with records of these values."""
     written = form_of(form)[2]
     head = {
         "topic": "t",
         "partition": 0,
-        "ts": ts,
+        "ts": timestamp / 1000,
+        "timestamp": timestamp,
         "key": shown(b"k"),
         "headers": [{"name": "h", "value": shown(b"\xff")}],
     }
@@ -64,8 +65,13 @@ class DownloadTests(SynchronousTestCase):
 
     def test_exact_cells(self) -> None:
         """If this failed, a CSV file would round the numbers in a list, or lose a time beyond the year 9999."""
-        text = saved("csv", b'{"l": [12345678901234567.89, 1E2]}', ts=253402300800.001).decode()
+        text = saved("csv", b'{"l": [12345678901234567.89, 1E2]}', timestamp=253402300800001).decode()
         self.assertIn(',253402300800001,k,"[12345678901234567.89, 1E2]",', text)
+
+    def test_large_timestamps(self) -> None:
+        """If this failed, a timestamp that was written in nanoseconds would lose its last digits."""
+        for form in "csv", "json":
+            self.assertIn(b"1766223594123456789,", saved(form, b"v", timestamp=1766223594123456789))
 
     def test_a_field_that_comes_late(self) -> None:
         """If this failed, a field that the first records do not have would be lost."""

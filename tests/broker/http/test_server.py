@@ -219,7 +219,7 @@ class PageTests(SiteCase):
             b"HEAD /events HTTP/1.1\r\nHost: x\r\n\r\nGET http://x:1/healthz HTTP/1.1\r\nHost: x\r\n\r\n"
         )
         self.assertRegex(transport.value(), rb"(?si)x-accel-buffering: no.*\r\n\r\nHTTP/1.1 200 .*alive\n$")
-        self.assertEqual(self.server.events.streams, set())
+        self.assertEqual(set(self.server.events.streams), set())
         refused = self.ask("/", "POST", "Expect: 100-continue\r\nContent-Length: 900000000\r\n")
         self.assertEqual((refused.value()[:12], refused.connected), (b"HTTP/1.1 413", False))
 
@@ -354,7 +354,7 @@ class EventTests(SiteCase):
             self.node.events.emit("node", str(number))
         self.assertTrue(transport.aborted)
         self.assertEqual(len(self.events(fine)), 2 * MAX_WAITING + 1)
-        self.assertEqual(len(self.server.events.streams), 1)
+        self.assertEqual(len(set(self.server.events.streams)), 1)
         self.assertEqual(len(self.node.recent), EVENTS)
 
     def test_streams_are_bounded_and_end(self) -> None:
@@ -362,9 +362,9 @@ class EventTests(SiteCase):
         open_ = [self.ask("/events") for _ in range(MAX_STREAMS)]
         self.assertEqual(self.answer("/events")[0], 503)
         open_[0].loseConnection()
-        self.assertEqual(len(self.server.events.streams), MAX_STREAMS - 1)
+        self.assertEqual(len(set(self.server.events.streams)), MAX_STREAMS - 1)
         self.clock.advance(KEEP_ALIVE_S)
         self.assertIn(b": still here", open_[1].value())
         self.server.end()
-        self.assertEqual((self.server.events.streams, self.node.events._listeners), (set(), []))
+        self.assertEqual((set(self.server.events.streams), self.node.events._listeners), (set(), []))
         self.assertEqual([call for call in self.clock.getDelayedCalls() if call.active()], [])

@@ -235,6 +235,7 @@ def _row(
         "partition": place.partition,
         "offset": record.offset,
         "ts": record.timestamp / 1000,
+        "timestamp": record.timestamp,
         "key": part(record, "key", record.key),
         "value": part(record, "value", record.value),
         "headers": [{"name": name, "value": part(record, "header", value)} for name, value in record.headers],

@@ -39,6 +39,7 @@ class RecordRow(TypedDict):
     partition: Annotated[int, "its partition"]
     offset: Annotated[Offset, "its offset"]
     ts: Annotated[float, "its time"]
+    timestamp: Annotated[int, "its time in milliseconds, exactly as stored"]
     key: Annotated[RecordPart | None, "null: it has none"]
     value: Annotated[RecordPart | None, "null: it deletes the key in a compacted topic"]
     headers: Annotated[list[HeaderRow], "in their order"]
