@@ -28,6 +28,8 @@ LITERAL = ("", ".", "..", "__consumer_offsets")
 """Names that mean something as they are. All others get the play's prefix."""
 LONG = {"the longest": "n" * 237, "too long": "n" * 238}
 """With the prefix they are at the bound of a topic's name, and beyond."""
+AGE_MS = 90_000
+"""The age of records with time 0. It is far from every timestamp bound that programs configure, so a play's speed decides nothing."""
 RESPONSE_TIMEOUT_S = 60.0
 STEP_S = 150.0
 """A step that takes longer is stuck, whatever it waits for."""
@@ -105,7 +107,7 @@ class Stage:
         """A `careful` play leaves the broker time for what it does after it has answered."""
         self.address, self.drivers, self.careful = address, drivers, careful
         self.prefix = f"j{secrets.token_hex(5)}-"
-        self.began_ms = int(time.time()) * 1000 - 60_000
+        self.began_ms = int(time.time()) * 1000 - AGE_MS
         """Records have times relative to this one. It is past, so that a time that a broker sets is none of them."""
         self.lines: list[Line] = []
         self.line = self.new_line()
@@ -190,7 +192,7 @@ class Stage:
     def time(self, ms: int) -> int | str:
         """A record's time, as the program gave it."""
         since = ms - self.began_ms
-        return "none" if ms == -1 else "the broker's" if 60_000 <= since < 3_000_000 else since
+        return "none" if ms == -1 else "the broker's" if AGE_MS <= since < 3_000_000 else since
 
     async def settle(self) -> None:
         """Wait until the partitions have heard how transactions ended."""

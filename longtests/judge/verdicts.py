@@ -210,16 +210,6 @@ def _newest_is_deleted(f: Finding) -> bool:
     return any(0 <= f.whole[0]["offset"] < each["topics"][0]["partitions"][0]["low_watermark"] for each in answers)
 
 
-def _is_repeated(f: Finding) -> bool:
-    """Both brokers took the batch for a repetition: the program sent one, or a second producer of the same id has the same epoch."""
-    same = [
-        seen
-        for each, seen in f.before
-        if each.name == "publish" and all(each.get(name) == f.step.get(name) for name in ("topic", "partition"))
-    ]
-    return bool(f.step.get("slip")) or any(seen.get("offset") == f.whole[0]["offset"] for seen in same)
-
-
 def _queue_as_it_was(f: Finding) -> bool:
     """Kafka's leader goes on with records that were deleted, or with a group that was."""
     gone = any(
@@ -322,7 +312,6 @@ EXCUSES = (
     Excuse("waiting", _start_as_written),
     Excuse("times", lambda f: f.step.name == "find_offset" and f.path and f.whole[0].get("is an end")),
     Excuse("times", lambda f: f.step.get("longer") not in (None, -1) and f.nebula == []),
-    Excuse("times", lambda f: f.path.endswith(".stamped") and _is_repeated(f) and f.kafka),
     Excuse("times", _newest_is_deleted),
     Excuse("waiting", lambda f: f.path.endswith(".group_state") and f.kafka == "Assigning" and f.nebula in ("Reconciling", "Stable")),
 )  # fmt: skip

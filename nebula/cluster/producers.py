@@ -150,6 +150,13 @@ class ProducerState:
                 f"producer {header.producer_id} begins its transaction at sequence {header.base_sequence}"
             )
 
+    def repeats(self, header: Header) -> bool:
+        """Whether this batch is a retry of one that is already in the log."""
+        try:
+            return self.check(header) is not None
+        except ProducerError:
+            return False
+
     def expects(self, header: Header) -> bool:
         """Whether this batch is known to be its producer's next."""
         return 0 < header.base_sequence == self.next_sequence(header.producer_id, header.producer_epoch)

@@ -86,8 +86,8 @@ DIFFERENCES = (
     ),
     Difference("offsets out of range", "Fetch", "the bounds are -1", "both bounds are told", "the client can say what there is"),
     Difference(
-        "times", "Produce ListOffsets ListTransactions",
-        "also a transaction's end, a deleted record, a repeated batch and an idle id have one", "only records and open transactions",
+        "times", "ListOffsets ListTransactions",
+        "also a transaction's end, a deleted record and an idle id have one", "only records and open transactions",
         "the others mislead",
     ),
     Difference(

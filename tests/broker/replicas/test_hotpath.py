@@ -26,6 +26,7 @@ class Leader(BrokerInHand):
     """A node that leads one partition of three replicas; the test plays the other two."""
 
     def __init__(self, folder: str, **configs: Any) -> None:
+        self.now_ms = 1000
         self.rounds: list[list[Any]] = []
         self.chunks: list[Buffer] = []
         """What was said, encoded as the links do."""
@@ -49,7 +50,7 @@ class Leader(BrokerInHand):
         self.server.produce_shortcut = None
 
     def wall_ms(self) -> int:
-        return 1000
+        return self.now_ms
 
     def send(self, to: Voter, group: int, message: Any) -> None:
         super().send(to, group, message)
@@ -225,6 +226,17 @@ class HotPathTests(SynchronousTestCase):
         leader.acknowledge()
         self.assertEqual((leader.answer()["error_code"], leader.answer()["log_append_time_ms"]), (0, 1000))
         self.assertEqual(leader.generic, 1)
+
+    def test_a_retry_gets_the_time_of_its_original(self) -> None:
+        """If this failed, a producer that retries would be given a timestamp that its record does not have."""
+        for kind in "LogAppendTime", "CreateTime":
+            leader = self.leader(message_timestamp_type=kind)
+            for now_ms in 1000, 5000:
+                leader.now_ms = now_ms
+                leader.publish(bytes(batch(producer_id=9, producer_epoch=0, base_sequence=0)))
+                leader.run()
+                leader.acknowledge()
+            self.assertEqual((leader.answer()["base_offset"], leader.answer()["log_append_time_ms"]), (0, 1000))
 
     def test_leadership_lost_meanwhile(self) -> None:
         """If this failed, a publish whose leader was deposed would hang, or be acknowledged."""

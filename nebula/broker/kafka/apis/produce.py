@@ -14,6 +14,7 @@ from __future__ import annotations
 import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -48,6 +49,7 @@ from nebula.records.batch import (
     walk,
 )
 from nebula.records.compaction import WIDEST, filler
+from nebula.storage import CorruptLog
 from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
@@ -238,6 +240,8 @@ class ProduceApi:
             if header.attributes & LOG_APPEND_TIME:
                 row["log_append_time_ms"] = header.max_timestamp
             done = call.waiter(replica, row, header)
+            if replica.producers.state.repeats(header):
+                done = partial(_retry_done, replica, row, header, done)
             if header.is_transactional:
                 place, transaction = TopicPartition(topic.name, part["index"]), call.body["transactional_id"] or ""
                 append = partial(self._put, call, replica, batch, header, done)
@@ -286,6 +290,25 @@ class ProduceApi:
             replica.append_then(batch, header, done)
         except Overloaded:
             self.backlog.wait(replica, call.held(self, batch, header, done))
+
+
+def _retry_done(
+    replica: Replica,
+    row: bodies.ProduceAnswerPartitionResponses,
+    header: Header,
+    done: CommitCallback,
+    offset: Offset,
+    error: Exception | None,
+) -> None:
+    """Complete a retried batch. As in Kafka, the response has the original's timestamp, whatever the topic's timestamp type."""
+    if error is None:
+        row["log_append_time_ms"] = header.max_timestamp
+        if header.attributes & LOG_APPEND_TIME and offset >= replica.log_start:  # the retry was stamped anew
+            with suppress(CorruptLog, OSError):
+                original = next(replica.log.headers_from(offset), None)
+                if original is not None and original.base_offset == offset:
+                    row["log_append_time_ms"] = original.max_timestamp
+    done(offset, error)
 
 
 def _moved(responses: list[bodies.ProduceResponseResponses]) -> bool:
