@@ -245,7 +245,15 @@ class ProcessCluster:
             )
 
     def start(self) -> Self:
-        """Start all nodes, and wait until each of them knows all."""
+        """Start all nodes, and wait until each of them knows all.
+
+        :raises ClusterFailed: another process has a node's client port. It would be mistaken for the node.
+        """
+        for host, port in map(self.client_address, self.names):
+            if host == "127.0.0.1" and not _is_free(port):
+                raise ClusterFailed(
+                    f"port {port} is in use; stop the process that listens there, or choose another base"
+                )
         for name in self.names:
             self.spawn(name)
         for name in self.names:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 from threading import Thread
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.processes import ClusterFailed, ProcessCluster, eventually
 
 ABANDONED = """
 import os, signal
@@ -37,6 +38,16 @@ class ProcessClusterTests(SynchronousTestCase):
             with cluster.client(cluster.leader_of("t", 0)) as client:
                 self.assertEqual(client.fetch("t", 0, 0)["values"], [(0, b"v")])
             self.assertEqual(cluster.stop("n1"), 0)
+
+    def test_a_port_in_use(self) -> None:
+        """If this failed, a test would run against another test's node, and find its topics."""
+        cluster = ProcessCluster(1)
+        with (
+            socket.create_server(cluster.client_address("n1")),
+            self.assertRaisesRegex(ClusterFailed, "in use"),
+            cluster,
+        ):
+            pass
 
     def test_forks(self) -> None:
         """If this failed, nodes that start as forks would behave otherwise than those of users, or not start beside threads."""
