@@ -30,6 +30,7 @@ SOURCES = HERE / "src"
 COMPILED = "_native.abi3.so"
 MISSING = "missing.txt"
 """One of these two files is added: the extension, or a line that says why it is not there."""
+ANY_TAG = "py3-none-any"
 ZIG = "ziglang>=0.13"
 VARIABLES = "NEBULA_NATIVE", "NEBULA_KERNEL"
 """The environment variable that chooses between C and Python, and its deprecated name."""
@@ -212,7 +213,7 @@ def build_editable(directory: str, config: BuildConfig = None, metadata: str | N
 
 
 def build_wheel(directory: str, config: BuildConfig = None, metadata: str | None = None) -> str:
-    """A wheel for this machine or the target in `config`; one for all machines if it has no C extension."""
+    """A wheel for this machine or the target in `config`; `pure_tag` says where one without the C extension fits."""
     from setuptools import build_meta
 
     with tempfile.TemporaryDirectory() as folder:
@@ -222,10 +223,16 @@ def build_wheel(directory: str, config: BuildConfig = None, metadata: str | None
         os.environ["DIST_EXTRA_CONFIG"] = str(extra)
         pure = Path(folder, build_meta.build_wheel(folder, config, metadata))
         if config and "target" in config:
-            return add(pure, *compile_for(config["target"], Path(folder)), Path(directory))
+            extension, platform_tag = compile_for(config["target"], Path(folder))
+            return add(pure, extension, compiled_tag(platform_tag), Path(directory))
         # It stays in the source, too: a Python that is started there takes Nebula from there.
         why = place()
-        return add(pure, HERE / (MISSING if why else COMPILED), "" if why else native_tag(), Path(directory))
+        return add(
+            pure,
+            HERE / (MISSING if why else COMPILED),
+            pure_tag() if why else compiled_tag(native_tag()),
+            Path(directory),
+        )
 
 
 def compile_for(target: str, folder: Path) -> tuple[Path, str]:
@@ -249,23 +256,36 @@ def native_tag() -> str:
     return next(tag for tag in platform_tags() if tag.startswith("linux_"))
 
 
-def add(pure: Path, file: Path, platform_tag: str, directory: Path) -> str:
-    """Write the wheel `pure` with one more file of the extension into `directory`, and return its name.
+def compiled_tag(platform_tag: str) -> str:
+    """The tag of a wheel with the extension."""
+    return f"cp311-abi3-{platform_tag}"
 
-    A wheel with compiled code has the tag of a platform.
+
+def pure_tag() -> str:
+    """The tag of a wheel without the extension.
+
+    If only this interpreter is the obstacle, the wheel fits only this interpreter. pip and uv cache wheels, and would otherwise install it
+    for a Python that can use the extension.
     """
+    from packaging.tags import sys_tags
+
+    return str(next(iter(sys_tags()))) if unsupported() and choice()[1] != "py" else ANY_TAG
+
+
+def add(pure: Path, file: Path, tag: str, directory: Path) -> str:
+    """Write the wheel `pure` with one more file of the extension into `directory`, under `tag`. Return its name."""
     import setuptools  # noqa: F401  # brings `wheel` along where that is not installed
     from wheel.wheelfile import WheelFile
 
-    name = pure.name.replace("py3-none-any", f"cp311-abi3-{platform_tag}") if platform_tag else pure.name
+    name = pure.name.replace(ANY_TAG, tag)
     with WheelFile(pure) as old, WheelFile(directory / name, "w") as new:
         new.write(str(file), f"nebula/native/{file.name}")
         for item in old.infolist():
             content = old.read(item)
-            if item.filename.endswith(".dist-info/WHEEL") and platform_tag:
-                content = content.replace(b"Purelib: true", b"Purelib: false")
-                tags = "\n".join(f"Tag: cp311-abi3-{each}" for each in platform_tag.split("."))
-                content = content.replace(b"Tag: py3-none-any", tags.encode())
+            if item.filename.endswith(".dist-info/WHEEL"):
+                content = content.replace(ANY_TAG.encode(), tag.encode())
+                if file.name == COMPILED:
+                    content = content.replace(b"Purelib: true", b"Purelib: false")
             if item.filename != old.record_path:  # the new one is written when the file is closed
                 new.writestr(item, content)
     return name
