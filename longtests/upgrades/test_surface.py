@@ -35,9 +35,10 @@ CHANGED = {
     "NEB-3202: retriable": "corrected: the record is certainly not stored, and publishing it again can help",
     "*.table*(odd): default": "None stands for the value of on_invalid, whose default is the same",
     "*.NebulaLog[:(]*": CONSTRUCTOR,
-    "*.NebulaLog.open(spares)*": "only the node passed this internal part, which no longer exists",
-    "*.NodeServer[:(]*": CONSTRUCTOR,
-    "*.RaftServer[:(]*": CONSTRUCTOR,
+    "*.NodeServer: argument 3": "level 3 passed an internal part here that no longer exists; the upgrade notes say so",
+    "*.NodeServer(short_way)*": CONSTRUCTOR,
+    "*.NodeServer(runs)*": CONSTRUCTOR,
+    "*.NodeServer(log_in): default": "None stands for no authentication, as the former default did",
 }
 """Facts that are not as in a release, as patterns, and why no program is harmed or which wrong result was corrected."""
 HELPERS = {
@@ -54,6 +55,8 @@ CHANGED_EARLY = {
         for cls, names in HELPERS.items()
         for name in names.split()
     },
+    "*.NodeServer[:(]*": CONSTRUCTOR,
+    "*.RaftServer[:(]*": CONSTRUCTOR,
     "*Client: argument ?": "brokers takes a host too",
     "*Client(host)*": "it is still accepted, among the keyword arguments",
     "*Client(port): default": "None stands for the same port",
@@ -62,8 +65,7 @@ CHANGED_EARLY = {
     "nebula * --brokers: default": "without it the context counts, and then the same address",
     "nebula leader argument 2: default": "without it, partition 0 is still meant",
     "NEB-3015*": "commands no longer use a node's HTTP port, so the error cannot occur",
-    "$ nebula raft -o json: *": "the second release replaced two keys; see the upgrade notes",
-    "$ nebula doctor -o json: *": "the second release replaced the keys; see the upgrade notes",
+    "$ nebula raft -o json: JSON > ? > elections": "nodes report it only as a metric; see the upgrade notes",
 }
 """The same for facts that only the first two releases had: they were gone before the third."""
 

@@ -83,7 +83,7 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
         else:
             findings = _check_nodes(client, first) + upgrading
     if output == "json":
-        click.echo(json.dumps([finding._asdict() for finding in findings], indent=2 if sys.stdout.isatty() else None))
+        click.echo(json.dumps([_json_row(finding) for finding in findings], indent=2 if sys.stdout.isatty() else None))
     elif verbose or first is None:
         show(
             [{"": WORDS[f.status], "check": f.check, "node": f.node or "", "detail": f.text} for f in findings], output
@@ -92,6 +92,12 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
         for line in summary(findings):
             click.echo(line)
     return UNHEALTHY if any(f.status == "bad" for f in findings) or findings[0].status == "warn" else 0
+
+
+def _json_row(finding: Finding) -> dict[str, Any]:
+    """A finding as JSON, also under the keys of the first release."""
+    mark = "?" if finding.status == "warn" else WORDS[finding.status]
+    return {**finding._asdict(), "": mark, "what": finding.check, "told": finding.text}
 
 
 def _upgrade(levels: dict[str, Any] | None) -> Iterator[Finding]:

@@ -38,6 +38,8 @@ def raft(group: str | None, watch: bool, internal: bool, brokers: Any, output: s
         if watch:
             follow(client, group, output == "json")
         rows = list(replicas(client, group, internal))
+    if output == "json":
+        _add_peers_behind(rows)
     show(rows, output, f"no Raft group {group}" if group else "no Raft groups; --all includes the internal ones")
     return 0
 
@@ -57,6 +59,16 @@ def replicas(client: Any, group: str | None, internal: bool) -> list[dict[str, A
         if len(response["rows"]) < PAGE:
             return [_row(partition, replica) for partition in found for replica in partition["replicas"]]
         page += 1
+
+
+def _add_peers_behind(rows: list[dict[str, Any]]) -> None:
+    """Add the first release's key `peers_behind`: for a leader, the lag of each other replica; otherwise None."""
+    lags: dict[str, dict[str, int]] = {}
+    for row in rows:
+        if row["role"] != "leader" and row["behind"] is not None:
+            lags.setdefault(row["group"], {})[row["node"]] = row["behind"]
+    for row in rows:
+        row["peers_behind"] = lags.get(row["group"]) if row["role"] == "leader" else None
 
 
 def _row(partition: dict[str, Any], replica: dict[str, Any]) -> dict[str, Any]:

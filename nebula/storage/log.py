@@ -122,6 +122,7 @@ class NebulaLog(Outlined):
         mark: SyncMark | None = None,
         level: FinalizedLevel | None = None,
         journal: ChainJournal | None = None,
+        spares: object = None,
     ) -> NebulaLog:
         """Open a log and recover it.
 
@@ -130,6 +131,7 @@ class NebulaLog(Outlined):
         :param mark: says how far the log was synced. Without it corruption behind the checkpoint looks like a torn tail.
         :param level: says which releases must be able to read the files. Without it, only this one.
         :param journal: the node's journal, if it may hold this log's writes. It must have been replayed.
+        :param spares: deprecated and ignored.
         :raises DecodeError: the start file is corrupt. Nothing is deleted because of that.
         """
         layout = LogLayout(path)

@@ -479,11 +479,19 @@ class NodeServer(Factory):
         fast_path: FastPath | None = None,
         begin_authentication: Callable[[ClientProtocol], ConnectionAuthentication | None] = lambda _connection: None,
         limits: ConnectionLimits | None = None,
+        everyday: ProduceShortcut | None = None,
+        lanes: FastPath | None = None,
+        log_in: Callable[[ClientProtocol], ConnectionAuthentication | None] | None = None,
     ) -> None:
         """`dispatch` handles all requests except the common-case produce requests that `produce_shortcut` accepts.
 
         :param begin_authentication: starts authentication on each connection that needs it.
+
+        `everyday`, `lanes` and `log_in` are the deprecated names of `produce_shortcut`, `fast_path` and `begin_authentication`.
         """
+        produce_shortcut = everyday if produce_shortcut is None else produce_shortcut
+        fast_path = lanes if fast_path is None else fast_path
+        begin_authentication = log_in or begin_authentication
         self.request_memory = RequestMemory(reactor)
         self.connections = ConnectionLimits(connections(allowed())) if limits is None else limits
         self.timings: dict[int, Histogram] = {api: Histogram() for api in wire.SERVED}
