@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from longtests.judge.stage import TRY_AGAIN, Body, Stage, codes, error_name, step
+from longtests.judge.stage import SHORT_TIMEOUT_MS, TRY_AGAIN, Body, Stage, codes, error_name, step
 from nebula.records.batch import TRANSACTIONAL, walk
 from nebula.records.record import build_batch, read_records
 
@@ -159,7 +159,7 @@ async def end_twice(stage: Stage, who: str = "x1", commits: Sequence[bool] = (Tr
 @step
 async def time_out(stage: Stage, who: str = "x1", old: bool = False, topic: str = "a") -> Any:
     """A producer begins a transaction, and is silent until the broker has aborted it."""
-    await init(stage, who, old, timeout=3000)
+    await init(stage, who, old, timeout=SHORT_TIMEOUT_MS)
     seen = await publish(stage, topic, who=who)
     async for _ in stage.tries(20):
         (row,) = await describe_transactions(stage, [who[0]])

@@ -30,6 +30,8 @@ LONG = {"the longest": "n" * 237, "too long": "n" * 238}
 """With the prefix they are at the bound of a topic's name, and beyond."""
 AGE_MS = 90_000
 """The age of records with time 0. It is far from every timestamp bound that programs configure, so a play's speed decides nothing."""
+SHORT_TIMEOUT_MS = 3000
+"""The timeout of the transactions that programs let expire."""
 RESPONSE_TIMEOUT_S = 60.0
 STEP_S = 150.0
 """A step that takes longer is stuck, whatever it waits for."""

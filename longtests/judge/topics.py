@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from longtests.judge.stage import LITERAL, STEP_S, Body, Stage, codes, error_name, step
+from longtests.judge.stage import LITERAL, SHORT_TIMEOUT_MS, STEP_S, Body, Stage, codes, error_name, step
 
 RESOURCES = {"topic": 2, "cluster": 4, "group": 32}
 OPERATIONS = {"set": 0, "delete": 1, "append": 2, "subtract": 3}
@@ -262,3 +262,16 @@ async def restart(stage: Stage) -> None:
     async with asyncio.timeout(STEP_S):
         for topic in list(stage.partitions):
             await await_topic(stage, topic)
+        await _await_short_timeouts(stage)
+
+
+async def _await_short_timeouts(stage: Stage) -> None:
+    """Wait until open transactions with a short timeout are aborted. Otherwise the speed of the restart would decide their state."""
+    ids = sorted({each.transactional_id for each in stage.producers.values() if each.transactional_id})
+    if not ids:
+        return
+    async for _ in stage.tries(20):
+        rows = (await stage.call("DescribeTransactions", 0, {"transactional_ids": ids}))["transaction_states"]
+        states = [row["transaction_state"] for row in rows if row["transaction_timeout_ms"] == SHORT_TIMEOUT_MS]
+        if not any(state == "Ongoing" or "Prepare" in state for state in states):
+            return
