@@ -294,7 +294,7 @@ class ProduceApi:
 
 def _retry_done(
     replica: Replica,
-    row: bodies.ProduceAnswerPartitionResponses,
+    row: bodies.ProduceResponsePartitionResponses,
     header: Header,
     done: CommitCallback,
     offset: Offset,
