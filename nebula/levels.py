@@ -42,6 +42,8 @@ JOURNAL: Level = FIFTH
 """Acknowledged records may be only in the node's journal, which earlier releases do not replay."""
 STEADY_GROUPS: Level = FIFTH
 """Raft groups send no heartbeats while records flow, and the calls between nodes that replace them."""
+MEMBERS_IN_MARKERS: Level = FIFTH
+"""A term marker may carry a membership change, which earlier releases would overlook."""
 
 
 class FinalizedLevel:

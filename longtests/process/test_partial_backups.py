@@ -28,6 +28,7 @@ from nebula.levels import FOURTH
 from nebula.model import TopicPartition
 from nebula.records.compaction import filler
 from nebula.testing import Broker
+from nebula.testing.processes import eventually
 from tests.backup.test_backup import back_up, records, unheard
 from tests.cli.running import Ran, nebula
 
@@ -205,9 +206,23 @@ class PartialTests(SynchronousTestCase):
         wanted = {place: record for place, record in records(self.client, "orders").items() if place >= (0, 2)}
         self.assertEqual(records(self.other, "orders"), wanted)
 
-    def test_no_move_during_a_restore(self) -> None:
+    def test_move_during_a_restore(self) -> None:
         """If this failed, a replica that moves would take the offsets of records that are yet to be restored."""
-        client = self.enterContext(Broker(2)).client()
+        self.create()
+        self.new = self.enterContext(Broker(2))
+        self.other = self.new.client()
+        self.other.create_topic("orders", 2, 1, WHILE_FILLED)
+        self.other.move_replicas({DEAD: [1, 2]})
+        eventually("the move ends", lambda: not self.other.moving())
+        self.assertEqual(self.restore().code, 0)
+        self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
+
+    def test_no_move_during_a_restore_below_level_5(self) -> None:
+        """If this failed, a move would cost records in a cluster whose membership changes still take offsets."""
+        broker = self.enterContext(Broker(2))
+        for node in broker.cluster.nodes.values():
+            node.view.state.level = FOURTH
+        client = broker.client()
         client.create_topic("orders", 1, 1, WHILE_FILLED)
         refused = self.assertRaises(InvalidReplication, client.move_replicas, {DEAD: [1, 2]})
         self.assertIn("orders is being restored from a backup", str(refused))

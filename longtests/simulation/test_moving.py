@@ -9,9 +9,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.storm.topics import OperatedTopic
 from tests.simulator.cluster.member import NEVER
+from tests.simulator.cluster.restoring import PLACE, RestoringWorld
 from tests.simulator.cluster.scene import Scene
 
 SEEDS = 3
+RESTORE_SEEDS = 10
 
 
 @contextmanager
@@ -56,3 +58,20 @@ class DyingTargetTests(SynchronousTestCase):
                 scene.members[dead].wipe()
                 scene.wait("it leads alone", lambda left=left: scene.leads(topic, voters=1) == left)
                 scene.wait("both vote again", lambda: scene.leads(topic, voters=2))
+
+
+class RestoreTests(SynchronousTestCase):
+    """A partition moves again and again while it is restored, under the faults of whole nodes."""
+
+    def test_seeds_hold(self) -> None:
+        """If this failed, a move or a replaced disk would take the offset of a restored record, or break a rule of Raft."""
+        changes = restored = 0
+        for seed in range(RESTORE_SEEDS):
+            world = RestoringWorld(seed)
+            world.run()
+            leader = world.leader(PLACE.topic)
+            assert leader is not None
+            changes += len(leader.log.configs()) - 1
+            restored += world.restorer.acknowledged
+        self.assertGreater(changes, RESTORE_SEEDS * 3, "the members hardly changed")
+        self.assertGreater(restored, RESTORE_SEEDS * 20, "hardly anything was restored")

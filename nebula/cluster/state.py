@@ -43,7 +43,7 @@ from nebula.cluster.topics import (
     topic_row,
     validate_name,
 )
-from nebula.levels import FIRST, FOURTH, NEWEST, SECOND, THIRD, Level
+from nebula.levels import FIRST, FOURTH, MEMBERS_IN_MARKERS, NEWEST, SECOND, THIRD, Level
 from nebula.model import DecodeError, GroupID, NodeName, Voter
 from nebula.ports import Ports
 
@@ -146,6 +146,11 @@ class ClusterState:
     def finalized(self, level: Level) -> bool:
         """Whether the cluster has finalized this level (`nebula.levels`), so that all nodes support and use it."""
         return self.level >= level
+
+    def changes_members_in_markers(self, group: GroupID) -> bool:
+        """Whether the membership changes of a partition go into term markers, where they take no offset (membership rule 4)."""
+        place = self.topics.by_group.get(group)
+        return place is not None and self.finalized(MEMBERS_IN_MARKERS) and self.topics.topics[place[0]].copies_offsets
 
     def apply(self, command: bytes) -> Result:
         """Apply one committed command and return its result.

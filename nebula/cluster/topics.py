@@ -96,6 +96,11 @@ class Topic:
     own: Mapping[str, str] = field(default_factory=dict)
     """The configs that were set for this topic."""
 
+    @property
+    def copies_offsets(self) -> bool:
+        """Whether its records keep the offsets that they have elsewhere, so that nothing else may take an offset."""
+        return self.own.get("nebula.restoring") == "true"
+
 
 _VERSIONS = count(1)
 """A counter shared by all managers, because a snapshot replaces one manager with another."""

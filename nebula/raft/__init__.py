@@ -153,6 +153,12 @@ even if the second never confirmed that it votes: all majorities of one and of t
 of two voters is gone for good, the shell says so (`continue_without`). The other voter has everything that both committed, and goes
 on alone.
 
+A log that copies another log's offsets has none to spare for a membership change. There the *term marker* carries the change.
+The leader of term t checks the usual conditions, steps down, and stands for t+1 at once. If it wins exactly that term, its marker
+names the new members. Nobody can have led in between, so its committed marker of t still excludes every competing change. If it
+loses, the change is dropped, and the shell asks again. A leader that is to remain the only voter needs no vote but its own, in
+this one election.
+
 Leadership is handed over by `transfer` (dissertation §3.10). The leader accepts nothing new, brings the target up to its own
 end, and tells it to stand at once. After an election timeout it gives up and goes on leading.
 
@@ -162,8 +168,8 @@ What is not done here
 - Joint consensus: reassignments of several replicas are walked one voter at a time (`broker/control/replica_mover.py`).
 - A window that adapts to the link; compression of what is replicated.
 - Leases for reads; reads from followers that are not consumers' fetches below the commit.
-- Votes are not refused merely because a leader was heard lately (dissertation §4.2.3). Pre-votes are, and this code never
-  asks for votes without them. A faulty peer could.
+- Votes are not refused merely because a leader was heard lately (dissertation §4.2.3). Pre-votes are, and this code asks
+  for votes without them only on behalf of the leader. A faulty peer could do so at any time.
 
 Caveats
 =======

@@ -4,8 +4,8 @@ Rules:
 
 1. A node gives one vote a term, and the vote is on disk before it leaves. It never votes for a log that is behind its
    own (§5.4.1), as that was before corruption may have cut it.
-2. A node asks for votes only after it has won a round of pre-votes, or when the leader hands over to it. A pre-vote
-   changes no state anywhere, so a node that cannot win raises no term.
+2. A node asks for votes only after it has won a round of pre-votes, when the leader hands over to it, or by rule 5. A
+   pre-vote changes no state anywhere, so a node that cannot win raises no term.
 3. A pre-vote is refused while the leader is heard. *Evidence* that the leader's process is gone (a connection that was
    reset and then refused, or gossip's verdict) lifts that refusal for one election timeout, and shortens the wait before
    a node's own pre-vote. It changes no vote, no term and no leader: false evidence costs a few messages.
@@ -13,14 +13,16 @@ Rules:
    again. While there is evidence that the leader is gone, trying again soon deposes nobody: a lost election is then
    repeated after 0.1 to 0.4 election timeouts. With evidence all voters learn of the death at the same moment, so they
    take turns, half a heartbeat apart.
+5. A leader may stand for the next term without pre-votes, to change the members in that term's marker (membership rule 4).
+   The planned change belongs to that one election. It alters no membership before the marker is appended.
 """
 
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
-from nebula.model import Position, Voter
+from nebula.model import Position, Term, Voter
 from nebula.raft import messages as m
 from nebula.raft.leader import majority
 from nebula.raft.messages import Ballot
@@ -31,6 +33,14 @@ if TYPE_CHECKING:
 NEVER = float("-inf")
 RETRY = 0.1, 0.4
 """Election timeouts until a lost election is tried again while the leader is known to be gone (rule 4)."""
+
+
+class PlannedChange(NamedTuple):
+    """The members that the marker of `term` names if this node wins that term."""
+
+    term: Term
+    voters: tuple[Voter, ...]
+    learners: tuple[Voter, ...]
 
 
 class Campaign:
@@ -48,12 +58,13 @@ class Campaign:
 class LeaderElector:
     """A group's elections, as one member takes part in them."""
 
-    __slots__ = ("_deadline", "_heard_at", "_raft", "_rng", "_suspected_at", "campaign")
+    __slots__ = ("_deadline", "_heard_at", "_planned", "_raft", "_rng", "_suspected_at", "campaign")
 
     def __init__(self, raft: RaftNode, rng: random.Random) -> None:
         self._raft = raft
         self._rng = rng
         self.campaign: Campaign | None = None
+        self._planned: PlannedChange | None = None
         self._heard_at = NEVER
         """When a leader was last heard, in the node's monotonic seconds."""
         self._suspected_at = NEVER
@@ -166,6 +177,24 @@ class LeaderElector:
             if voter != raft.me:
                 raft.say(voter, m.Vote(raft.term, raft.end()))
 
+    def stand_to_change(self, voters: tuple[Voter, ...], learners: tuple[Voter, ...]) -> None:
+        """Step down and stand for the next term, whose marker is to name these members (rule 5)."""
+        raft = self._raft
+        raft.become_follower(raft.term, None)
+        self._planned = PlannedChange(raft.term + 1, voters, learners)
+        self.stand()
+
+    @property
+    def planned_change(self) -> PlannedChange | None:
+        """The change for which this node is collecting votes now.
+
+        It lapses with its election. Before any later term, another node may have led and changed the members.
+        """
+        planned = self._planned
+        if planned is None or self.campaign is None or self.campaign.asking:
+            return None
+        return planned if planned.term == self._raft.term else None
+
     def ballot_persisted(self) -> None:
         """The current ballot is on disk. If this node stands, its own vote counts from now on."""
         if self.campaign is not None and not self.campaign.asking:
@@ -175,6 +204,11 @@ class LeaderElector:
         """Has a majority of the *present* voters said yes? The membership may have changed since they were asked."""
         assert self.campaign is not None
         voters = self._raft.members.voters
+        change = self.planned_change
+        if change is not None and change.voters == (self._raft.me,):
+            voters = (
+                change.voters
+            )  # every majority of one or two voters includes this node, and the other may be silent
         return len(self.campaign.voters.intersection(voters)) >= majority(len(voters))
 
     def _count(self, voter: Voter) -> None:

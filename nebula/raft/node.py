@@ -131,6 +131,8 @@ class RaftNode:
         self.may_lose = False
         """With `write.caching`, what counts as persisted may be in a page cache only: so a leader may lack committed entries."""
         self.regressed: tuple[Position, Position] | None = None
+        self._alone_in_marker = False
+        """Whether the term marker records a `continue_without`, in place of an entry that takes an offset."""
 
     # ── what the shell reads ────────────────────────────────────────────────────────────────────────────────────────
 
@@ -172,6 +174,13 @@ class RaftNode:
         return self.lead is not None and self.commit.term == self.term and self.applied_end.term == self.term
 
     @property
+    def changing_in_marker(self) -> bool:
+        """Whether this node stands to change the members, or leads with such a change in a marker that is not committed yet."""
+        if self.lead is None:
+            return self.elector.planned_change is not None
+        return self.commit.term < self.term == self.members.since.term
+
+    @property
     def confirmed_round(self) -> int:
         return self.lead.confirmed if self.lead is not None else 0
 
@@ -203,14 +212,17 @@ class RaftNode:
         self.add(Entry(end, buf, kind))
         return end
 
-    def change(self, voters: tuple[Voter, ...], learners: tuple[Voter, ...]) -> Position:
+    def change(self, voters: tuple[Voter, ...], learners: tuple[Voter, ...], in_marker: bool = False) -> Position:
         """Add or remove one voter, or change the learners (membership rule 3; dissertation §4.1).
 
         The leader's own marker must be committed first (the correction of 2015). A new voter must have all that is committed.
 
+        :param in_marker: take no offset (membership rule 4). This node stands for the next term, and the result is the place of
+            that term's marker. The change is dropped if the node loses that election.
         :raises NotLeading, ChangeRefused: not now, or more than one voter at a time.
         """
-        if not self.serving:
+        takes_marker_back = self.lead is not None and self.changing_in_marker and self._takes_back(voters)
+        if not self.serving and not takes_marker_back:
             raise NotLeading("only a leader whose marker is committed changes the members")
         if self.members.since > self.commit and not self._takes_back(voters):
             raise ChangeRefused("a membership change is under way")
@@ -218,7 +230,12 @@ class RaftNode:
             raise ChangeRefused("one voter at a time")
         if any(self.progress(new) < self.commit for new in set(voters) - set(self.voters)):
             raise ChangeRefused("a new voter must have caught up, as a learner")
-        return self.propose(control.voters_batch(voters, learners, 0), 1, VOTERS)
+        if not in_marker:
+            return self.propose(control.voters_batch(voters, learners, 0), 1, VOTERS)
+        if self.lead is None or self.lead.target is not None or not self.elector.eligible:
+            raise NotLeading("this node cannot stand for the next term now")
+        self.elector.stand_to_change(voters, learners)
+        return Position(self.term, self.end().offset)
 
     def _takes_back(self, voters: tuple[Voter, ...]) -> bool:
         """Does this change go back from two voters to this one alone, which was the only voter at the commit?
@@ -228,13 +245,16 @@ class RaftNode:
         """
         return voters == (self.me,) == self.members.at(self.commit)[1]
 
-    def continue_without(self, lost: Voter) -> None:
+    def continue_without(self, lost: Voter, in_marker: bool = False) -> None:
         """The only other voter will never be heard again, because its disk is gone: go on alone.
 
         Each of two voters has everything that both committed. The caller must know that the other voter is lost, and that it
-        made nobody else a voter.
+        made nobody else a voter. With `in_marker` the change takes no offset.
         """
         if self.lead is None and set(self.voters) == {self.me, lost}:
+            if self.changing_in_marker:
+                self.become_follower(self.term, None)  # the planned change still counts on the lost voter
+            self._alone_in_marker = in_marker
             self.members.continue_alone(self.me)
             self.elector.pre_vote_soon()
 
@@ -423,11 +443,17 @@ class RaftNode:
 
     def lead_now(self) -> None:
         """This node was elected."""
+        change = self.elector.planned_change
         self.elector.campaign = None
         self.lead = Leader(self, self.now)
         place = self.end()
         # The marker covers no offset and is its term's first entry. With it older entries commit without new data (§5.4.2).
-        data = control.marker(self.term, place.offset, int(self.now * 1000))
+        if change is not None:
+            data = control.members_marker(self.term, place.offset, change.voters, change.learners)
+        elif self.members.outlived and self._alone_in_marker:
+            data = control.members_marker(self.term, place.offset, self.voters, self.learners)
+        else:
+            data = control.marker(self.term, place.offset, int(self.now * 1000))
         self.add(Entry(Position(self.term, place.offset), data, MARKER))
         if self.members.outlived:
             self.propose(control.voters_batch(self.voters, self.learners, 0), 1, VOTERS)
@@ -435,7 +461,7 @@ class RaftNode:
     def add(self, entry: Entry) -> None:
         """Append to the log. A membership change takes effect at once."""
         self.tail.append(entry)
-        if entry.kind == VOTERS:
+        if entry.kind != DATA and entry.changes_members:
             self.members.add(entry.end, *control.read_voters(entry.data))
             if self.lead is not None:
                 self.lead.config_changed()

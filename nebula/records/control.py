@@ -9,7 +9,17 @@ from typing import NamedTuple
 from crc32c import crc32c
 
 from nebula.model import Buffer, InvalidBatch, Offset, Term, Voter
-from nebula.records.batch import CONTROL, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, TRANSACTIONAL, Header, walk
+from nebula.records.batch import (
+    CONTROL,
+    CRC_FROM,
+    HEADER,
+    HEADER_SIZE,
+    LENGTH_FROM,
+    TRANSACTIONAL,
+    Header,
+    read_header,
+    walk,
+)
 from nebula.records.compaction import filler
 from nebula.records.record import build_batch, read_records
 
@@ -20,15 +30,26 @@ VOTERS_KEY = b"\x00\x00\x4e\x01"
 def marker(term: Term, offset: Offset, timestamp_ms: int) -> bytearray:
     """A new leader's first entry: moves the term and not the offset."""
     fields = (offset, HEADER_SIZE - LENGTH_FROM, term, 2, 0, CONTROL, -1, timestamp_ms, timestamp_ms, -1, -1, -1, 0)
-    buf = bytearray(HEADER.pack(*fields))
-    buf[17:21] = crc32c(memoryview(buf)[CRC_FROM:]).to_bytes(4, "big")
-    return buf
+    return _with_crc(bytearray(HEADER.pack(*fields)))
 
 
 def voters_batch(voters: tuple[Voter, ...], learners: tuple[Voter, ...], timestamp_ms: int) -> bytearray:
     """A membership change; the leader stamps it like any batch."""
     value = json.dumps({"voters": voters, "learners": learners}).encode()
     return build_batch([(VOTERS_KEY, value, (), timestamp_ms)], attributes=CONTROL)
+
+
+def members_marker(term: Term, offset: Offset, voters: tuple[Voter, ...], learners: tuple[Voter, ...]) -> bytearray:
+    """A term marker with the record of a membership change. Like every marker it covers no offset (membership rule 4)."""
+    buf = voters_batch(voters, learners, 0)
+    header = read_header(buf)._replace(base_offset=offset, leader_epoch=term, last_offset_delta=-1)
+    HEADER.pack_into(buf, 0, *header)
+    return _with_crc(buf)
+
+
+def _with_crc(buf: bytearray) -> bytearray:
+    buf[17:21] = crc32c(memoryview(buf)[CRC_FROM:]).to_bytes(4, "big")
+    return buf
 
 
 def without_voters(data: Buffer) -> list[Buffer]:
@@ -46,7 +67,7 @@ def without_voters(data: Buffer) -> list[Buffer]:
 
 
 def is_voters(buf: Buffer, header: Header) -> bool:
-    """Whether this control batch is a membership change."""
+    """Whether this control batch is a membership change, or a term marker that carries one."""
     return header.is_control and header.count == 1 and read_records(buf)[0].key == VOTERS_KEY
 
 

@@ -12,6 +12,7 @@ from crc32c import crc32c
 
 from nebula.model import Buffer, DecodeError, Offset, Position, Term, Voter
 from nebula.native import follow
+from nebula.records.batch import HEADER_SIZE
 
 DATA, MARKER, VOTERS, TRANSACTION_END = 0, 1, 2, 3
 MARKED_EVERY = 16 << 10
@@ -44,6 +45,11 @@ class Entry(NamedTuple):
     """DATA, MARKER (covers no offset), VOTERS (a membership change; covers one) or TRANSACTION_END (covers one)."""
     followed: Followed | None = None
     """None for a single batch that was not followed."""
+
+    @property
+    def changes_members(self) -> bool:
+        """Whether this is a membership change, or a term marker that carries one as its only record."""
+        return self.kind == VOTERS or (self.kind == MARKER and len(self.data) > HEADER_SIZE)
 
 
 class Run(NamedTuple):

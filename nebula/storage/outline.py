@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from nebula.model import GroupMembers, InvariantBroken, Offset, Position, Term
 from nebula.records.control import read_voters
-from nebula.records.entries import MARKER, VOTERS, Entry, StartRecord
+from nebula.records.entries import MARKER, Entry, StartRecord
 
 
 class Outline:
@@ -36,7 +36,7 @@ class Outline:
         """Note an appended entry that is a marker or a membership change."""
         if entry.kind == MARKER:
             self.terms.add(entry.end)
-        elif entry.kind == VOTERS:
+        if entry.changes_members:
             self.configs.append((entry.end, *read_voters(entry.data)))
 
     def cut(self, place: Position) -> None:

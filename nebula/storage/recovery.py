@@ -286,6 +286,7 @@ class Recovery:
     def _control(self, file: File, batch: FoundBatch) -> None:
         if batch.header.is_marker:
             self.terms.add(batch.end)
+        if not batch.header.count:
             return
         data = file.pread(batch.header.size, batch.at)
         if is_voters(data, batch.header):

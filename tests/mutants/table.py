@@ -57,6 +57,7 @@ from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan
 from tests.mutants.catchers import Seeds, Test
 from tests.mutants.journal import JOURNAL
+from tests.mutants.markers import MEMBERS_IN_MARKERS
 from tests.mutants.mutation import Mutant
 from tests.mutants.steady import STEADY
 
@@ -192,7 +193,7 @@ MEMBERS = (
            RaftNode.change, "self.members.since > self.commit and ", "False and ",
            (Test("raft.test_two_voters.TakenBackTests.test_nobody_else_takes_a_change_back"),)),
     Mutant("a new leader changes members before its marker is committed",
-           RaftNode.change, "if not self.serving:", "if self.lead is None:",
+           RaftNode.change, "if not self.serving and", "if self.lead is None and",
            (Test(f"{PAPER}.MembershipTests"),)),
     Mutant("a change of members that was cut off stays in force",
            Follower._cut, "raft.members.cut(place)", "pass",
@@ -476,6 +477,7 @@ MUTANTS = (
     *ELECTIONS,
     *REPLICATION,
     *MEMBERS,
+    *MEMBERS_IN_MARKERS,
     *DISK,
     *JOURNAL,
     *STEADY,

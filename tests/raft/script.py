@@ -25,6 +25,8 @@ Commands (A, B are nodes; one or more of them where it says ...):
     sleep A | wake A                    pause A's process, while its messages wait; continue it
     transfer A B                        A hands its leadership to B
     change A voters B ... [learners C ...]
+    markers                             from now on, changes go into term markers
+    outlive A B                         A continues without B, whose disk is gone
     compact A                           A's log begins at its commit
     watch | hush                        show messages; stop showing them
     status
@@ -205,6 +207,7 @@ class Script:
         self.held: dict[tuple[str, str], list[Any]] = {}
         self.cuts: set[tuple[str, str]] = set()
         self.watching = False
+        self.in_markers = False
         self.lines: list[str] = []
 
     def say(self, line: str) -> None:
@@ -362,8 +365,14 @@ class Script:
         cut = words.index("learners") if "learners" in words else len(words)
         voters, learners = words[1:cut], words[cut + 1 :]
         self.members[name].up.change(
-            tuple(Voter(each, each) for each in voters), tuple(Voter(each, each) for each in learners)
+            tuple(Voter(each, each) for each in voters), tuple(Voter(each, each) for each in learners), self.in_markers
         )
+
+    def do_markers(self) -> None:
+        self.in_markers = True
+
+    def do_outlive(self, name: str, lost: str) -> None:
+        self.members[name].up.continue_without(Voter(lost, lost), self.in_markers)
 
     def do_compact(self, name: str) -> None:
         member = self.members[name]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from tests.simulator.cluster.restoring import RestoringWorld
 from tests.simulator.cluster.world import BusyWorld, WholeWorld
 from tests.simulator.partition.compaction import CompactedWorld
 from tests.simulator.partition.groups import GroupWorld
@@ -51,6 +52,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "transactions of whole nodes": lambda seed: WholeWorld(seed, 4.0, transacting=True),
     "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
     "busy nodes": BusyWorld,
+    "moves during a restore": RestoringWorld,
     **ONE_GROUP,
     **STEADY,
     "a forgotten vote": ForgottenVote,

@@ -97,6 +97,7 @@ class ClusterMembership(ReplicaListener):
         self.mover = ReplicaMover(
             replicas, links.connected, self._reached,
             lambda voter: links.steady(voter.node, settings.leader_return) and way.has_space(voter),
+            lambda group: self.view.state.changes_members_in_markers(group),
         )  # fmt: skip
         self._announcements = LeaderAnnouncements(replicas, links, clock)
         self._lone_replicas = LoneReplicas(replicas, links.call)
@@ -477,23 +478,24 @@ class LoneReplicas:
             if found is None:
                 continue
             lost, others = found
+            go_on = partial(self._go_on, replica, lost, state.changes_members_in_markers(replica.group))
             if not others:
-                self._go_on(replica, lost)
+                go_on()
             elif asked < ASKED_AT_ONCE:
                 asked += 1
                 question = [replica.group, list(replica.members.since)]
                 calls = [self._ask(name, "votes", question) for name in others]
                 gatherResults(calls, consumeErrors=True).addCallbacks(
-                    lambda answers, replica=replica, lost=lost: None if any(answers) else self._go_on(replica, lost),
+                    lambda answers, go_on=go_on: None if any(answers) else go_on(),
                     lambda _unreachable: None,
                 )
 
-    def _go_on(self, replica: Replica, lost: Voter) -> None:
+    def _go_on(self, replica: Replica, lost: Voter, in_marker: bool) -> None:
         if replica.stopped or replica.leads:
             return  # it took a while to ask
         self.log.warn("{name}: the disk of {other}, its only other replica, is gone: this one goes on alone",
                       name=replica.name, other=lost.node)  # fmt: skip
-        replica.members.continue_without(lost)
+        replica.members.continue_without(lost, in_marker)
 
 
 class Registration:

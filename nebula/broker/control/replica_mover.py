@@ -50,6 +50,7 @@ class ReplicaMover:
         connected: Callable[[Voter], bool],
         reached: Callable[[GroupID, tuple[Voter, ...]], None],
         steady: Callable[[Voter], bool] = lambda _voter: True,
+        in_marker: Callable[[GroupID], bool] = lambda _group: False,
     ) -> None:
         self._replicas = replicas
         self._connected = connected
@@ -59,6 +60,8 @@ class ReplicaMover:
         """Whether a node has been up long enough for clients to connect immediately. A client that just failed to
         connect backs off (librdkafka: up to 10 s), and the returned partitions would wait as long.
         """
+        self._in_marker = in_marker
+        """Whether a group's members change in term markers, so that each step is an election (membership rule 4)."""
         self._ready_since: dict[GroupID, float] = {}
         """Since when a group's preferred leader, who does not lead it, has been ready to."""
         self._changed: dict[GroupID, Position] = {}
@@ -87,7 +90,7 @@ class ReplicaMover:
         """
         led = [replica for replica in self._due(now, unsettled) if goals.get(replica.group)]
         self._forget()
-        self._feeding = {p.group for p in led if p.members.learners and p.group != CONTROLLER}
+        self._feeding = {p.group for p in led if (p.members.learners or not p.elected) and p.group != CONTROLLER}
         self.handing = 0
         self._busy = set()
         for replica in led:
@@ -95,8 +98,8 @@ class ReplicaMover:
             if group in unsettled and self._take_back(replica):
                 self._busy.add(group)
                 continue
-            if not replica.serving:  # its leadership is in doubt, perhaps because the second voter is silent
-                if group in unsettled:
+            if not replica.serving:  # a step's election is in progress, or its leadership is in doubt
+                if group in unsettled or group in self._changed:
                     self._busy.add(group)
                 continue
             if self._step(replica, goal, followers if group == CONTROLLER else frozenset()):
@@ -126,7 +129,11 @@ class ReplicaMover:
             self._rest_at = now + REST_S
             due.update(replica.group for replica in self._rounds.some())
         found = (self._replicas.groups.get(group) for group in sorted(due))
-        return [replica for replica in found if replica is not None and replica.elected]
+        return [
+            replica
+            for replica in found
+            if replica is not None and (replica.elected or replica.members.changing_in_marker)
+        ]
 
     def _step(self, replica: Replica, goal: tuple[Voter, ...], followers: frozenset[Voter]) -> bool:
         """One step, if the members are not those wanted. True if they are not."""
@@ -200,7 +207,7 @@ class ReplicaMover:
 
     def _change(self, replica: Replica, voters: set[Voter], learners: set[Voter]) -> None:
         try:
-            self._changed[replica.group] = replica.members.change(voters, learners)
+            self._changed[replica.group] = replica.members.change(voters, learners, self._in_marker(replica.group))
         except NebulaError as refused:  # one change at a time: the next tick retries
             self.log.debug("{name}: membership change refused: {why}", name=replica.name, why=refused)
 

@@ -86,16 +86,21 @@ class Members:
 
     # ── what is changed ─────────────────────────────────────────────────────────────────────────────────────────────
 
-    def change(self, voters: set[Voter], learners: set[Voter]) -> Position:
-        """Begin a change of members, one voter at a time; the place in the log that says so.
+    def change(self, voters: set[Voter], learners: set[Voter], in_marker: bool = False) -> Position:
+        """Begin a membership change, one voter at a time, and return its place in the log (see `RaftNode.change`).
 
         :raises NotLeading, ChangeRefused: not now.
         """
         self._wake()
         try:
-            return self._raft.change(tuple(sorted(voters)), tuple(sorted(learners)))
+            return self._raft.change(tuple(sorted(voters)), tuple(sorted(learners)), in_marker)
         finally:
             self._touch()
+
+    @property
+    def changing_in_marker(self) -> bool:
+        """Whether this replica is holding the election for a membership change, or waits for the commit of its marker."""
+        return self._raft.changing_in_marker
 
     def transfer(self, to: Voter) -> None:
         """Hand leadership to `to` once it has everything; given up after an election timeout."""
@@ -113,10 +118,10 @@ class Members:
         if self._raft.lead is not None:
             self._raft.lead.target = None
 
-    def continue_without(self, lost: Voter) -> None:
+    def continue_without(self, lost: Voter, in_marker: bool = False) -> None:
         """Go on without the only other voter, whose disk is gone for good (see `RaftNode.continue_without`)."""
         self._wake()
-        self._raft.continue_without(lost)
+        self._raft.continue_without(lost, in_marker)
         self._touch()
 
     def stand(self) -> None:

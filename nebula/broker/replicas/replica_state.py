@@ -88,8 +88,9 @@ class ReplicaState:
     def records_end(self) -> Offset:
         """Where the last record ends that consumers may read. Membership changes may follow, and nobody waits for those."""
         end = self.high_watermark
-        for place, _voters, _learners in reversed(self.log.outline.configs[1:]):
-            end -= place.offset == end
+        outline = self.log.outline
+        for place, _voters, _learners in reversed(outline.configs[1:]):
+            end -= place.offset == end and place not in outline.terms.rows  # a change in a term marker takes no offset
         return end
 
     @property

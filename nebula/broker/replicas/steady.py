@@ -13,7 +13,8 @@ Rules that must not be broken:
    follower's node is unreachable: such a node is greeted when it is back. A leader with uncommitted records and no majority wakes.
 4. The `steady` call carries the commit that no append has carried, but never more than the follower has acknowledged. It also carries
    compaction progress.
-5. A leader that steps down tells its followers (`resigned`), because its node's heartbeats go on.
+5. A leader that steps down tells its followers (`resigned`), because its node's heartbeats go on. One that stands again to change the
+   members tells them only if it loses that election.
 6. A follower asks whether its leader still leads (`follows`) if it is awake and hears nothing, and when the leader's node is back.
    A steady leader sends an awake follower `steady`. So a follower that wakes alone deposes nobody.
 7. Once a minute every dormant replica is audited by the same two calls. No known fault depends on the audit: it limits the damage of an
@@ -244,11 +245,16 @@ class SteadyGroups(ReplicaListener):
     def _send_resignations(self) -> None:
         """Tell the followers of groups that this node has stopped leading, unless a new leader is known (rule 5)."""
         by_voter: dict[Voter, list[GroupTerm]] = {}
-        for replica, term in self._resigned.items():
-            if replica.leader is None:
-                for voter in replica.raft.voters:
-                    by_voter.setdefault(voter, []).append((replica.group, term))
-        self._resigned.clear()
+        resigned = self._resigned
+        self._resigned = {}
+        for replica, term in resigned.items():
+            if replica.leader is not None:
+                continue
+            if replica.members.changing_in_marker and not replica.stopped:
+                self._resigned[replica] = term  # followers that heard of it now would stand against it
+                continue
+            for voter in replica.raft.voters:
+                by_voter.setdefault(voter, []).append((replica.group, term))
         by_voter.pop(self._replicas.me, None)
         for voter, rows in by_voter.items():
             for lot in _chunks(rows):

@@ -53,7 +53,7 @@ class LoneReplicasTests(SynchronousTestCase):
         self.apply(RegisterNode("n2", "disk-2", "127.0.0.1", 5001))
         self.assertEqual(self.lost(), (OTHER, ["n3"]))
         went_on: list[Voter] = []
-        self.members.continue_without = went_on.append
+        self.members.continue_without = lambda lost, _in_marker: went_on.append(lost)
         replica: Any = SimpleNamespace(group=1, name="t-0", members=self.members, leads=False, stopped=False)
         replicas: Any = SimpleNamespace(me=ME, groups={1: replica})
         answers: list[Deferred[Any]] = [succeed(True), fail(NebulaError("it is not there")), succeed(False)]

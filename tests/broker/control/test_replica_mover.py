@@ -78,7 +78,7 @@ class ArrivalTests(SynchronousTestCase):
         """Broken: a founder that makes its replica late never learns that it votes, and the group stands still without it."""
         told: list[Any] = []
 
-        def change(voters: set[Voter], _learners: set[Voter]) -> Position:
+        def change(voters: set[Voter], _learners: set[Voter], _in_marker: bool) -> Position:
             told.append(voters)
             members.since = Position(1, 6)
             return members.since

@@ -251,8 +251,9 @@ class PlacementApi:
         names = assigned(self.cluster.state, replicas)
         if not free and len(names) != len(info.replicas):
             raise ReplicaCountRefused(f"The replication factor would change from {len(info.replicas)} to {len(names)}.")
-        restoring = self.cluster.state.topics.topics[name].own.get("nebula.restoring") == "true"
-        if restoring and set(names) != set(info.replicas):  # a membership change consumes an offset
+        state = self.cluster.state
+        takes_offset = set(names) != set(info.replicas) and not state.changes_members_in_markers(info.group)
+        if takes_offset and state.topics.topics[name].copies_offsets:
             raise PlacementRefused(
                 f"{name} is being restored from a backup. Move its replicas when the restore is over."
             )
