@@ -206,9 +206,8 @@ class LeaderElector:
         voters = self._raft.members.voters
         change = self.planned_change
         if change is not None and change.voters == (self._raft.me,):
-            voters = (
-                change.voters
-            )  # every majority of one or two voters includes this node, and the other may be silent
+            # Every majority of one or two voters includes this node, and the other may be silent.
+            voters = change.voters
         return len(self.campaign.voters.intersection(voters)) >= majority(len(voters))
 
     def _count(self, voter: Voter) -> None:

@@ -49,7 +49,7 @@ MEMBERS_IN_MARKERS = (
            (Test(f"{MOVES}.test_the_new_replica_dies_as_it_is_promoted"),)),
     Mutant("a steady leader resigns while it stands to change the members",
            SteadyGroups._send_resignations, "replica.members.changing_in_marker", "False",
-           (Test(f"{MOVES}.test_a_steady_leader_with_a_slow_disk"),)),
+           (Test("broker.replicas.test_steady.LeaderFaultTests.test_standing_to_change_members"),)),
     Mutant("a change in a marker hides the last record from lag",
            ReplicaState.records_end, " and place not in outline.terms.rows", "",
            (Seeds("moves during a restore", (3,)),)),

@@ -57,16 +57,3 @@ class MoveTests(SynchronousTestCase):
             scene.members[scene.leader_of(topic).name].wipe()
             scene.wait("one leads alone", lambda: scene.leads(topic, voters=1))
             scene.wait("both vote again", lambda: scene.leads(topic, voters=2))
-
-    def test_a_steady_leader_with_a_slow_disk(self) -> None:
-        """If this failed, followers would stand against a leader that is still syncing its ballot, and moves could starve."""
-        with restoring("n1", "n2", "n3") as (scene, topic):
-            scene.wait("n1 leads", lambda: scene.leads(topic) == "n1")
-            leader = scene.replica("n1", topic)
-            assert leader is not None
-            scene.wait("it is steady", lambda: leader.steady)
-            term = leader.term
-            scene.members["n1"].machine.files.sync_s = 0.2
-            scene.move(topic, "n1", "n2")
-            scene.wait("two vote", lambda: scene.leads(topic, voters=2))
-            self.assertEqual((leader.leads, leader.term), (True, term + 1))

@@ -14,6 +14,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.steady import AUDIT_S, CHECKS_PER_S, SteadyGroups
 from nebula.levels import FOURTH, STEADY_GROUPS
 from nebula.model import DecodeError, NotLeading, Position
+from nebula.raft import Ballot
 from nebula.raft import messages as m
 from nebula.storage import NebulaLog
 from tests.broker.replicas.test_dormancy import HEARTBEAT, TICK, TIMEOUT, VOTERS, Node, World
@@ -300,6 +301,27 @@ class LeaderFaultTests(SteadyCase):
         """If this failed, a delayed notice about an earlier term would start an election against the present leader."""
         self.successResultOf(self.n2.served.answer("resigned", [list(self.n1.me), [[1, self.leader.term - 1]]]))
         self.assertEqual(self.second.leader, self.n1.me)
+
+    def change_with_a_slow_ballot(self) -> list[Ballot]:
+        """Let the leader stand to change the members in a marker. Return its ballots, whose syncs do not finish."""
+        ballots: list[Ballot] = []
+        self.patch(self.leader, "ballot_persisted", ballots.append)
+        self.leader.members.change(set(VOTERS), set(), in_marker=True)
+        self.world.run(0.4 * TIMEOUT)
+        return ballots
+
+    def test_standing_to_change_members(self) -> None:
+        """If this failed, followers would stand against a leader that is still syncing its ballot, and moves could starve."""
+        term = self.leader.term
+        Replica.ballot_persisted(self.leader, *self.change_with_a_slow_ballot())
+        self.world.run(TIMEOUT)
+        self.assertEqual((self.leader.serving, self.second.members.since), (True, Position(term + 1, 3)))
+        self.assert_steady_at(3)
+
+    def test_failing_to_change_members(self) -> None:
+        """If this failed, steady followers would wait for ever for a leader whose election never ends."""
+        self.change_with_a_slow_ballot()
+        self.assertLess(self.seconds_until(self.has_new_leader), 4 * TIMEOUT)
 
 
 class AuditTests(SteadyCase):
