@@ -13,6 +13,7 @@ ends of the partitions, and none is restored beyond them.
 - `catalog`: the catalog and its form as JSON.
 - `places`: where a backup is kept: a directory, a bucket, or one tar file.
 - `cluster_access`: the calls that a client is asked for.
+- `tier_references`: uses the objects of tiered storage in place of chunks.
 - `making`, `restoring`: both ways.
 - `state_writer`: writes configs, positions of groups, users, ACLs and quotas into a cluster.
 - `rescue`: does the same from the files of a surviving node, without a backup.

@@ -10,8 +10,10 @@ from nebula.model import DecodeError, NebulaError, Offset
 
 FORM = 2
 """The newest version of the catalog's form. A reader refuses one that it does not know."""
-SINCE_FORM_2 = ("group_configs", "node_configs", "users_without_credentials", "incomplete", "diverged")
+SINCE_FORM_2 = ("group_configs", "node_configs", "users_without_credentials", "incomplete", "diverged", "tier_ends")
 """A catalog in which these fields are empty is written in form 1, which all releases read."""
+ID_DIGITS = 32
+"""Hex digits of a topic's id."""
 
 
 class BackupFailed(NebulaError):
@@ -76,6 +78,8 @@ class Catalog:
     """The parts that could not be copied. Each row has a topic ("" for other state) and a message."""
     diverged: list[str] = field(default_factory=list)
     """Partitions, as "topic id/number", that have lost records which the backup has. Their offsets now stand for other records."""
+    tier_ends: dict[str, dict[str, Offset]] = field(default_factory=dict)
+    """By topic and partition number: the records before this offset are in objects of the cluster's tier, and are not copied."""
 
     @property
     def records(self) -> int:

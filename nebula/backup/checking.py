@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.making import ChunkName, chunks, moments, readable
 from nebula.backup.places import Place
-from nebula.model import InvalidBatch, Offset
+from nebula.backup.tier_references import TierChunk, TierListing, committed_batches, current_topic
+from nebula.model import DecodeError, InvalidBatch, Offset
 from nebula.records.batch import Header, crc_ok, walk
 
+Chunk = ChunkName | TierChunk
 NAMED = 20
 """Most faults that one message names."""
 
@@ -23,7 +25,7 @@ class Gap(NamedTuple):
     why: str
 
 
-def uncovered(row: Iterable[ChunkName], at: Offset, end: Offset) -> Iterator[Gap]:
+def uncovered(row: Iterable[Chunk], at: Offset, end: Offset) -> Iterator[Gap]:
     """The offsets from `at` to `end` for which a partition has no chunk."""
     for chunk in row:
         if at < min(chunk.first, end):
@@ -33,11 +35,11 @@ def uncovered(row: Iterable[ChunkName], at: Offset, end: Offset) -> Iterator[Gap
         yield Gap(at, end, "their file is missing")
 
 
-def whole_batches(place: Place, chunk: ChunkName, lost: Callable[[Gap], object]) -> Iterator[tuple[memoryview, Header]]:
+def whole_batches(place: Place, chunk: Chunk, lost: Callable[[Gap], object]) -> Iterator[tuple[memoryview, Header]]:
     """Yield the intact batches of a chunk. `lost` is called with each gap between them."""
     behind, why = chunk.first, ""
     try:
-        data = memoryview(place.read(chunk.name))
+        data = memoryview(committed_batches(place, chunk) if isinstance(chunk, TierChunk) else place.read(chunk.name))
         for where, header in walk(data):
             # The checksum does not cover a batch's offset. The first batch may begin before its chunk does.
             placed = (behind if where else 0) <= header.base_offset < chunk.end and chunk.first < header.end_offset
@@ -48,7 +50,7 @@ def whole_batches(place: Place, chunk: ChunkName, lost: Callable[[Gap], object])
                 lost(Gap(behind, header.base_offset, why))
             behind, why = header.end_offset, ""
             yield data[where : where + header.size], header
-    except InvalidBatch as corrupt:
+    except (InvalidBatch, DecodeError) as corrupt:
         why = why or f"{chunk.name} is damaged: {corrupt}"
     except OSError as error:
         why = f"{chunk.name} cannot be read: {error.strerror or error}"
@@ -56,9 +58,65 @@ def whole_batches(place: Place, chunk: ChunkName, lost: Callable[[Gap], object])
         lost(Gap(behind, chunk.end, why))
 
 
+def merged(copied: Iterable[ChunkName], objects: Iterable[TierChunk]) -> list[Chunk]:
+    """The chunks and objects of one partition, sorted by their first offsets."""
+    row: list[Chunk] = [*copied, *objects]
+    return sorted(row, key=lambda chunk: chunk.first)
+
+
+def batches_between(
+    place: Place, row: Sequence[Chunk], at: Offset, end: Offset, lost: Callable[[Gap], object]
+) -> Iterator[tuple[memoryview, Header]]:
+    """Yield each intact batch of a partition once, although its chunks may overlap. `lost` is called with each gap."""
+    for gap in uncovered(row, at, end):
+        lost(gap)
+    reached = 0  # earlier offsets have been yielded or reported
+    for index, chunk in enumerate(row):
+        if chunk.end <= max(at, reached) or chunk.first >= end:
+            continue
+        gaps: list[Gap] = []
+        for batch, header in whole_batches(place, chunk, gaps.append):
+            if header.end_offset > max(at, reached):
+                while gaps:
+                    if (gap := gaps.pop()).end > reached:
+                        lost(gap._replace(first=max(gap.first, reached)))
+                reached = header.end_offset
+                if header.base_offset < end:
+                    yield batch, header
+        for gap in gaps:  # later chunks may replace the end of this one
+            for part in uncovered(row[index + 1 :], max(gap.first, reached), gap.end):
+                lost(part._replace(why=gap.why))
+        if not gaps:
+            reached = chunk.end
+
+
 def listed(faults: list[str]) -> str:
     """Some faults as one text."""
     return "; ".join(faults[:NAMED]) + (f"; and {len(faults) - NAMED:,} more" if len(faults) > NAMED else "")
+
+
+def inventory(place: Place) -> tuple[list[Chunk], list[str]]:
+    """The chunks and tier objects of a backup, and sentences about corrupt catalogs and missing offsets."""
+    copied = chunks(place.names())
+    files: dict[str, Chunk] = {chunk.name: chunk for row in copied.values() for chunk in row}
+    faults: list[str] = []
+    tier = None
+    every = moments(place)
+    for catalog in readable(place, every, faults):
+        tier = tier or TierListing(place, catalog.cluster)
+        for name in catalog.topics:
+            objects = tier.usable(catalog, name)
+            files |= {each.name: each for row in objects.values() for each in row}
+            current = current_topic(catalog, name, objects, copied, extend=False)
+            if catalog.made == every[-1]:  # older restore points lose tiered records whenever the cluster deletes them
+                faults += [f"the backup of {catalog.made} lacks {what}" for what in current.lost]
+            for number, (first, end) in enumerate(current.topic.partitions):
+                row = merged(copied.get((current.topic.id, number), ()), objects.get(number, ()))
+                faults += [
+                    f"the backup of {catalog.made} lacks offsets {gap.first} to {gap.end} of {name}-{number}"
+                    for gap in uncovered(row, first, end)
+                ]
+    return list(files.values()), faults
 
 
 def checked(place: Place, on_progress: Callable[[int], object]) -> int:
@@ -66,20 +124,11 @@ def checked(place: Place, on_progress: Callable[[int], object]) -> int:
 
     :raises BackupFailed: catalogs or batches are corrupt, chunks are missing, or there is no whole backup.
     """
-    every, count = chunks(place.names()), 0
-    faults: list[str] = []
-    for catalog in readable(place, moments(place), faults):
+    files, faults = inventory(place)
+    count = 0
+    for chunk in files:
+        count += sum(1 for _batch in whole_batches(place, chunk, lambda gap: faults.append(gap.why)))
         on_progress(1)
-        for name, topic in catalog.topics.items():
-            for number, (first, end) in enumerate(topic.partitions):
-                for gap in uncovered(every.get((topic.id, number), ()), first, end):
-                    faults.append(
-                        f"the backup of {catalog.made} lacks offsets {gap.first} to {gap.end} of {name}-{number}"
-                    )
-    for row in every.values():
-        for chunk in row:
-            count += sum(1 for _batch in whole_batches(place, chunk, lambda gap: faults.append(gap.why)))
-            on_progress(1)
     if faults:
         raise BackupFailed(f"{listed(faults)}. What is whole can be restored. Begin another backup in a new place")
     return count

@@ -11,9 +11,10 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import TypeVar
 
-from nebula.backup.catalog import BackupFailed, Catalog, CatalogOffset, CatalogTopic
+from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, is_transient, side_by_side
-from nebula.backup.places import Place
+from nebula.backup.places import BackupBucket, Place
+from nebula.backup.tier_references import TierListing
 from nebula.client import GroupRow, Node
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import Config
@@ -40,6 +41,7 @@ SHARE = "share"
 """The kind of groups that commit no offsets."""
 RESTORING = "nebula.restoring"
 """The config of a topic that is being restored. Such a topic is not whole."""
+TIERED = "remote.storage.enable"
 TOPIC_SOURCE, NODE_SOURCE, CLUSTER_SOURCE, GROUP_SOURCE = 1, 2, 3, 8
 """Where a config's value comes from, as Kafka numbers it."""
 INHERITED = (
@@ -58,8 +60,6 @@ CATALOG_NAME = re.compile(r"catalogs/(.+)\.json")
 MOMENT = "%Y-%m-%dT%H-%M-%SZ"
 LISTED = re.compile(r"\d{4}-\d\d(-\d\dT\d\d(-\d\d(-\d\dZ?)?|:\d\d:\d\dZ))?")
 """A moment as `nebula backup list` writes it, or its beginning. It is in UTC."""
-ID = 32
-"""Digits of a topic's id."""
 
 
 class ChunkName:
@@ -131,7 +131,7 @@ class BackupWriter:
         now = now or datetime.now(UTC)
         self._made, self._now_ms = now.strftime(MOMENT), int(now.timestamp() * 1000)
         self._chunks = chunks(place.names())
-        self._copies = {folder[:ID]: folder for folder, _number in sorted(self._chunks)}
+        self._copies = {folder[:ID_DIGITS]: folder for folder, _number in sorted(self._chunks)}
         """By a topic's id, under which name its newest chunks are filed."""
         self._were_compacted: set[str] = set()
         self._unread: set[TopicPartition] = set()
@@ -140,6 +140,9 @@ class BackupWriter:
         self.catalog = Catalog(self._made, self._client.cluster_id() or "")
         """The catalog of everything examined so far."""
         self._previous = Catalog("", self.catalog.cluster)
+        self._tier = TierListing(place, self.catalog.cluster)
+        self.referenced: list[str] = []
+        """Topics whose older records are not copied, because the tier has them at the same URL."""
         self.left = 0
         """Offsets that are to be read."""
 
@@ -162,16 +165,53 @@ class BackupWriter:
             name: [TopicPartition(name, number) for number in range(len(topic.partitions))]
             for name, (topic, _configs) in found.items()
         }
+        tiered = self._list_tier(found)
         offsets = self._cluster.available_offsets([each for row in places.values() for each in row])
         side_by_side(lambda place: self._check_continues(found[place.topic][0], place, *offsets[place]), offsets)
         for name, (topic, configs) in found.items():
             topic.partitions[:] = [self._span(topic, place, offsets.get(place)) for place in places[name]]
+            if name in tiered:
+                self._refer_to_tier(name, topic)
             self.catalog.topics[name] = topic = replace(topic, id=self._folder(name, topic, configs))
             self.left += sum(
-                end - self._begin(topic.id, place.partition, first)
+                end - self._begin(topic.id, place.partition, self._tier_end(place, first))
                 for place, (first, end) in zip(places[name], topic.partitions, strict=True)
                 if place not in self._unread
             )
+
+    def _list_tier(self, topics: Mapping[str, tuple[CatalogTopic, Mapping[str, Config]]]) -> list[str]:
+        """Return the tiered topics, and list their objects at the backup's URL. Another URL than the tier's has none.
+
+        Objects are listed before the partitions' ends are read, so an object beyond the end cannot belong to the partition.
+        """
+        tiered = [
+            name for name, (_topic, configs) in topics.items() if TIERED in configs and configs[TIERED].value == "true"
+        ]
+        if not tiered or not isinstance(self._place, BackupBucket):
+            return []
+        side_by_side(lambda name: self._tier.partitions(topics[name][0]), tiered)
+        return tiered
+
+    def _refer_to_tier(self, name: str, topic: CatalogTopic) -> None:
+        ends = self.catalog.tier_ends[name] = {}
+        for number, (first, end) in enumerate(topic.partitions):
+            place = TopicPartition(name, number)
+            objects = self._tier.partitions(topic).get(number)
+            if place in self._unread:
+                previous = self._previous.tier_ends.get(name, {}) if self._previous_copy(topic, place) else {}
+                ends[str(number)] = previous.get(str(number), first)
+            elif objects and objects[-1].end > end:
+                self.notes.append(
+                    f"the tier has objects beyond the end of {place}, so it is copied. Run `nebula tier check`"
+                )
+            else:
+                ends[str(number)] = self._tier.covered_end(topic, number, first)
+        if any(ends.get(str(number), first) > first for number, (first, _end) in enumerate(topic.partitions)):
+            self.referenced.append(name)
+
+    def _tier_end(self, place: TopicPartition, first: Offset) -> Offset:
+        """The first offset of a partition for which the backup needs a copy."""
+        return self.catalog.tier_ends.get(place.topic, {}).get(str(place.partition), first)
 
     def _read_previous(self) -> None:
         for previous in islice(readable(self._place, reversed(made_at(self._place)), self.notes), 1):
@@ -192,7 +232,7 @@ class BackupWriter:
     def _check_continues(self, topic: CatalogTopic, place: TopicPartition, first: Offset, end: Offset) -> None:
         """Note a partition as diverged if it is shorter than its copy, or has another batch where the copy ends."""
         have = self._chunks.get((self._copies.get(topic.id, topic.id), place.partition))
-        diverged = bool(have and have[-1].end > end)
+        diverged = bool(have and max(chunk.end for chunk in have) > end)
         previous = self._previous_copy(topic, place)
         if previous is not None and (epoch := previous.epochs.get(str(place.partition))) is not None:
             copied = previous.partitions[place.partition][1]
@@ -224,7 +264,11 @@ class BackupWriter:
     def _previous_copy(self, topic: CatalogTopic, place: TopicPartition) -> CatalogTopic | None:
         """The topic in the previous backup, if that has this partition of it."""
         previous = self._previous.topics.get(place.topic)
-        same = previous is not None and previous.id[:ID] == topic.id[:ID] and place.partition < len(previous.partitions)
+        same = (
+            previous is not None
+            and previous.id[:ID_DIGITS] == topic.id[:ID_DIGITS]
+            and place.partition < len(previous.partitions)
+        )
         return previous if same else None
 
     def _look_at_groups(self, topics: Collection[str] | None) -> None:
@@ -359,7 +403,7 @@ class BackupWriter:
         copied = [self._begin(folder, number, first) >= end for number, (first, end) in enumerate(topic.partitions)]
         if "compact" not in (configs["cleanup.policy"].value or "") and name not in self._were_compacted:
             return folder
-        begun_ms, stays_ms = int(folder[ID:] or "0", 16), int(configs["delete.retention.ms"].value or 0)
+        begun_ms, stays_ms = int(folder[ID_DIGITS:] or "0", 16), int(configs["delete.retention.ms"].value or 0)
         if begun_ms and (all(copied) or 0 <= self._now_ms - begun_ms < stays_ms // 2):
             return folder
         return f"{topic.id}{max(self._now_ms, begun_ms + 1):012x}"
@@ -367,7 +411,12 @@ class BackupWriter:
     def _begin(self, topic: str, number: int, first: Offset) -> Offset:
         """Where reading begins: behind what earlier backups have, or where the partition begins."""
         have = self._chunks.get((topic, number), ())
-        return max(first, have[-1].end) if have else first
+        if not isinstance(self._place, BackupBucket):
+            return max(first, have[-1].end) if have else first
+        for chunk in have:  # chunks have gaps where earlier backups referred to objects, which may be gone now
+            if chunk.first <= first < chunk.end:
+                first = chunk.end
+        return first
 
     def read(self, on_progress: Callable[[int], object]) -> None:
         """Copy the records, and write the catalog. `on_progress` is called with the number of offsets just read."""
@@ -377,11 +426,12 @@ class BackupWriter:
                     place = TopicPartition(name, number)
                     if place in self._unread:
                         self._carry_over(topic, place)
-                    elif (begin := self._begin(topic.id, number, first)) < end:
+                    elif (begin := self._begin(topic.id, number, self._tier_end(place, first))) < end:
                         topic.partitions[number] = self._partition(topic, place, first, begin, end, on_progress)
             except NoSuchTopic:
                 self.notes.append(f"{name} was deleted meanwhile, and is left out")
                 del self.catalog.topics[name]
+                self.catalog.tier_ends.pop(name, None)
         self._place.write(f"catalogs/{self._made}.json", self.catalog.encode())
 
     def _carry_over(self, topic: CatalogTopic, place: TopicPartition) -> None:
@@ -447,8 +497,9 @@ def thin_out(place: Place, most: int) -> int:
     needed: dict[tuple[str, int], Offset] = {}
     unreadable: list[str] = []
     for catalog in readable(place, every[-most:], unreadable):
-        for topic in catalog.topics.values():
-            for number, (first, _end) in enumerate(topic.partitions):
+        for name, topic in catalog.topics.items():
+            for number, (start, _end) in enumerate(topic.partitions):
+                first = max(start, catalog.tier_ends.get(name, {}).get(str(number), start))
                 needed[topic.id, number] = min(first, needed.get((topic.id, number), first))
     old = [f"catalogs/{made}.json" for made in every[:-most]]
     unneeded = [

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
-from nebula.backup.checking import Gap, uncovered, whole_batches
+from nebula.backup.checking import Chunk, Gap, batches_between, merged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
 from nebula.backup.making import INHERITED, RESTORING, chunks
 from nebula.backup.places import Place
 from nebula.backup.state_writer import StateWriter
+from nebula.backup.tier_references import TierListing, current_topic
 from nebula.client.core.commits import CommittedOffset
 from nebula.client.core.committed_batches import kept, placed
 from nebula.client.core.positions import whole
@@ -57,15 +59,22 @@ class Restorer:
     """One restoration. `notes` says what a person should know of it afterwards."""
 
     def __init__(
-        self, cluster: ClusterAccess, place: Place, catalog: Catalog, configs: Mapping[str, str] | None = None
+        self,
+        cluster: ClusterAccess,
+        place: Place,
+        catalog: Catalog,
+        configs: Mapping[str, str] | None = None,
+        latest: bool = False,
     ) -> None:
-        """`configs` replace those that the topics had."""
+        """`configs` replace those that the topics had. With `latest`, records that reached the tier after the backup are included."""
         self._cluster = cluster
         self._client = cluster.client
         self._place = place
-        self._catalog = catalog
+        self._catalog = replace(catalog, topics=dict(catalog.topics))
+        self._latest = latest
         self._configs = dict(configs or {})
-        self._chunks = chunks(place.names())
+        self._copied = chunks(place.names())
+        self._chunks: dict[tuple[str, int], Sequence[Chunk]] = dict(self._copied)
         self._opened: set[str] = set()
         """Topics that an interrupted restoration has finished."""
         self._refused: set[str] = set()
@@ -101,6 +110,7 @@ class Restorer:
             if wish.name not in self._catalog.topics:
                 known = ", ".join(sorted(self._catalog.topics)[:5]) or "none"
                 raise BackupFailed(f"the backup has no topic {wish.name!r}; it has: {known}")
+        self._include_tier({wish.name for wish in wishes})
         if taken and not (opening and self._are_full(wishes)):
             raise BackupFailed(
                 f"the cluster has a topic {taken[0].into!r} already. Delete it, or restore this one under another name"
@@ -111,6 +121,21 @@ class Restorer:
             if topic in names or (not topic and names == self._catalog.topics.keys()):
                 self.missing[f"what the backup could not copy: {what}"] = None
         return sum(end - first for wish in wishes for first, end in self._catalog.topics[wish.name].partitions)
+
+    def _include_tier(self, names: set[str]) -> None:
+        """Add the objects of tiered topics to their chunks, and adjust their offsets."""
+        tier = TierListing(self._place, self._catalog.cluster)
+        for name in sorted(names & self._catalog.tier_ends.keys()):
+            before = self._catalog.topics[name]
+            objects = tier.usable(self._catalog, name)
+            current = current_topic(self._catalog, name, objects, self._copied, self._latest)
+            self._catalog.topics[name] = current.topic
+            for number, row in objects.items():
+                self._chunks[before.id, number] = merged(self._copied.get((before.id, number), ()), row)
+            self.notes += [f"not restored: {what}" for what in current.expired]
+            self.missing |= dict.fromkeys(current.lost)
+            if later := sum(end for _, end in current.topic.partitions) - sum(end for _, end in before.partitions):
+                self.notes.append(f"{name} includes {later:,} offsets that were uploaded to the tier after the backup")
 
     def _are_full(self, wishes: list[TopicToRestore]) -> bool:
         """Do the cluster's topics reach as far as those of the backup?"""
@@ -251,13 +276,8 @@ class Restorer:
         if at >= end:
             return
         row = self._chunks.get((topic, place.partition), ())
-        for gap in uncovered(row, at, end):
-            lost(gap)
-        for chunk in row:
-            if chunk.end > at and chunk.first < end:
-                for batch, header in whole_batches(self._place, chunk, lost):
-                    if header.end_offset > at and header.base_offset < end:
-                        yield batch, header.base_offset, header.end_offset
+        for batch, header in batches_between(self._place, row, at, end, lost):
+            yield batch, header.base_offset, header.end_offset
 
     def open(self, wishes: list[TopicToRestore]) -> None:
         """Give the topics their own configs: from now on they take records."""

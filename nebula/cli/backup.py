@@ -84,6 +84,12 @@ def create(
         thin_out(where, keep)
     for note in making.notes:
         click.echo(note, err=True)
+    if making.referenced:
+        click.echo(
+            f"the uploaded records of {', '.join(making.referenced[:5])}{' and others' * (len(making.referenced) > 5)} are not "
+            "copied: the backup refers to the tier, and loses them if the topic is deleted. For a full copy, use another URL",
+            err=True,
+        )
     catalog = making.catalog
     text = f"{place} has {counted(len(catalog.topics), 'topic')} with {counted(catalog.records, 'record')}, {making.left:,} of them new"
     click.echo(text, err=True)
@@ -167,7 +173,7 @@ def restore(
     catalog = chosen(where, moment)
     wishes = _wishes(topics, list(catalog.topics))
     with connect(brokers) as client:
-        restoring = Restorer(ClusterAccess(client), where, catalog, parse_configs(configs))
+        restoring = Restorer(ClusterAccess(client), where, catalog, parse_configs(configs), latest=moment is None)
         if topics:
             restoring.without_defaults()
         with progress("restoring", restoring.check_topics(wishes)) as on_progress:
@@ -211,8 +217,8 @@ def parse_configs(given: tuple[str, ...]) -> dict[str, str]:
 @bucket_options
 def check(place: str, s3_keys_file: str | None, s3_role: bool) -> None:
     """Read all of PLACE. Ends with code 1 and names the file if one is damaged or missing."""
-    from nebula.backup.checking import checked
+    from nebula.backup.checking import checked, inventory
 
     where = _open(place, s3_keys_file, s3_role)
-    with progress("checking", len(where.names()), "files") as on_progress:
+    with progress("checking", len(inventory(where)[0]), "files") as on_progress:
         click.echo(f"{checked(where, on_progress):,} batches in good order", err=True)
