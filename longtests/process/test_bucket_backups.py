@@ -11,7 +11,7 @@ from unittest import mock
 import pyarrow.parquet
 from twisted.trial.unittest import SynchronousTestCase
 
-from longtests.s3_server import SECRET_KEY, shared_server
+from longtests.s3_server import shared_server
 from nebula import buckets
 from nebula.backup import places
 from nebula.backup.catalog import BackupFailed
@@ -19,6 +19,7 @@ from nebula.backup.places import LEASES, BackupBucket
 from nebula.buckets import S3Bucket, StoreError
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
+from nebula.testing.s3_server import SECRET_KEY
 from tests.backup.test_backup import records
 from tests.cli.running import Ran, nebula
 

@@ -8,8 +8,9 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from longtests.s3_server import ACCESS_KEY, SECRET_KEY, reserve_port, shared_server
+from longtests.s3_server import shared_server
 from nebula.buckets import ObjectMissing, StoreError, open_bucket
+from nebula.testing.s3_server import ACCESS_KEY, SECRET_KEY, reserve_port
 
 
 class BucketTests(SynchronousTestCase):

@@ -11,7 +11,7 @@ import time
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from longtests.tools import need, need_root
+from longtests.tools import need, need_root, s3_server_program
 
 SCRIPT = "import sys; from nebula.cli.main import main; main()"
 
@@ -19,7 +19,7 @@ SCRIPT = "import sys; from nebula.cli.main import main; main()"
 class StormTests(SynchronousTestCase):
     """Four nodes in a shelter of their own."""
 
-    def begin(self, seed: int, seconds: int, faults: str) -> subprocess.Popen[str]:
+    def begin(self, seed: int, seconds: int, faults: str, *options: str) -> subprocess.Popen[str]:
         need_root("disks that lose their power")
         for program in ("ip", "nft", "mkfs.ext4"):
             need(program)
@@ -34,13 +34,14 @@ class StormTests(SynchronousTestCase):
             str(seconds / 60),
             "--faults",
             faults,
+            *options,
         ]
         environ = {**os.environ, "TMPDIR": tempfile.mkdtemp(dir=os.getcwd())}
         self.temporary = environ["TMPDIR"]
         return subprocess.Popen(argv, env=environ, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
-    def storm(self, seed: int, faults: str) -> str:
-        process = self.begin(seed, 25, faults)
+    def storm(self, seed: int, faults: str, *options: str) -> str:
+        process = self.begin(seed, 25, faults, *options)
         said, _ = process.communicate(timeout=600)
         self.assertEqual(process.returncode, 0, said)
         self.assertIn(f"Storm {seed}: nothing was broken", said)
@@ -54,6 +55,12 @@ class StormTests(SynchronousTestCase):
     def test_disks(self) -> None:
         """If this failed, a power cut or a lost disk would take acknowledged records."""
         self.assertIn(" 50 partitions on 3 nodes", self.storm(12, "power-cut-all,power-cut,wipe,rot"))
+
+    def test_tiers(self) -> None:
+        """If this failed, tiered topics would lose or repeat records while nodes and the object store fail."""
+        said = self.storm(14, "kill,cut,kill-store,freeze-store", "--tier-server", str(s3_server_program()))
+        self.assertRegex(said, r"faults .*freeze-store \d.*kill-store \d")
+        self.assertRegex(said, r"tier +[1-9][\d,]* offsets were read back from the bucket")
 
     def test_the_end_of_a_storm_is_the_end_of_all(self) -> None:
         """If this failed, an interrupted storm would leave nodes, mounts or loop devices behind."""

@@ -31,27 +31,37 @@ from nebula.platforms import require_linux
     help="Start with an earlier version of Nebula, installed in this directory with `pip install --target`, and upgrade it during the "
     "test.",
 )
+@click.option(
+    "--tier-server",
+    default="",
+    metavar="PROGRAM",
+    help="Use tiered topics. The test runs this S3 server (minio or moto_server), and also kills and freezes it.",
+)
 @click.option("--directory", type=click.Path(file_okay=False), help="Keep the nodes' logs and files in this directory.")
-def storm(seed: int, minutes: float, faults: str | None, upgrade_from: str, directory: str | None) -> int:
+def storm(
+    seed: int, minutes: float, faults: str | None, upgrade_from: str, tier_server: str, directory: str | None
+) -> int:
     """Run a chaos test: inject faults into a temporary four-node cluster under load, and verify that no record is lost.
 
     No other cluster is affected. The test's files are kept only if it finds a violation. Exits with status 0 only if no invariant
     was violated.
     """
     require_linux("`nebula storm`")
-    from nebula.testing.storm.playing import Order, known_faults, play
+    from nebula.testing.storm.playing import Order, known_faults, play, tier_problem
 
     chosen = None if faults is None else tuple(name.strip() for name in faults.split(",") if name.strip())
     unknown = sorted(set(chosen or ()) - set(known_faults()))
     if unknown:
         raise click.BadParameter(f"{unknown[0]!r} is not one of {', '.join(known_faults())}", param_hint="--faults")
+    if problem := tier_problem(tier_server, chosen, upgrade_from):
+        raise click.UsageError(problem)
     place = os.path.abspath(directory) if directory else tempfile.mkdtemp(prefix="nebula-storm-")
     if directory and os.path.exists(place) and os.listdir(place):
         raise click.BadParameter(f"{directory} is not empty", param_hint="--directory")
     os.makedirs(place, exist_ok=True)
     code = INTERRUPTED
     try:
-        code = play(Order(seed, minutes * 60, place, chosen, upgrade_from))
+        code = play(Order(seed, minutes * 60, place, chosen, upgrade_from, tier_server))
     finally:
         if not directory and code in (0, INTERRUPTED):
             shutil.rmtree(place, ignore_errors=True)

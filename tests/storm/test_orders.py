@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.storm.__main__ import read
 from nebula.testing.storm.faults import ALL, FAULTS, possible
 from nebula.testing.storm.plan import drawn
+from nebula.testing.storm.playing import tier_problem
 from nebula.testing.storm.shelter import Privileges
 
 
@@ -28,6 +29,14 @@ class OrderTests(SynchronousTestCase):
         ((order,), _jobs, _directory) = read(["--faults", "", "--directory", "/here"])
         self.assertEqual((order.seed, order.seconds, order.faults), (1, 60.0, ()))
 
+    def test_tier_options(self) -> None:
+        """If this failed, a storm would start without the store that its faults need, and report that nothing was broken."""
+        self.assertIn("Add --tier-server", tier_problem("", ("kill", "kill-store"), ""))
+        self.assertIn("not the program", tier_problem("/absent/minio", None, ""))
+        self.assertIn("not the program", tier_problem("sh", None, ""))
+        self.assertIn("Remove --upgrade-from", tier_problem("minio", None, "/old"))
+        self.assertEqual(tier_problem("", None, "/old"), "")
+
 
 class PlanTests(SynchronousTestCase):
     """Plans of many seeds."""
@@ -39,9 +48,9 @@ class PlanTests(SynchronousTestCase):
             (Privileges(network=True), ""),
             (Privileges(network=True, mounts=True), "/old"),
         ):
-            allowed = possible(rights, before)
-            plans = [drawn(seed, 60, allowed) for seed in range(200)]
-            self.assertEqual({kind for plan in plans for kind in plan.faults}, set(allowed))
+            allowed = possible(rights, before, tiered=bool(before))
+            plans = [drawn(seed, 60, allowed, bool(before)) for seed in range(200)]
+            self.assertEqual({kind for plan in plans for kind in plan.faults + plan.store_faults}, set(allowed))
         self.assertEqual(set(allowed), set(FAULTS))
 
     def test_newer_programs_have_their_turn(self) -> None:

@@ -9,7 +9,7 @@ import tempfile
 from collections.abc import Sequence
 
 from nebula.testing.storm import series
-from nebula.testing.storm.playing import Order, play
+from nebula.testing.storm.playing import Order, play, tier_problem
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -30,14 +30,17 @@ def read(arguments: Sequence[str]) -> tuple[list[Order], int, str]:
     add("--jobs", type=int, default=1, help="how many storms go on at the same time")
     add("--faults", help="the kinds of faults to draw from, with commas; default: all that are possible")
     add("--upgrade-from", default="", metavar="DIRECTORY", help="an earlier version, for the fault `upgrade`")
+    add("--tier-server", default="", metavar="PROGRAM", help="minio or moto_server, for tiered topics")
     add("--directory", help="where results are, and the files of broken storms; default: a new directory")
     ask = parser.parse_args(arguments)
     first, _, last = ask.seeds.partition("-")
     faults = tuple(filter(None, ask.faults.split(","))) if ask.faults is not None else None
     before = os.path.abspath(ask.upgrade_from) if ask.upgrade_from else ""
+    if problem := tier_problem(ask.tier_server, faults, before):
+        parser.error(problem)
     directory = os.path.abspath(ask.directory or tempfile.mkdtemp(prefix="nebula-storm-"))
     orders = [
-        Order(seed, ask.minutes * 60, os.path.join(directory, str(seed)), faults, before)
+        Order(seed, ask.minutes * 60, os.path.join(directory, str(seed)), faults, before, ask.tier_server)
         for seed in range(int(first), int(last or first) + 1)
     ]
     return orders, ask.jobs, directory

@@ -29,7 +29,7 @@ class Fault(NamedTuple):
 
     play: Break
     nodes: int = 1
-    """How many nodes it takes."""
+    """How many nodes it takes. 0 for a fault of the tier's object store."""
     loses: bool = False
     """Records that the node has synced are gone."""
     longest_s: float = 8.0
@@ -86,6 +86,24 @@ def clock(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
         world.cluster.tampering[name].order(ahead_s=0)
 
 
+@contextmanager
+def kill_store(world: World, _names: Sequence[str], _dice: Random) -> Iterator[None]:
+    """Kill the object store with SIGKILL."""
+    assert world.cluster.store is not None
+    world.cluster.store.kill()
+    yield
+    world.cluster.store.start()
+
+
+@contextmanager
+def freeze_store(world: World, _names: Sequence[str], _dice: Random) -> Iterator[None]:
+    """Stop the object store with SIGSTOP. Pending uploads complete afterwards, when their sender may no longer be the leader."""
+    assert world.cluster.store is not None
+    world.cluster.store.freeze()
+    yield
+    world.cluster.store.thaw()
+
+
 def _cut(choose: Callable[[World, Sequence[str], Random], Sequence[Way]]) -> Break:
     @contextmanager
     def cut(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
@@ -118,6 +136,8 @@ FAULTS: dict[str, Fault] = {
     "kill": Fault(kill),
     "kill-all": Fault(kill, ALL, longest_s=1.0),
     "freeze": Fault(freeze),
+    "kill-store": Fault(kill_store, 0),
+    "freeze-store": Fault(freeze_store, 0),
     "cut": Fault(_cut(_from_all), network=True),
     "cut-one-way": Fault(_cut(_one_way), network=True),
     "cut-pair": Fault(_cut(_pair), 2, network=True),
@@ -138,12 +158,12 @@ FAULTS: dict[str, Fault] = {
 """By the name that the command knows."""
 
 
-def possible(privileges: Privileges, before: str) -> list[str]:
-    """The faults that these privileges suffice for. An upgrade also needs an earlier version."""
+def possible(privileges: Privileges, before: str, tiered: bool = False) -> list[str]:
+    """The faults that these privileges suffice for. An upgrade also needs an earlier version, and a store's fault a tier."""
     found = [
         name for name, each in FAULTS.items() if each.network <= privileges.network and each.mounts <= privileges.mounts
     ]
-    return [name for name in found if before or name != "upgrade"]
+    return [name for name in found if (before or name != "upgrade") and (tiered or FAULTS[name].nodes)]
 
 
 def finish_upgrade(world: World) -> None:
@@ -154,6 +174,12 @@ def finish_upgrade(world: World) -> None:
                 pass
             eventually(f"{name} is ready", lambda: world.is_ready(name), READY_S)
             world.atlas.give([name])
+
+
+def play_store_fault(world: World, kind: str, dice: Random) -> None:
+    """Play one fault of the object store. The atlas does not know of it, so it excuses no failed operation."""
+    with world.timeline.doing(kind, "of the tier"), FAULTS[kind].play(world, (), dice):
+        time.sleep(dice.uniform(0.2, FAULTS[kind].longest_s))
 
 
 def play(world: World, kind: str, dice: Random) -> bool:

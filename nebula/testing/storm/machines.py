@@ -9,10 +9,12 @@ import subprocess
 import urllib.request
 from collections.abc import Iterable, Mapping
 from threading import Lock, Thread
+from typing import Self
 
 from nebula.ports import Ports
 from nebula.testing import fork_server
 from nebula.testing.processes import ProcessCluster
+from nebula.testing.s3_server import S3Process
 from nebula.testing.storm.shelter import Privileges, enter_network
 from nebula.testing.storm.tampering import Tampering, obey, prepare_nodes
 
@@ -43,10 +45,12 @@ class Machines(ProcessCluster):
         privileges: Privileges,
         images: bool,
         before: str = "",
+        tier_server: str = "",
     ) -> None:
         """Make it before the storm has threads. With `images` each node has a disk that can lose its power.
 
-        `before` is a directory with an earlier version of this package. The nodes begin with that one.
+        `before` is a directory with an earlier version of this package. The nodes begin with that one. `tier_server`
+        is the program of an S3 server, which becomes the cluster's tier. It runs where the clients are.
         """
         self.privileges = privileges
         fork_server.fork_from_here(prepare_nodes)
@@ -67,6 +71,15 @@ class Machines(ProcessCluster):
             _ip("link", "set", BRIDGE, "up")
             for name in self.names:
                 self._connect(name)
+        self.store: S3Process | None = None
+        if tier_server:
+            self.store = S3Process(tier_server, f"{SUBNET}.1" if privileges.network else "127.0.0.1", directory)
+            self.add_settings({"TIER": self.store.url, "TIER_KEYS_FILE": self.store.keys_file})
+
+    def start(self) -> Self:
+        if self.store is not None:
+            self.store.start()
+        return super().start()
 
     def _connect(self, name: str) -> None:
         _ip("netns", "add", name)
@@ -106,6 +119,8 @@ class Machines(ProcessCluster):
 
     def close(self, judge: bool = True) -> None:
         super().close(judge=False)  # the storm has looked at the logs
+        if self.store is not None:
+            self.store.close(keep_files=True)
         for image in self.images.values():
             image.give_back()
 

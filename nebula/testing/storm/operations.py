@@ -111,6 +111,8 @@ async def _make(
     again: bool = False,
     kept: bool = False,
 ) -> None:
+    if "compact" not in configs.get("cleanup.policy", ""):
+        configs = {**cluster.topics.tier_configs, **configs}
     recorded = cluster.history.topic(name)
     topic = OperatedTopic(name, partitions, replicas, dict(configs), recorded, cluster.topics.groups, again, kept)
     what = f"{topic.name}, {topic.partitions} partitions on {topic.replicas} nodes {topic.configs or ''}"
@@ -208,7 +210,9 @@ async def configure(cluster: OperatedCluster, dice: Random) -> None:
     topic = _one(cluster, dice)
     if topic is None:
         return
-    changes = _sized(cluster, dice.choice([each for each in CHANGES if not topic.kept or "retention" not in str(each)]))
+    allowed = [each for each in CHANGES if not topic.kept or "retention" not in str(each)]
+    allowed = [each for each in allowed if not topic.is_tiered or "compact" not in str(each)]
+    changes = _sized(cluster, dice.choice(allowed))
     with cluster.timeline.doing("configure", f"{topic.name}: {changes}", topic):
         topic.configure(changes)
         await cluster.admin.alter_topic_configs(topic.name, changes)

@@ -21,6 +21,8 @@ class Outcome:
     """How many records were acknowledged, with those of deleted topics."""
     checked: int = 0
     """How many records were there in the end and were checked."""
+    cold: int = 0
+    """How many of the checked offsets were only in the tier."""
     read: int = 0
     """How many records readers got during the storm."""
     operations: Counter[str] = field(default_factory=Counter)

@@ -22,6 +22,10 @@ class Plan:
     nodes: int = 4
     faults: tuple[str, ...] = ()
     """The kinds of faults that are played."""
+    tiered: bool = False
+    """Whether the cluster has a tier, which the topics use unless they are compacted."""
+    store_faults: tuple[str, ...] = ()
+    """The kinds of faults of the tier's object store. They are played in turn, independently of the nodes' faults."""
     breakers: int = 2
     """How many faults there may be at the same time."""
     producers: tuple[str, ...] = tuple(PRODUCERS)
@@ -70,19 +74,21 @@ class Plan:
         return any(FAULTS[name].reported for name in self.faults)
 
 
-def drawn(seed: int, seconds: float, allowed: Sequence[str]) -> Plan:
+def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = False) -> Plan:
     """The storm of a seed: a few of the faults that are allowed, and a few of the client libraries that are installed.
 
     Half of the storms have transactions, and half a queue. An upgrade begins with a version that may know neither, nor the newer groups.
     """
     dice = Random(f"{seed} plan")
-    kinds = dice.sample(sorted(allowed), min(len(allowed), dice.randint(2, 4)))
+    of_nodes = sorted(name for name in allowed if FAULTS[name].nodes)
+    kinds = dice.sample(of_nodes, min(len(of_nodes), dice.randint(2, 4)))
     newest = "upgrade" not in kinds
     producers = sorted(name for name, kind in PRODUCERS.items() if find_spec(kind.module))
     consumers = sorted(name for name, module in MODULES.items() if find_spec(module))
     transactors = sorted(name for name in TRANSACTORS if find_spec(MODULES[name]))
     return Plan(
         seed=seed, seconds=seconds, faults=tuple(kinds), breakers=dice.choice((1, 2, 2)),
+        tiered=tiered, store_faults=tuple(name for name in allowed if name not in of_nodes),
         producers=tuple(dice.sample(producers, min(2, len(producers)))),
         consumers=tuple(name for name in consumers if newest or not name.endswith("-coordinated")),
         auto_create=dice.random() < 0.1, patience=dice.choice((1, 3, 3, 3)),

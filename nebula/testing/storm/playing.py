@@ -5,9 +5,12 @@ from __future__ import annotations
 import json
 import logging
 import os
+import shutil
 from dataclasses import dataclass
 from functools import partial
+from importlib.util import find_spec
 
+from nebula.errors.extras import install_hint
 from nebula.testing.storm.shelter import Privileges, sheltered
 
 
@@ -22,11 +25,27 @@ class Order:
     """Only these kinds of faults. None: whatever the machine allows."""
     before: str = ""
     """A directory with an earlier version, which some storms begin with."""
+    tier_server: str = ""
+    """The path of `minio` or `moto_server`. With it, the storm has tiered topics."""
 
 
 def play(order: Order) -> int:
     """Play a storm. The exit code is 0 if no rule was broken. Call it before the process has threads."""
     return sheltered(partial(_play, order))
+
+
+def tier_problem(tier_server: str, faults: tuple[str, ...] | None, before: str) -> str:
+    """The reason why these options of a storm cannot be combined; empty if they can."""
+    from nebula.testing.storm.faults import FAULTS
+
+    if not tier_server:
+        needy = [name for name in faults or () if name in FAULTS and not FAULTS[name].nodes]
+        return f"The fault {needy[0]} needs an object store. Add --tier-server" if needy else ""
+    if before:
+        return "Earlier releases have no tiered storage. Remove --upgrade-from or --tier-server"
+    if shutil.which(tier_server) is None or not os.path.basename(tier_server).startswith(("minio", "moto")):
+        return f"{tier_server} is not the program minio or moto_server. Install one, and pass its path to --tier-server"
+    return "" if find_spec("obstore") else f"Tiered storage needs the package obstore. Install it: {install_hint('s3')}"
 
 
 def known_faults() -> list[str]:
@@ -43,17 +62,21 @@ def _play(order: Order, privileges: Privileges) -> int:
     from nebula.testing.storm.report import lines, summary
     from nebula.testing.storm.storm import Storm
 
-    wanted = order.faults if order.faults is not None else [n for n in known_faults() if order.before or n != "upgrade"]
-    allowed = [name for name in possible(privileges, order.before) if name in wanted]
-    plan = drawn(order.seed, order.seconds, allowed)
-    _print(f"Storm {plan.seed}: {plan.nodes} nodes, {plan.seconds:.0f} s of {', '.join(plan.faults) or 'no faults'}")
+    tiered = bool(order.tier_server)
+    wanted = order.faults if order.faults is not None else possible(Privileges(True, True), order.before, tiered)
+    allowed = [name for name in possible(privileges, order.before, tiered) if name in wanted]
+    plan = drawn(order.seed, order.seconds, allowed, tiered)
+    kinds = ", ".join(plan.faults + plan.store_faults) or "no faults"
+    _print(f"Storm {plan.seed}: {plan.nodes} nodes, {plan.seconds:.0f} s of {kinds}")
     if len(allowed) < len(wanted):
         _print(f"  Left out, because {_lacking(privileges)}: {', '.join(sorted(set(wanted) - set(allowed)))}")
     _print(f"  Writers use {' and '.join(plan.producers)}. Seconds, and what happens:")
     said = os.path.join(order.directory, "clients.log")  # what the client libraries have to say
     logging.basicConfig(filename=said, level=logging.WARNING, format="%(asctime)s %(name)s %(message)s")
     before = order.before if "upgrade" in plan.faults else ""
-    with Machines(plan.nodes, order.directory, plan.settings, privileges, plan.images, before) as cluster:
+    with Machines(
+        plan.nodes, order.directory, plan.settings, privileges, plan.images, before, order.tier_server
+    ) as cluster:
         outcome = Storm(plan, cluster, lambda at, text: _print(f"{at:7.1f}  {text}")).run()
     _print("\n".join(lines(outcome)))
     with open(os.path.join(order.directory, "outcome.json"), "w") as file:

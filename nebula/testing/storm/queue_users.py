@@ -141,7 +141,7 @@ class GivesUp(Exception):
 
 async def make_queue(cluster: OperatedCluster) -> None:
     """Create the topic, and let the group begin at its start."""
-    await cluster.admin.create_topic(TOPIC, PARTITIONS, 3)
+    await cluster.admin.create_topic(TOPIC, PARTITIONS, 3, cluster.topics.tier_configs)
     configs = {
         "share.auto.offset.reset": "earliest", "share.record.lock.duration.ms": str(LOCK_S * 1000),
         "share.delivery.count.limit": str(MAX_DELIVERIES), "share.session.timeout.ms": "6000", "share.heartbeat.interval.ms": "500",

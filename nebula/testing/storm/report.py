@@ -42,6 +42,8 @@ def lines(outcome: Outcome) -> Iterator[str]:
     verdict = f"{len(outcome.violations)} VIOLATIONS" if outcome.violations else "nothing was broken"
     yield f"Storm {plan.seed}: {verdict}"
     yield f"  records     {outcome.written:,} acknowledged, {outcome.read:,} read meanwhile, {outcome.checked:,} read back in the end"
+    if plan.tiered:
+        yield f"  tier        {outcome.cold:,} offsets were read back from the bucket"
     yield "  faults      " + (_counts(outcome.faults) or "none")
     yield "  operations  " + _counts(outcome.operations)
     if outcome.undecided:

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
+from itertools import cycle
 from random import Random
 from threading import Event, Lock, Thread
 from typing import Any
@@ -38,6 +39,14 @@ from nebula.testing.storm.world import READY_S, World
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
 
+TIER_CONFIGS = {
+    "remote.storage.enable": "true",
+    "local.retention.ms": "1000",
+    "nebula.tier.upload.ms": "1000",
+    "segment.ms": "3000",
+}
+"""Records leave the disks within seconds, so that most reads are served from the bucket."""
+
 
 class Storm:
     """Starts clients, operations and faults, stops them when the time is up, and checks everything."""
@@ -48,6 +57,7 @@ class Storm:
         self._timeline = Timeline(write, atlas.calm_since)
         self._client = NebulaClient.at(cluster.bootstrap)
         topics, history = OperatedTopics(not plan.auto_create), History(self._timeline.now)
+        topics.tier_configs = TIER_CONFIGS if plan.tiered else {}
         self._world = World(
             cluster, self._client, topics, self._timeline, atlas, history, plan.copies, plan.kept_partitions
         )
@@ -68,6 +78,7 @@ class Storm:
             self._programs.append(StormQueue(plan.workers, cluster.bootstrap, self._dice))
         work = [(self._operate, f"operator {number}") for number in range(plan.operators)]
         work += [(self._break, f"fault {number}") for number in range(plan.breakers if plan.faults else 0)]
+        work += [(self._break_store, "store faults")] if plan.store_faults else []
         work.append((self._look_on, "onlooker"))
         self._working = [Thread(target=call, args=(self._dice(name),), name=name, daemon=True) for call, name in work]
         self._watch = nodes.NodeWatch(cluster, atlas)
@@ -125,6 +136,13 @@ class Storm:
             except Exception as error:
                 self._timeline.failed.append(f"{kind}: {type(error).__name__}: {error}")
 
+    def _break_store(self, dice: Random) -> None:
+        kinds = cycle(self._plan.store_faults)
+        while not self._calm.wait(dice.uniform(2.0, self._plan.pause_s * 2)):
+            kind = next(kinds)
+            faults.play_store_fault(self._world, kind, dice)
+            self._faults[kind] += 1
+
     def _look_on(self, dice: Random) -> None:
         """Ask for offsets now and then. They must never go back, and must be as new as what was acknowledged before."""
         while not self._calm.wait(dice.uniform(0.5, 2.0)):
@@ -178,6 +196,7 @@ class Storm:
         eventually("all moves done", lambda: not self._world.moves(), CALM_S)
         self._timeline.note("each partition gets a last record, and everything is read back")
         write_last(self._world)
+        outcome.cold = cold_offsets(self._world)
         outcome.checked = read_back(self._world)
         return self._world.history.judge()
 
@@ -261,6 +280,9 @@ OPERATIONS: dict[Callable[[Any, Random], Coroutine[Any, Any, None]], int] = {
 
 # Asks the cluster what is stored, during the storm and after it, and tells the judge.
 
+LIST_OFFSETS = 2
+EARLIEST_LOCAL = -4
+"""The timestamp with which ListOffsets asks for the local start of a tiered partition."""
 CALM_S = 180.0
 """How many seconds a cluster at rest may need until every partition has a leader and answers, on a busy machine."""
 
@@ -291,6 +313,19 @@ def _offsets(world: World, topic: OperatedTopic) -> dict[int, tuple[int, int]]:
         return found if all(min(row) >= 0 for row in found.values()) else None
 
     return eventually(f"each partition of {topic.name} has a leader", known, CALM_S)
+
+
+def cold_offsets(world: World) -> int:
+    """The number of offsets that leaders no longer have on their disks, and must read from the bucket."""
+    count = 0
+    for topic in world.topics.live():
+        for partition, (low, _high) in _offsets(world, topic).items() if topic.is_tiered else ():
+            leader = world.cluster.leader_of(topic.name, partition, CALM_S)
+            wanted = [{"name": topic.name, "partitions": [{"partition_index": partition, "timestamp": EARLIEST_LOCAL}]}]
+            with WireClient(world.cluster.client_address(leader)) as client:
+                response = client.call(LIST_OFFSETS, 8, {"replica_id": -1, "topics": wanted})
+            count += max(0, response["topics"][0]["partitions"][0]["offset"] - low)
+    return count
 
 
 def read_back(world: World) -> int:

@@ -62,6 +62,10 @@ class OperatedTopic:
         self.recorded.retained |= "retention.bytes" in changes or "retention.ms" in changes
         self.recorded.compacted |= "compact" in changes.get("cleanup.policy", "")
 
+    @property
+    def is_tiered(self) -> bool:
+        return self.configs.get("remote.storage.enable") == "true"
+
     def new_group(self) -> None:
         """Consumers use another group from now on. It has a name that no group had before, so that no old offset counts."""
         self.group = self.recorded.group(f"readers-of-{self.name}-{next(self.groups)}")
@@ -85,6 +89,8 @@ class OperatedTopics:
     def __init__(self, again: bool = True, now: Callable[[], float] = time.monotonic) -> None:
         """`again`: may a new topic have the name of a deleted one? `now`: the cluster's clock, in seconds."""
         self.again = again
+        self.tier_configs: dict[str, str] = {}
+        """Configs that new topics get in addition, unless they are compacted."""
         self.groups = count(1)
         self._now = now
         self._lock = Lock()

@@ -189,7 +189,7 @@ class StormLedger:
 
     def begin(self, world: World) -> None:
         """Make the topic, and write to it from now on. No operator changes it, so all of its records stay."""
-        world.client.create_topic(TOPIC, PARTITIONS, 3, timeout=PATIENCE_S)
+        world.client.create_topic(TOPIC, PARTITIONS, 3, world.topics.tier_configs, timeout=PATIENCE_S)
         for program in self._programs:
             program.start()
 
