@@ -12,7 +12,7 @@ from nebula.backup.tier_references import TierChunk, TierListing, committed_batc
 from nebula.model import DecodeError, InvalidBatch, Offset
 from nebula.records.batch import Header, crc_ok, walk
 
-Chunk = ChunkName | TierChunk
+BackupChunk = ChunkName | TierChunk
 NAMED = 20
 """Most faults that one message names."""
 
@@ -25,7 +25,7 @@ class Gap(NamedTuple):
     why: str
 
 
-def uncovered(row: Iterable[Chunk], at: Offset, end: Offset) -> Iterator[Gap]:
+def uncovered(row: Iterable[BackupChunk], at: Offset, end: Offset) -> Iterator[Gap]:
     """The offsets from `at` to `end` for which a partition has no chunk."""
     for chunk in row:
         if at < min(chunk.first, end):
@@ -35,7 +35,9 @@ def uncovered(row: Iterable[Chunk], at: Offset, end: Offset) -> Iterator[Gap]:
         yield Gap(at, end, "their file is missing")
 
 
-def whole_batches(place: Place, chunk: Chunk, lost: Callable[[Gap], object]) -> Iterator[tuple[memoryview, Header]]:
+def whole_batches(
+    place: Place, chunk: BackupChunk, lost: Callable[[Gap], object]
+) -> Iterator[tuple[memoryview, Header]]:
     """Yield the intact batches of a chunk. `lost` is called with each gap between them."""
     behind, why = chunk.first, ""
     try:
@@ -58,14 +60,14 @@ def whole_batches(place: Place, chunk: Chunk, lost: Callable[[Gap], object]) -> 
         lost(Gap(behind, chunk.end, why))
 
 
-def merged(copied: Iterable[ChunkName], objects: Iterable[TierChunk]) -> list[Chunk]:
+def merged(copied: Iterable[ChunkName], objects: Iterable[TierChunk]) -> list[BackupChunk]:
     """The chunks and objects of one partition, sorted by their first offsets."""
-    row: list[Chunk] = [*copied, *objects]
+    row: list[BackupChunk] = [*copied, *objects]
     return sorted(row, key=lambda chunk: chunk.first)
 
 
 def batches_between(
-    place: Place, row: Sequence[Chunk], at: Offset, end: Offset, lost: Callable[[Gap], object]
+    place: Place, row: Sequence[BackupChunk], at: Offset, end: Offset, lost: Callable[[Gap], object]
 ) -> Iterator[tuple[memoryview, Header]]:
     """Yield each intact batch of a partition once, although its chunks may overlap. `lost` is called with each gap."""
     for gap in uncovered(row, at, end):
@@ -95,10 +97,10 @@ def listed(faults: list[str]) -> str:
     return "; ".join(faults[:NAMED]) + (f"; and {len(faults) - NAMED:,} more" if len(faults) > NAMED else "")
 
 
-def inventory(place: Place) -> tuple[list[Chunk], list[str]]:
+def inventory(place: Place) -> tuple[list[BackupChunk], list[str]]:
     """The chunks and tier objects of a backup, and sentences about corrupt catalogs and missing offsets."""
     copied = chunks(place.names())
-    files: dict[str, Chunk] = {chunk.name: chunk for row in copied.values() for chunk in row}
+    files: dict[str, BackupChunk] = {chunk.name: chunk for row in copied.values() for chunk in row}
     faults: list[str] = []
     tier = None
     every = moments(place)

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
-from nebula.backup.checking import Chunk, Gap, batches_between, merged
+from nebula.backup.checking import BackupChunk, Gap, batches_between, merged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
 from nebula.backup.making import INHERITED, RESTORING, chunks
 from nebula.backup.places import Place
@@ -74,7 +74,7 @@ class Restorer:
         self._latest = latest
         self._configs = dict(configs or {})
         self._copied = chunks(place.names())
-        self._chunks: dict[tuple[str, int], Sequence[Chunk]] = dict(self._copied)
+        self._chunks: dict[tuple[str, int], Sequence[BackupChunk]] = dict(self._copied)
         self._opened: set[str] = set()
         """Topics that an interrupted restoration has finished."""
         self._refused: set[str] = set()

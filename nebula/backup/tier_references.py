@@ -20,7 +20,7 @@ from nebula.model import Offset
 from nebula.records.tier_objects import ObjectName, TierObject, cluster_prefix, contiguous, outermost
 
 
-class OffsetRange(Protocol):
+class ChunkRange(Protocol):
     """The offsets of a chunk or an object."""
 
     @property
@@ -116,7 +116,7 @@ def current_topic(
     catalog: Catalog,
     name: str,
     objects: dict[int, list[TierChunk]],
-    copied: Mapping[tuple[str, int], Sequence[OffsetRange]],
+    copied: Mapping[tuple[str, int], Sequence[ChunkRange]],
     extend: bool,
 ) -> CurrentTopic:
     """Adjust the offsets of a topic to its objects. Gaps between objects remain in the range, and are found by whoever reads it.
@@ -131,7 +131,7 @@ def current_topic(
     for number, (first, end) in enumerate(topic.partitions):
         row = objects.get(number, [])
         referenced = catalog.tier_ends.get(name, {}).get(str(number), first)
-        files: list[OffsetRange] = [*copied.get((topic.id, number), ()), *row]
+        files: list[ChunkRange] = [*copied.get((topic.id, number), ()), *row]
         starts = [each.first for each in files if each.end > first]
         start = max(first, min([*starts, referenced, end]))
         if extend and row:
