@@ -1,10 +1,10 @@
-"""Sphinx: `sphinx-build -W docs build/docs` makes the manual. Its pages in `MADE` are written from the code first."""
+"""Sphinx's configuration. `sphinx-build -W docs build/docs` builds the manual, and first generates the pages in `GENERATED`."""
 
 import re
 import sys
 from pathlib import Path
 
-from nebula.broker.http.console.responses import reference as answers
+from nebula.broker.http.console.responses import reference as console_api
 from nebula.broker.monitoring import metrics_reference as metrics
 from nebula.errors import reference as errors
 
@@ -26,18 +26,37 @@ exclude_patterns = ["_build"]
 myst_enable_extensions = ["colon_fence", "deflist"]
 myst_heading_anchors = 3
 
-MADE = {"console-api": answers.page, "errors": errors.page, "metrics": metrics.page}
-"""Page → what writes it. None of them is in git."""
-for name, page in MADE.items():
+GENERATED = {"console-api": console_api.page, "errors": errors.page, "metrics": metrics.page}
+"""The function that generates each of these pages."""
+for name, page in GENERATED.items():
     (Path(__file__).parent / f"{name}.md").write_text(page())
 
 
+PICTURE = re.compile(
+    r'<picture>\s*<source [^>]*srcset="(?P<dark>[^"]+)">'
+    r'\s*<img src="(?P<light>[^"]+)" alt="(?P<alt>[^"]*)"(?: width="(?P<width>\d+)")?>\s*</picture>'
+)
+
+
+def themed_images(_app, _page, source: list[str]) -> None:
+    """Turn each ``<picture>``, which Git hosts render, into a light and a dark image, which follow the theme's switch."""
+
+    def images(found: re.Match[str]) -> str:
+        options = f":alt: {found['alt']}\n:width: {found['width'] or '100%'}"
+        return "\n\n".join(
+            f"```{{image}} {found[mode]}\n{options}\n:class: only-{mode}\n```" for mode in ("light", "dark")
+        )
+
+    source[0] = PICTURE.sub(images, source[0])
+
+
 def raises_apart(_app, _what, _name, _object, _options, lines: list[str]) -> None:
-    """Sphinx sees ``:raises X:`` only where a paragraph begins; our docstrings have it behind a sentence as well."""
+    """Sphinx sees ``:raises X:`` only where a paragraph begins; the docstrings also have it after a sentence."""
     text = re.sub(r"(?<=\S)\s+:raises ", "\n\n:raises ", "\n".join(lines))
     lines[:] = text.split("\n")
 
 
 def setup(app) -> None:
-    """Sphinx calls this."""
+    """Register the hooks with Sphinx."""
+    app.connect("source-read", themed_images)
     app.connect("autodoc-process-docstring", raises_apart)

@@ -1,6 +1,6 @@
 """Publish a record, or one for each line of standard input. Prints partition and offset of each once a majority has it.
 
-python examples/publish.py "Hello, NebulaCore!" --key key1
+python examples/publish.py "Hello, Nebula!" --key key1
 seq 100 | python examples/publish.py --topic numbers
 """
 

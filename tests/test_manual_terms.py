@@ -14,7 +14,7 @@ IN_A_HEADING = {
     "throughput": "performance.md",
     "ACL": "permissions.md",
     "at-least-once": "reliability.md",
-    "authentication": "logins.md",
+    "authentication": "authentication.md",
     "authorization": "permissions.md",
     "compaction": "retention.md",
     "consumer lag": "troubleshooting.md",
@@ -26,7 +26,7 @@ IN_A_HEADING = {
     "high availability": "reliability.md",
     "idempotent": "protocol.md",
     "monitoring": "monitoring.md",
-    "mTLS": "logins.md",
+    "mTLS": "authentication.md",
     "partition reassignment": "reassignment.md",
     "quorum": "concepts.md",
     "rack awareness": "operations.md",
@@ -34,7 +34,7 @@ IN_A_HEADING = {
     "replication factor": "concepts.md",
     "rollback": "upgrades.md",
     "rolling upgrade": "upgrades.md",
-    "SASL": "logins.md",
+    "SASL": "authentication.md",
     "schema registry": "schemas.md",
 }
 """Terms that name the subject of a page or a section. The manual's search ranks a match in a heading first."""

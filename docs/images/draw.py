@@ -1,7 +1,7 @@
-"""The manual's pictures: `python docs/images/draw.py` writes them again.
+"""Draws the manual's diagrams and plots: `python docs/images/draw.py` regenerates them.
 
-Each picture paints its own background, so it can be read on a light page and on a dark one. A box may name the module that does
-what it says; that module must exist.
+Each picture paints its own background, so it is legible on light and dark pages. A box may name the module that implements its step;
+that module must exist.
 """
 
 from __future__ import annotations
@@ -104,42 +104,44 @@ def commit() -> Picture:
     """A record is acknowledged once two of three nodes have it on disk."""
     picture = Picture(760, 250)
     picture.box(20, 90, 110, 50, "producer", kind="plain")
-    for x, y, name, role in ((290, 85, "n1", "leads"), (570, 20, "n2", "follows"), (570, 155, "n3", "follows")):
+    for x, y, name, role in ((290, 85, "n1", "leader"), (570, 20, "n2", "follower"), (570, 155, "n3", "follower")):
         picture.box(x, y, 130, 50, name, role)
         picture.box(x, y + 50, 130, 26, "disk", kind="disk")
     picture.arrow((130, 105), (286, 105))
-    picture.text(208, 97, "1 publish", "small")
+    picture.text(208, 97, "1 produce request", "small")
     picture.arrow((355, 85), (355, 40), (566, 40))
-    picture.text(460, 32, "2 copy", "small")
+    picture.text(460, 32, "2 replicate", "small")
     picture.arrow((420, 125), (490, 125), (490, 175), (566, 175))
-    picture.text(528, 167, "2 copy", "small")
+    picture.text(526, 192, "2 replicate", "small")
     picture.arrow((635, 96), (635, 105), (424, 105))
-    picture.text(500, 97, "3 “on my disk”", "small")
+    picture.text(500, 97, "3 fsynced", "small")
     picture.arrow((290, 125), (134, 125))
-    picture.text(208, 143, "4 acknowledged", "small")
+    picture.text(208, 143, "4 acknowledgement", "small")
     return picture
 
 
 def node() -> Picture:
-    """What a node is made of: the broker's wings, and the packages that think for them."""
+    """The components of a node: the broker's layers, and the core packages that they use."""
     picture = Picture(760, 532)
     columns = (20, 186, 352)
-    for x, words, end in zip(columns, ("Kafka clients", "you, monitoring", "other nodes"), (144, 82, 268), strict=True):
+    for x, words, end in zip(columns, ("Kafka clients", "HTTP clients", "other nodes"), (144, 82, 268), strict=True):
         picture.box(x, 14, 146, 34, words, kind="plain")
         middle = x + (138 if end > 200 else 73)  # the longest arrow passes a box
         picture.arrow((middle, 48), (middle, end))
-    picture.text(640, 28, "packages that only think:", "small")
+    picture.text(640, 28, "core packages without I/O:", "small")
     picture.text(640, 44, "no sockets, threads or clocks", "small")
     rows = (
         ((186, 146, "http", "console, REST API"), (352, 128, "cluster_secret", "joining, rotation")),
-        ((20, 146, "kafka", "answers clients"), (186, 146, "monitoring", "health, metrics"), (540, 200, "wire", "Kafka’s messages")),
-        ((20, 312, "coordinators", "consumer groups"), (540, 200, "cluster", "topics, nodes, groups")),
-        ((20, 146, "upkeep", "deletes what is old"), (186, 146, "control", "who does what"), (352, 146, "network", "links, gossip"),
-         (540, 200, "gossip", "who is alive")),
-        ((20, 478, "replicas", "from a new batch to its commit"), (540, 200, "raft", "one log on several nodes")),
-        ((20, 312, "disk", "files, and rounds of syncs"), (352, 146, "trust", "keys, certificates"),
-         (540, 200, "storage", "the files of a log")),
-        ((20, 478, "process", "the event loop, threads, the log"), (540, 200, "records", "record batches")),
+        ((20, 146, "kafka", "APIs, SASL, ACLs"), (186, 146, "monitoring", "health, metrics"),
+         (540, 200, "wire", "Kafka’s messages")),
+        ((20, 312, "coordinators", "groups, transactions"), (540, 200, "cluster", "topics, nodes, groups")),
+        ((20, 146, "upkeep", "retention, compaction"), (186, 146, "control", "controller, placement"),
+         (352, 146, "network", "listeners, peers"),
+         (540, 200, "gossip", "failure detection")),
+        ((20, 478, "replicas", "appends, replication and commits"), (540, 200, "raft", "elections, log replication")),
+        ((20, 312, "disk", "files, group commit"), (352, 146, "trust", "keys, certificates"),
+         (540, 200, "storage", "segments, journal, recovery")),
+        ((20, 478, "process", "event loop, threads, logging"), (540, 200, "records", "record batches")),
     )  # fmt: skip
     for number, row in enumerate(rows):
         for x, width, name, words in row:
@@ -148,22 +150,22 @@ def node() -> Picture:
 
 
 def publish() -> Picture:
-    """The way of a record batch from socket to acknowledgement."""
+    """The path of a record batch from socket to acknowledgement."""
     picture = Picture(760, 476)
     picture.band(10, 120, "while the node reads its sockets")
     picture.box(22, 50, 84, 56, "producer", kind="plain")
     steps = (
         ("1 read the request", "broker/kafka/server.py"),
         ("2 check the batch", "broker/kafka/client_sockets.py"),
-        ("3 give it an offset", "broker/replicas/replica.py"),
+        ("3 assign offsets", "broker/replicas/replica.py"),
     )
     for number, (words, module) in enumerate(steps):
         x = 138 + 204 * number
         picture.arrow((x - 32, 78), (x - 4, 78))
         picture.box(x, 50, 172, 56, words, module=module)
-    picture.band(140, 186, "at the end of the turn, for all batches that came in it")
+    picture.band(140, 186, "at the end of the event-loop iteration, for all new batches")
     picture.arrow((632, 106), (632, 178))
-    picture.box(546, 182, 172, 56, "4 carry it out", module="broker/replicas/drain.py")
+    picture.box(546, 182, 172, 56, "4 run pending work", module="broker/replicas/drain.py")
     picture.box(284, 182, 214, 56, "5 send to the followers", module="broker/network/peers.py")
     picture.box(284, 256, 214, 56, "5 write and sync", module="broker/disk/commit.py", kind="disk")
     picture.box(22, 182, 214, 56, "followers", "check, write and sync", kind="disk")
@@ -175,8 +177,8 @@ def publish() -> Picture:
     picture.arrow((284, 284), (150, 284), (150, 372))
     steps = (
         ("6 commit", "raft/leader.py"),
-        ("7 fill in the answer", "broker/replicas/appends.py"),
-        ("8 answer in order", "broker/kafka/server.py"),
+        ("7 build the response", "broker/replicas/appends.py"),
+        ("8 respond in order", "broker/kafka/server.py"),
     )
     for number, (words, module) in enumerate(steps):
         x = 22 + 204 * number
@@ -187,22 +189,22 @@ def publish() -> Picture:
 
 
 def fetch() -> Picture:
-    """The way of a fetch: from the request to the bytes of a segment, perhaps after a wait."""
+    """The path of a fetch: from the request to the bytes of a segment, perhaps after a wait."""
     picture = Picture(760, 216)
     picture.box(22, 20, 84, 56, "consumer", kind="plain")
     picture.box(138, 20, 172, 56, "1 read the request", module="broker/kafka/server.py")
     picture.box(342, 20, 172, 56, "2 find the replica", module="broker/kafka/apis/fetch.py")
-    picture.box(546, 20, 192, 56, "3 stop at the commit", module="broker/replicas/replica.py")
+    picture.box(546, 20, 192, 56, "3 find the range", module="broker/replicas/replica.py")
     for x in (106, 310, 514):
         picture.arrow((x, 48), (x + 28, 48))
     picture.box(546, 140, 192, 56, "4 read the segment", module="storage/chain.py", kind="disk")
     picture.arrow((642, 76), (642, 136))
-    picture.box(342, 140, 172, 56, "5 is it enough?", module="broker/kafka/apis/fetch.py")
+    picture.box(342, 140, 172, 56, "5 enough bytes?", module="broker/kafka/apis/fetch.py")
     picture.arrow((546, 168), (518, 168))
     picture.arrow((360, 140), (360, 80))
     picture.text(370, 104, "no: wait for the next commit,", "left small")
-    picture.text(370, 120, "then look again", "left small")
-    picture.box(138, 140, 172, 56, "6 answer in order", module="broker/kafka/server.py")
+    picture.text(370, 120, "then read again", "left small")
+    picture.box(138, 140, 172, 56, "6 respond in order", module="broker/kafka/server.py")
     picture.arrow((342, 168), (314, 168))
     picture.text(326, 158, "yes", "small")
     picture.arrow((138, 168), (64, 168), (64, 80))
@@ -210,14 +212,14 @@ def fetch() -> Picture:
 
 
 def ports() -> Picture:
-    """The four ports of a node, and who connects to each."""
+    """The four ports of a node, and the clients of each."""
     picture = Picture(760, 244)
     picture.box(570, 20, 170, 204, "node", "--port 5001")
     rows = (
-        ("other nodes", "UDP 5001", "gossip: who is alive", "P"),
-        ("other nodes", "TCP 6001", "Raft: copies of records", "P + 1000"),
-        ("Kafka clients", "TCP 7001", "publish and read", "P + 2000"),
-        ("you, Prometheus", "TCP 8001", "console, health, metrics", "P + 3000"),
+        ("other nodes", "UDP 5001", "gossip: failure detection", "P"),
+        ("other nodes", "TCP 6001", "Raft: replication, elections", "P + 1000"),
+        ("Kafka clients", "TCP 7001", "Kafka protocol", "P + 2000"),
+        ("HTTP clients", "TCP 8001", "console, health, metrics", "P + 3000"),
     )
     for number, (who, port, what, rule) in enumerate(rows):
         y = 20 + 54 * number
@@ -230,23 +232,22 @@ def ports() -> Picture:
 
 
 def stop() -> Picture:
-    """Which of three nodes may be stopped: one, whichever it is."""
+    """A cluster of three nodes tolerates the loss of any one."""
     picture = Picture(760, 236)
     scenes = (
-        ("all three run", "", "You may stop any one of them.", "ours"),
-        ("one is stopped", "n1", "Everything works. Stop no other node.", "ours"),
-        ("two are stopped", "n1 n2", "Nothing can be published. Nothing is lost.", "wait"),
+        ("all nodes are up", "", "Any one node may be stopped."),
+        ("one node is down", "n1", "Everything works. Stop no other node."),
+        ("two nodes are down", "n1 n2", "The cluster is unavailable. No data is lost."),
     )
-    for number, (title, stopped, verdict, _kind) in enumerate(scenes):
+    for number, (title, stopped, verdict) in enumerate(scenes):
         x = 20 + 248 * number
         picture.text(x + 112, 30, title, "title")
         for place, name in enumerate(("n1", "n2", "n3")):
-            away = name in stopped.split()
-            picture.box(
-                x + 76 * place, 50, 68, 62, name, "stopped" if away else "runs", kind="lost" if away else "disk"
-            )
+            is_down = name in stopped.split()
+            state, kind = ("down", "lost") if is_down else ("up", "disk")
+            picture.box(x + 76 * place, 50, 68, 62, name, state, kind=kind)
         left = 3 - len(stopped.split())
-        picture.text(x + 112, 142, f"{left} of 3 nodes: " + ("a majority" if left > 1 else "no majority"), "small")
+        picture.text(x + 112, 142, f"{left} of 3 nodes: " + ("quorum" if left > 1 else "no quorum"), "small")
         words = verdict.split(". ")
         picture.text(x + 112, 176, words[0].removesuffix(".") + ".")
         picture.text(x + 112, 198, words[1] if len(words) > 1 else "")
@@ -254,10 +255,10 @@ def stop() -> Picture:
 
 
 def rebalance() -> Picture:
-    """What a group does when a member joins, and when one dies."""
+    """Rebalances after a member joins, and after one crashes."""
     picture = Picture(760, 330)
     picture.band(10, 142, "a third consumer joins")
-    picture.band(162, 158, "a consumer dies without a word")
+    picture.band(162, 158, "a consumer crashes")
     left, right = 70, 730
     for y, name in ((52, "first"), (78, "second"), (104, "third"), (204, "first"), (230, "second"), (256, "third")):
         picture.text(34, y + 14, name, "left small")
@@ -266,15 +267,15 @@ def rebalance() -> Picture:
         picture.bar(left + 330, y, right - left - 330, 18)
     picture.bar(left + 330, 104, right - left - 330, 18, "ours")
     picture.line(left + 200, 113, left + 326, 113, "wait")
-    picture.text(left + 262, 141, "it waits until the others have heard: 3 s at most", "small")
-    picture.text(left + 530, 141, "then all three read", "small")
+    picture.text(left + 262, 141, "it waits for the others’ next heartbeat: at most 3 s", "small")
+    picture.text(left + 530, 141, "all three consume", "small")
     for y in (204, 230):
         picture.bar(left + 40, y, 400, 18)
         picture.bar(left + 480, y, right - left - 480, 18)
     picture.bar(left + 40, 256, 90, 18)
     picture.line(left + 134, 265, left + 436, 265, "wait")
-    picture.text(left + 286, 296, "nobody reads its partitions: 45 s, the session timeout", "small")
-    picture.text(left + 560, 296, "the others read them too", "small")
+    picture.text(left + 286, 296, "its partitions wait for the session timeout: 45 s", "small")
+    picture.text(left + 560, 296, "the others take them over", "small")
     return picture
 
 
@@ -298,7 +299,7 @@ def plot(title: str, unit: str, rows: tuple[tuple[str, float, float], ...], name
 
 
 def silences() -> Picture:
-    """How long a publisher waits when a leader is killed, by `benchmarks/failover.py`."""
+    """The pause that a producer sees when a leader is killed, by `benchmarks/failover.py`."""
     rows = (
         ("confluent-kafka", 60, 110),
         ("Java", 70, 140),
@@ -306,13 +307,13 @@ def silences() -> Picture:
         ("aiokafka", 60, 80),
         ("Nebula", 60, 70),
     )
-    return plot("Silence after kill -9 of the leader", "ms", rows, ("median", "worst"))
+    return plot("Producer pause after kill -9 of the leader", "ms", rows, ("median", "maximum"))
 
 
 def clients() -> Picture:
     """Records of 100 bytes that Python clients publish and read, by `benchmarks/clients.py`."""
     rows = (("nebula", 304, 639), ("confluent-kafka", 339, 475), ("aiokafka", 117, 425), ("kafka-python", 55, 70))
-    return plot("Thousand records a second, by client", "k/s", rows, ("publish", "read"))
+    return plot("Throughput (thousand records/s)", "k/s", rows, ("produce", "consume"))
 
 
 PICTURES: dict[str, Callable[[], Picture]] = {

@@ -86,7 +86,7 @@ class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager
     ::
 
         with NebulaClient("127.0.0.1:7001") as client:
-            client.publish("alerts", "key1", "Hello, NebulaCore!")    # {"partition": 2, "offset": 0}
+            client.publish("alerts", "key1", "Hello, Nebula!")    # {"partition": 2, "offset": 0}
     """
 
     def __init__(

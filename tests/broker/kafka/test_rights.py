@@ -24,7 +24,7 @@ from nebula.wire.schema import Field
 from nebula.wire.versions import LOWEST
 from tests.simulator.broker import BrokerInHand, ClientInHand
 
-PAGE = Path(__file__).parents[3] / "docs/rights.md"
+PAGE = Path(__file__).parents[3] / "docs/required-acls.md"
 ALICE = "User:alice"
 READ, WRITE, CREATE, DELETE, DESCRIBE = (
     Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE, Operation.DESCRIBE,
