@@ -40,6 +40,8 @@ SEGMENT_LISTS: Level = FOURTH
 """Checkpoints of long logs have the rows of older segments in a file of their own."""
 JOURNAL: Level = FIFTH
 """Acknowledged records may be only in the node's journal, which earlier releases do not replay."""
+TIERS: Level = FIFTH
+"""Tiered storage: start records whose log begins in the bucket, and the cluster's list of tiered topics."""
 STEADY_GROUPS: Level = FIFTH
 """Raft groups send no heartbeats while records flow, and the calls between nodes that replace them."""
 MEMBERS_IN_MARKERS: Level = FIFTH

@@ -60,12 +60,18 @@ class Options(usage.Options):  # type: ignore[misc]
             "A file with the secret that all nodes of the cluster share; it secures the cluster.",
         ],
         ["join", None, None, "A token of `nebula token create`: the node gets the secret from its peers."],
+        ["tier", None, None, "The bucket for tiered storage: s3://BUCKET/PREFIX, the same on all nodes."],
+        ["tier-keys-file", None, None, "A file with the bucket's keys, endpoint and region, as AWS_* lines."],
         ["config", "c", None, "A TOML file of settings; flags and NEBULA_* variables override it."],
     ]
 
     def opt_insecure(self) -> None:
         """Let the cluster be open beyond this machine: whoever reaches its ports may do everything."""
         self["insecure"] = True
+
+    def opt_tier_role(self) -> None:
+        """Get the keys for --tier from the role of the machine or pod."""
+        self["tier-role"] = True
 
     def opt_listen_clients(self, text: str) -> None:
         """Endpoint string for clients, such as tcp:7001:interface=0.0.0.0; may be repeated (default TCP P+2000)."""

@@ -17,6 +17,7 @@ from urllib.request import urlopen
 from prometheus_client.parser import text_string_to_metric_families
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.s3_server import S3Server
 from longtests.tools import need
 from nebula.broker.monitoring.types import ProblemKind
 from nebula.cli.generate import alert_rules
@@ -90,6 +91,7 @@ class AlertTests(SynchronousTestCase):
         self.cluster = MisledCluster(3, settings={"GROUP_INITIAL_DELAY": "0", "OFFSETS_PARTITIONS": "1"}, forked=True)
         self.addCleanup(self.cluster.close)
         self.folder = Path(self.cluster.directory)
+        self.store = self.enterContext(S3Server())
         self.certify(days=30)
         for number, name in enumerate(
             self.cluster.names
@@ -97,6 +99,8 @@ class AlertTests(SynchronousTestCase):
             port, files = self.cluster.port(name) + 2000, self.folder / "own.pem"
             second = f"ssl:{port + 5}:privateKey={files}:certKey={files}" if number == 2 else f"tcp:{port + 5}"
             self.cluster.flags[name] = ["--listen-clients", f"tcp:{port}", "--listen-clients", second]
+            self.cluster.flags[name] += ["--tier", self.store.new_url() if number == 2 else self.store.url]
+            self.cluster.flags[name] += ["--tier-keys-file", self.store.keys_file]
         self.cluster.start()
         self.fired: set[str] = set()
 
@@ -167,6 +171,8 @@ class AlertTests(SynchronousTestCase):
             self.fire(well | dict.fromkeys(slow, values.format(MINUTES)), [alert], but_load)
 
         client.publish("orders", "k", "v")
+        self.store.kill()
+        client.create_topic("archive", partitions=1, configs={"remote.storage.enable": "true"})
         client.create_topic("copy", partitions=1, configs={"nebula.restoring": "true"})
         client.alter_group_configs("workers", {"errors.deadletterqueue.topic.name": "dlq.missing"})
         with client.consume("orders", group="workers", protocol="share") as jobs:
@@ -193,9 +199,12 @@ class AlertTests(SynchronousTestCase):
                 "one wrong clock",
                 lambda: [each["about"] for each in self.troubles() if each["kind"] == "clock"] == ["n2"],
             )
-            self.fire(self.series(), [
+            # Whether the machine's real disk is filling up is not in the test's hands.
+            filling = {'nebula_tier_disk_full_seconds{job="nebula",instance="n1"}': f"3600+0x{MINUTES}"}
+            self.fire(self.series() | filling, [
                 "NebulaWrongClock", "NebulaCertificateEnds", "NebulaDiskFillsUp", "NebulaTopicWaitsForRestore", "NebulaGroupUnread",
                 "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls", "NebulaDeadLettersBlocked",
+                "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
             ])  # fmt: skip
             code, said = self.doctor()
         self.assertEqual(code, 10, said)
@@ -203,7 +212,7 @@ class AlertTests(SynchronousTestCase):
             "The clock of n2 is 10 days ahead of the others.", "The certificate of n3 for nebula.example.org ends in 3 days",
             "The disk of n1 (95%) fills up.", "The topic copy takes no records", "The group billing stands still, and nobody reads",
             "readers of committed records wait in bills-0 at offset 0", "n3 answered nobody for 0.", "observer.Observer.alive",
-            "Create or reconfigure the topic dlq.missing",
+            "Create or reconfigure the topic dlq.missing", "The object store has failed for", "so nothing is uploaded",
         ):  # fmt: skip
             self.assertIn(sentence, said)
 

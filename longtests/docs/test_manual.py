@@ -21,6 +21,7 @@ ELSEWHERE = {
     "configs.md",
     "differences.md",
     "scaling.md",
+    "tiered-storage.md",
     "troubleshooting.md",
     "upgrades.md",
 }

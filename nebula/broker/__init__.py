@@ -12,7 +12,7 @@ The layers
     node            the composition
     http            the console, the REST API and the schema registry    cluster_secret    joining, and rotating the secret
     kafka           Kafka's APIs, authentication and authorization       monitoring        metrics, health checks and events
-    coordinators    consumer groups, transactions
+    coordinators    consumer groups, transactions                        tiers             tiered storage
     control         the cluster's state, followed    network    bytes to and from others    upkeep    logs lose what is old
     replicas        from an accepted batch to its commit
     disk            files, and rounds of syncs
@@ -60,6 +60,7 @@ Where to look
     a consumer group's rebalance                    `coordinators/consumer_groups.py`, then `nebula.cluster.groups`
     a transaction that does not end                 `coordinators/transaction_coordinators.py`, then `nebula.cluster.transactions`
     records that are deleted or compacted           `upkeep/retention.py`, `upkeep/compaction.py`
+    uploads, and reads from the bucket              `tiers/partition.py`, `tiers/reading.py`
     a full or failing disk                          `disk/space.py`, `disk/commit.py`
     corrupt files                                   `replicas/repair.py`, `upkeep/upkeep.py`
     a port, a listener, an advertised address       `network/listeners.py`, `nebula.ports`

@@ -67,7 +67,10 @@ from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.samples import ReplicaSamples
 from nebula.broker.settings import NodeSettings
+from nebula.broker.tiers.service import Tiers
+from nebula.broker.tiers.store import TierStore
 from nebula.broker.upkeep.upkeep import Upkeep
+from nebula.buckets import InvalidBucket
 from nebula.model import NebulaError, NodeName, StartRefused
 from nebula.ports import Ports
 from nebula.raft import RaftSettings
@@ -123,6 +126,7 @@ class NebulaNode(MultiService):
         s = self.settings
         self.listeners = Listeners(s, self.reactor)
         self._admin_password = read_password(s.admin_password_file) if s.admin_password_file else ""
+        self._tier_store = self._open_tier()
         self.data = DataDirectory(s.data_dir, s.open_files, self.reactor, self._disk_failed, self.system)
         self.disk, self.space = self.data.disk, self.data.space
         with ExitStack() as undo:
@@ -147,6 +151,25 @@ class NebulaNode(MultiService):
                 each.begin()
             undo.pop_all()
 
+    def _open_tier(self) -> TierStore | None:
+        """Check the settings of tiered storage. No request is made: a node starts while the store is down."""
+        s = self.settings
+        if not s.tier:
+            if s.tier_keys_file or s.tier_role:
+                raise StartRefused(
+                    "NEB-1206 --tier-keys-file and --tier-role need a bucket. Add --tier s3://BUCKET/PREFIX."
+                )
+            return None
+        if not s.tier_keys_file and not s.tier_role:
+            raise StartRefused(
+                "NEB-1206 --tier needs keys. Add --tier-keys-file FILE, or --tier-role to use the role of the machine."
+            )
+        try:
+            bucket = self.system.bucket(s.tier, s.tier_keys_file or None, s.tier_role)
+        except InvalidBucket as error:
+            raise StartRefused(f"NEB-1206 --tier: {error}") from error
+        return TierStore(bucket, partial(self.system.worker, self.reactor), self.clock.seconds)
+
     def _refused_late(self, refused: StartRefused) -> None:
         """An endpoint that is bound later than at once, or all peers: the node ends as it would have refused to start."""
         self.log.critical("{refused}", refused=refused)
@@ -157,7 +180,10 @@ class NebulaNode(MultiService):
         s = self.settings
         foreign_peers = ForeignPeers(s.peers, s.data_dir, self.reactor, self._refused_late)
         duplicate_names = DuplicateNames(s.node, s.data_dir, self.reactor, self._refused_late)
-        greeting = partial(hello, self.identity, members(s), self.listeners, self.trust, self.space, self._is_opening)
+        tier = self._tier_store.bucket.url if self._tier_store is not None else ""
+        greeting = partial(
+            hello, self.identity, members(s), self.listeners, self.trust, self.space, self._is_opening, tier
+        )
         self.calls = PeerCalls()
         self.peers = Peers(
             self.reactor, greeting, self.calls.answer, foreign_peers.met, self.trust, duplicate_names.heard, self.clock.seconds,
@@ -227,6 +253,9 @@ class NebulaNode(MultiService):
             self.host, self.jobs, clock, every_s=s.retention_check, state=lambda: self.view.state,
             consumed=self.consumed.ask,
         )  # fmt: skip
+        self.tiers = Tiers(
+            self._tier_store, s.tier_cache << 20, self.view, self.replicas, peers, clock, self.upkeep.clean
+        )
 
     def _gossip(self) -> None:
         """Set up gossip and start listening."""
@@ -258,6 +287,7 @@ class NebulaNode(MultiService):
             self.clock, self.view, self.replicas, self.peers, self.coordinators, self.lag, self.broker.shares,
             self.stall_profiler,
             lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
+            self.tiers.health,
         )  # fmt: skip
         self.health = Health(
             self.view, self.replicas, self.peers, self.space, self.clock, self._awaited, health_checks.refusals
@@ -267,7 +297,7 @@ class NebulaNode(MultiService):
             self.gossip.samples, self.coordinators.samples, self.broker.shares.samples, self.lag.samples,
             self.upkeep.samples, health_checks.samples, self.stall_profiler.samples,
             lambda: [("nebula_insecure", (), int(bool(open_to(self.settings, self.identity))))],
-            self.broker.samples, self.drain.samples,
+            self.broker.samples, self.drain.samples, self.tiers.samples,
         )  # fmt: skip
 
     def _serve_peers(self) -> None:
@@ -276,6 +306,7 @@ class NebulaNode(MultiService):
         self.host.serve_peers(serve)
         self.security.serve_peers(serve)
         self.maintenance.serve_peers(serve)
+        self.tiers.serve_peers(serve)
         serve("lags", self.lag.here, [(str, int, int)])
         serve("time", self.clock.wall_s, None)
         serve("transactions", partial(open_here, self.broker.transactions, self.health_checks), None)
@@ -403,6 +434,7 @@ class NebulaNode(MultiService):
         self.health_checks.tick()
         self.health.tick()
         self.upkeep.tick(self.view.caught_up)
+        self.tiers.tick()
 
     def _caught_up(self) -> None:
         """All that was decided before this start is applied here: clients are welcome."""
@@ -474,6 +506,7 @@ class NebulaNode(MultiService):
         for outcome in (gossip, *self.listeners.close()):
             await _as_deferred(outcome)
         self.repairs.stop()
+        self.tiers.stop()
         self.rest.stop()
         for thread in self._threads:
             thread.stop()

@@ -47,6 +47,7 @@ NUMBERS: Mapping[str, tuple[type[int] | type[float], float, float]] = {
     "max_connections": (int, 0, 1_000_000),
     "http_connections": (int, 1, 100_000),
     "max_connections_per_ip": (int, 0, 1_000_000),
+    "tier_cache": (int, 16, 1 << 20),
     "open_files": (int, 0, 1_000_000),
     "election_timeout": (float, 0.05, 60),
     "heartbeat": (float, 0.005, 30),
@@ -154,6 +155,14 @@ class NodeSettings:
     """The addresses that clients connect to, as host:port, if they differ from where the node listens: one for each client listener."""
     data_dir: str = ""
     """The directory for all data of the node. Empty: ./data_ and the node's name."""
+    tier: str = ""
+    """The bucket for tiered storage, as s3://BUCKET/PREFIX. It must be the same on all nodes. Empty: no tiered storage."""
+    tier_keys_file: str = ""
+    """A file with the bucket's keys, endpoint and region, as lines such as AWS_ACCESS_KEY_ID=…. It is read again when it changes."""
+    tier_role: bool = False
+    """Whether to get the bucket's keys from the role of the machine or pod, if `tier_keys_file` has none."""
+    tier_cache: int = 256
+    """Memory for downloaded objects of tiered storage, in MiB. An object has up to 8 MiB."""
     auth: str = "auto"
     """Whether clients must authenticate, and ACLs are enforced: on, off or auto. auto is on in a secured cluster and off in an open one."""
     audit_log: str = "log"
@@ -407,7 +416,7 @@ def _settings(merged: dict[str, Any], spellings: set[str]) -> NodeSettings:
         principals(_text(merged["super_users"], "super_users"))
     if merged.setdefault("client_tls", "auto") not in ("auto", "off"):
         raise StartRefused(f"NEB-1206 client_tls: {merged['client_tls']!r} is not auto or off")
-    for name, usual in (("auto_create", True), ("console_values", True), ("insecure", False), ("fast_path", True)):
+    for name, usual in ((each.name, each.default) for each in SETTABLE if isinstance(each.default, bool)):
         word = str(merged.get(name, usual)).lower()
         if word not in WORDS:
             raise StartRefused(f"NEB-1206 {name}: {merged[name]!r} is neither true nor false")

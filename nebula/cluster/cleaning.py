@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from nebula.cluster.configs import INT64_MAX, effective
+from nebula.cluster.configs import INT64_MAX, effective, is_tiered
 from nebula.model import Offset
 
 TIMES_READ = 8
@@ -81,7 +81,7 @@ class RetentionConfig(NamedTuple):
             "delete" in policies,
             number("retention.ms"),
             number("retention.bytes"),
-            number("nebula.retention.segments"),
+            -1 if is_tiered(configs) else number("nebula.retention.segments"),  # it limits only local files
             flag("nebula.retention.groups"),
             number("nebula.retention.group.bytes"),
             number("nebula.retention.group.idle.ms"),
@@ -186,7 +186,8 @@ class CompactionConfig(NamedTuple):
     def of(cls, configs: Mapping[str, str]) -> CompactionConfig:
         """The values in force."""
         return cls(
-            "compact" in effective(configs, "cleanup.policy").split(","),
+            # A tiered topic may get the policy by a later default of the cluster. Its deleted keys would come back.
+            "compact" in effective(configs, "cleanup.policy").split(",") and not is_tiered(configs),
             float(effective(configs, "min.cleanable.dirty.ratio")),
             int(effective(configs, "min.compaction.lag.ms")),
             int(effective(configs, "delete.retention.ms")),

@@ -44,6 +44,13 @@ class DeleteTopic:
 
 
 @dataclass(frozen=True, slots=True)
+class ForgetTier:
+    """The objects of a deleted topic are removed from tiered storage."""
+
+    topic_id: str
+
+
+@dataclass(frozen=True, slots=True)
 class RegisterNode:
     """Make a node known under its name. A node also sends it when its disk (incarnation) or address is new."""
 
@@ -157,7 +164,7 @@ class FinishReassign:
 
 Command = (
     CreateTopic | DeleteTopic | RegisterNode | AllocateProducerIds | SetConfigs | EditConfigs | AddPartitions | Reassign
-    | FinishReassign | UnregisterNode | FinalizeLevel | AccessCommand | SetDrained | RecreatePartition
+    | FinishReassign | UnregisterNode | FinalizeLevel | AccessCommand | SetDrained | RecreatePartition | ForgetTier
 )  # fmt: skip
 _KINDS: dict[str, type[Command]] = {kind.__name__: kind for kind in get_args(Command)}
 

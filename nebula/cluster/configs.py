@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from nebula.levels import FIRST, FOURTH, THIRD, Level
+from nebula.levels import FIFTH, FIRST, FOURTH, THIRD, Level
 from nebula.model import NebulaError
 
 INT32_MAX, INT64_MAX = 2**31 - 1, 2**63 - 1
@@ -176,6 +176,19 @@ unclean.leader.election.enable boolean default=false choices=false
 write.caching boolean default=false
   true: a publish is answered when a majority has it in the page cache, about a second before it is on disk. If a majority loses power at
   once, acknowledged records may be lost, and the high watermark then goes back. Never used for internal topics.
+remote.storage.enable boolean default=false
+  Whether committed records are uploaded to the bucket that the nodes name with --tier. Not for compacted topics, or with write.caching.
+local.retention.ms long default=-2 low=-2 since={FOURTH}
+  With tiered storage, how long uploaded records also stay on the nodes' disks; -2 for the value of retention.ms.
+local.retention.bytes long default=-2 low=-2 since={FOURTH}
+  With tiered storage, about how many bytes of each partition stay on the nodes' disks; -2 for the value of retention.bytes. Records that
+  are not uploaded yet stay in any case.
+nebula.tier.upload.ms long default=3600000 since={FIFTH}
+  With tiered storage, how long a committed record may wait for its upload. Full segments are uploaded at once.
+remote.log.copy.disable boolean default=false since={FOURTH}
+  Stop uploads and local retention. The records in the bucket stay readable until they expire.
+remote.log.delete.on.disable boolean default=false since={FOURTH}
+  Must be true to set remote.storage.enable back to false, which deletes the records that are only in the bucket.
 nebula.restoring boolean default=false since={THIRD}
   Set by `nebula backup restore` while it fills the topic: only batches of a backup are taken, each at the offset that it had. Producers
   try again until that is over.
@@ -186,7 +199,7 @@ confluent.key.schema.validation boolean default=false choices=true,false since={
 confluent.value.schema.validation boolean default=false choices=true,false since={FOURTH}
   Whether each value that is not null must name a schema of the subject TOPIC-value in the registry.
 """
-_FOR_TOOLS = f"""
+_FOR_TOOLS = """
 compression.gzip.level int default=-1 low=-1 high=9
   gzip's level where the leader compresses; -1 for the library's choice.
 compression.lz4.level int default=9 low=1 high=17
@@ -211,16 +224,6 @@ segment.index.bytes int default=10485760 low=4
   Size of an index file. Without effect: indexes are as large as they need to be.
 segment.jitter.ms long default=0
   Spread of the times at which segments begin. Without effect: segments begin when a batch comes, not all at once.
-remote.storage.enable boolean default=false choices=false
-  Only false: there is no tiered storage.
-local.retention.bytes long default=-2 low=-2 since={FOURTH}
-  Accepted because tools copy it. Without effect: there is no tiered storage.
-local.retention.ms long default=-2 low=-2 since={FOURTH}
-  Accepted because tools copy it. Without effect: there is no tiered storage.
-remote.log.copy.disable boolean default=false since={FOURTH}
-  Accepted because tools copy it. Without effect: there is no tiered storage.
-remote.log.delete.on.disable boolean default=false since={FOURTH}
-  Accepted because tools copy it. Without effect: there is no tiered storage.
 """
 """Configs that tools and frameworks set or copy by themselves."""
 
@@ -309,3 +312,8 @@ def validate_together(configs: Mapping[str, str]) -> None:
 def effective(configs: Mapping[str, str], name: str) -> str:
     """The value in force, as text: the topic's own or the default."""
     return configs.get(name, DEFINITIONS[name].default)
+
+
+def is_tiered(configs: Mapping[str, str]) -> bool:
+    """Whether a topic with these configs uses tiered storage."""
+    return configs.get("remote.storage.enable") == "true"

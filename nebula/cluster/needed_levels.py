@@ -15,6 +15,7 @@ from nebula.cluster.commands import (
     Command,
     CreateTopic,
     EditConfigs,
+    ForgetTier,
     RecreatePartition,
     RegisterNode,
     SetConfigs,
@@ -22,7 +23,7 @@ from nebula.cluster.commands import (
 )
 from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.group_configs import GROUPS, SHARE_DEFAULTS
-from nebula.levels import CONSUMER_PROTOCOL, FIFTH, FIRST, FOURTH, SECOND, THIRD, Level
+from nebula.levels import CONSUMER_PROTOCOL, FIFTH, FIRST, FOURTH, SECOND, THIRD, TIERS, Level
 from nebula.wire.scram import USUAL_SALT
 
 NEWER_CONFIGS: Mapping[str, Mapping[str, Level]] = {
@@ -42,6 +43,8 @@ def needed_level(command: Command) -> Level:
     """The lowest level at which all nodes carry out this command in the same way."""
     if isinstance(command, SetDrained | RecreatePartition | JoinTokenCommand):
         return FIFTH
+    if isinstance(command, ForgetTier) or _enables_tiering(command):
+        return TIERS
     if isinstance(command, SetCredential) and len(command.salt) < 2 * USUAL_SALT:
         return FOURTH
     if _keeps_for_ever(command):
@@ -59,6 +62,16 @@ def needed_level(command: Command) -> Level:
     if isinstance(command, RegisterNode) and command.rack:
         return THIRD
     return FIRST
+
+
+def _enables_tiering(command: Command) -> bool:
+    """Whether the command sets remote.storage.enable to a value other than false, the only one that earlier releases accept."""
+    name = "remote.storage.enable"
+    if isinstance(command, EditConfigs):
+        values = [value for edited, _operation, value in command.edits if edited == name and value is not None]
+    else:
+        values = [command.configs.get(name, "false")] if isinstance(command, CreateTopic | SetConfigs) else []
+    return any(value.strip().lower() != "false" for value in values)
 
 
 def _keeps_for_ever(command: Command) -> bool:

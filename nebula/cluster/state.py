@@ -20,6 +20,7 @@ from nebula.cluster.commands import (
     EditConfigs,
     FinalizeLevel,
     FinishReassign,
+    ForgetTier,
     Reassign,
     RecreatePartition,
     RegisterNode,
@@ -30,7 +31,7 @@ from nebula.cluster.commands import (
     decode,
 )
 from nebula.cluster.config_edits import BROKER, CLUSTER, edited, topic_defaults
-from nebula.cluster.configs import BadConfig, restored, validated
+from nebula.cluster.configs import BadConfig, is_tiered, restored, validated
 from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
@@ -116,6 +117,8 @@ class ClusterState:
         self.drained: set[NodeName] = set()
         """Registered nodes that get no new replicas and no vote for the controller, until they are put back or unregistered."""
         self.topics = TopicManager()
+        self.tiered: set[str] = set()
+        """The ids of the topics that have ever used tiered storage. A deleted topic stays until its objects are deleted."""
         self.cluster_configs: dict[str, str] = {}
         """The defaults for all topics and nodes, under the names of broker configs."""
         self.broker_configs: dict[str, dict[str, str]] = {}
@@ -166,6 +169,10 @@ class ClusterState:
                 return self._create(create)
             case DeleteTopic() as delete:
                 return self._delete(delete)
+            case ForgetTier(topic_id):
+                if topic_id not in self.topics.by_id:
+                    self.tiered.discard(topic_id)
+                return {}
             case RegisterNode() as register:
                 return self._register(register)
             case UnregisterNode(name):
@@ -199,7 +206,13 @@ class ClusterState:
             return refusal
         partitions = self._numbered(command.partitions)
         self.topics.add(Topic(command.name, command.topic_id, partitions, {}, validated(command.configs)))
+        self._note_tier(command.name)
         return {"topic_id": command.topic_id, "groups": [p.group for p in partitions]}
+
+    def _note_tier(self, name: str) -> None:
+        topic = self.topics.topics[name]
+        if is_tiered(topic.configs):
+            self.tiered.add(topic.topic_id)
 
     def _numbered(self, assignments: tuple[ReplicaAssignment, ...]) -> tuple[PartitionPlacement, ...]:
         """New partitions with these replicas. Each gets a new Raft group, founded by the replicas on their present disks."""
@@ -331,6 +344,7 @@ class ClusterState:
             return refused("UnknownTopic", f"Topic '{command.topic}' does not exist.")
         try:
             self.topics.set_configs(command.topic, validated(command.configs))
+            self._note_tier(command.topic)
         except BadConfig as bad:
             return refused("InvalidConfig", str(bad))
         return {}
@@ -343,6 +357,7 @@ class ClusterState:
             if command.scope == "topic" and topic is not None:
                 base = {} if command.replace else topic.own
                 self.topics.set_configs(command.name, edited(base, command.edits))
+                self._note_tier(command.name)
             elif command.scope == "cluster":
                 base = {} if command.replace else self.cluster_configs
                 self.cluster_configs = edited(base, command.edits, CLUSTER)
@@ -436,6 +451,8 @@ class ClusterState:
         }
         if self.group_configs:
             state["group_configs"] = self.group_configs
+        if self.tiered:
+            state["tiered"] = sorted(self.tiered)
         if self.drained:
             state["drained"] = sorted(self.drained)
         if self.level == FIRST:
@@ -470,6 +487,7 @@ class ClusterState:
             state.nodes = {row[0]: from_json(NodeInfo, row) for row in fields["nodes"]}
             state.former = {str(name): int(number) for name, number in fields.get("former", {}).items()}
             state.drained = set(map(str, fields.get("drained", ())))
+            state.tiered = set(map(str, fields.get("tiered", ())))
             state.topics = TopicManager.from_json(fields["topics"])
             state.cluster_configs = restored(fields.get("cluster_configs", {}), CLUSTER)
             state.broker_configs = {

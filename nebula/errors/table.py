@@ -141,6 +141,9 @@ NEB-1307 CachedRecordsLost
 NEB-1308 NoMoreFiles again
   what: The node has reached its limit of open files, and rejects produce requests for now. No data is lost; reads and elections continue.
   do: Raise the limit of open files (ulimit -n, LimitNOFILE), or find the clients that open too many connections.
+NEB-1309 NotLocal again
+  what: The records are only in tiered storage, and the partition's leader cannot read them from the bucket now. Nothing is skipped.
+  do: Try again. If the error continues, run `nebula doctor`, which reports a failing store and missing or corrupt objects.
 NEB-1401 GroupError
   what: The group coordinator rejected the request.
   do: Read the reason in the message. `nebula group describe GROUP` shows the group's state and members.

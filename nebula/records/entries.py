@@ -101,11 +101,13 @@ class StartRecord:
     snapshot: bytes
     visible: Offset = -1
     """First offset that a consumer may read. It can be after `position`, because only whole segments are deleted."""
+    tiered: bool = False
+    """Whether `visible` is before `position`, because the records in between are in tiered storage."""
 
     @property
     def log_start(self) -> Offset:
         """The log's start as clients see it."""
-        return max(self.position.offset, self.visible)
+        return self.visible if self.tiered else max(self.position.offset, self.visible)
 
     def encode(self) -> bytes:
         """CRC-32C, then JSON: it is rarely written, and an operator can read it."""
@@ -119,6 +121,7 @@ class StartRecord:
                 "snapshot": "",
                 "visible": self.visible,
             }
+            | ({"tiered": True} if self.tiered else {})
         ).encode()
         at = body.rindex(b'""') + 1  # JSON would look for characters to escape in megabytes that have none
         return checksummed(b"".join((body[:at], base64.b64encode(self.snapshot), body[at:])))
@@ -137,6 +140,7 @@ class StartRecord:
                 base64.b64decode(raw["producers"]),
                 base64.b64decode(raw["snapshot"]),
                 int(raw.get("visible", -1)),
+                bool(raw.get("tiered")),
             )
         except (ValueError, KeyError, TypeError) as bad:
             raise DecodeError(f"a start record that does not decode: {bad}") from bad

@@ -83,13 +83,14 @@ from nebula.storage.durability import SyncMarks
 from nebula.storage.layout import UnsafePath, partition_directory
 from nebula.storage.log import NebulaLog
 from nebula.storage.memory import MemoryLog
-from nebula.storage.segment import CorruptLog
+from nebula.storage.segment import CorruptLog, NotLocal
 
 __all__ = [
     "BallotJournal",
     "CorruptLog",
     "MemoryLog",
     "NebulaLog",
+    "NotLocal",
     "SyncMarks",
     "UnsafePath",
     "partition_directory",

@@ -30,6 +30,7 @@ from nebula.storage.segment import (
     CorruptLog,
     FoundBatch,
     LastBatch,
+    NotLocal,
     OpenSegment,
     Segment,
     SparseIndex,
@@ -516,6 +517,8 @@ class LogReader:
         """
         number = at = size = 0
         place = self._outline.start.position
+        if offset < place.offset and self._outline.start.tiered:
+            raise NotLocal(f"Offset {offset} is in tiered storage, which only a leader with --tier can read")
         try:
             for found, batch in self._batches_from(offset) if offset < below else ():
                 width = batch.header.size

@@ -20,6 +20,7 @@ The package's docstring says what each kind of crash leaves behind.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -183,6 +184,21 @@ class NebulaLog(Outlined):
     @property
     def size_bytes(self) -> int:
         return sum(segment.size for segment in self._chain.rows)
+
+    def segment_base(self, offset: Offset) -> Offset:
+        """The first offset of the segment that has `offset`, or would get it."""
+        rows = self._chain.rows
+        return rows[max(0, bisect_right(rows, offset, key=lambda row: row.base.offset) - 1)].base.offset
+
+    def bytes_between(self, low: Offset, high: Offset) -> int:
+        """Estimate the bytes of the records from `low` to before `high`, from memory."""
+        size = 0
+        for row in reversed(self._chain.rows):
+            if row.end.offset <= low:
+                break
+            overlap = min(high, row.end.offset) - max(low, row.base.offset)
+            size += row.size * overlap // (row.end.offset - row.base.offset) if overlap > 0 else 0
+        return size
 
     @property
     def newest_ms(self) -> int:
@@ -383,7 +399,11 @@ class Ages:
         row = self._chain.rows[number]
         if row.newest_ms >= 0 or self._first_data(number) is None:
             return row.newest_ms
-        return self._files.disk.modified_ms(self._files.segment(row.base))
+        return self.modified_ms(number)
+
+    def modified_ms(self, number: int) -> int:
+        """When the segment's file was last written."""
+        return self._files.disk.modified_ms(self._files.segment(self._chain.rows[number].base))
 
     def _first_data(self, number: int) -> Header | None:
         """The header of the segment's first batch with records."""
@@ -511,7 +531,7 @@ class LogStart:
     """Where a log may begin, and how its start moves there.
 
     Only whole segments are deleted. So the start record's `position` is always the base of a segment. Its `visible` offset may be any
-    offset behind that, and is where the log begins for consumers.
+    offset behind that, and is where the log begins for consumers. With tiered storage it may also be before that.
 
     The start record is durable before anything in front of it is deleted. It is written in the background (`write`, then
     `begin`), or in place (`move`). If the log is cut meanwhile, the old record is written again: the new one was never reported.

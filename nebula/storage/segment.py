@@ -33,6 +33,12 @@ class CorruptLog(NebulaError):
     code = "NEB-1303"
 
 
+class NotLocal(NebulaError):
+    """Records are only in tiered storage, and cannot be read from there now. The local log is intact, and clients retry."""
+
+    code = "NEB-1309"
+
+
 @dataclass(slots=True)
 class Segment:
     """A segment's row. For a sealed segment this is all that stays in memory."""

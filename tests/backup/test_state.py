@@ -159,9 +159,9 @@ HOLDERS = {
     "quotas": "Access.quotas DescribeClientQuotas",
     "nodes": """ClusterState.nodes ClusterState.former ClusterState.level DescribeCluster DescribeQuorum DescribeLogDirs
         ListPartitionReassignments ClusterState.drained""",
-    "identifiers": """ClusterState.cluster_id ClusterState.next_group ClusterState.former_term Access.version Topic.topic_id
-        Committed.leader_epoch Committed.time_ms Committed.topic_id ShareState.state_epoch ShareState.leader_epoch ShareState.serial
-        ShareState.created_ms ShareState.written_ms""",
+    "identifiers": """ClusterState.cluster_id ClusterState.next_group ClusterState.tiered ClusterState.former_term Access.version
+        Topic.topic_id Committed.leader_epoch Committed.time_ms Committed.topic_id ShareState.state_epoch ShareState.leader_epoch
+        ShareState.serial ShareState.created_ms ShareState.written_ms""",
     "members": "DescribeGroups ConsumerGroupDescribe ShareGroupDescribe StreamsGroupDescribe ShareFetch",
     "producers": "ClusterState.next_producer_id __transaction_state DescribeProducers DescribeTransactions ListTransactions",
     "tokens": "Access.tokens Access.join_tokens DescribeDelegationToken",

@@ -42,6 +42,7 @@ WRITTEN = {
     '"RevokeJoinToken","token_id":"i"': RevokeJoinToken("i"),
     '"SetDrained","drained":true,"name":"n"': c.SetDrained("n", True),
     '"RecreatePartition","group":1,"hosts":["n1"],"term":7': c.RecreatePartition(1, ("n1",), 7),
+    '"ForgetTier","topic_id":"ab"': c.ForgetTier("ab"),
 }  # fmt: skip
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.simulator.cluster.restoring import RestoringWorld
+from tests.simulator.cluster.tiers import TieredWorld
 from tests.simulator.cluster.world import BusyWorld, WholeWorld
 from tests.simulator.partition.compaction import CompactedWorld
 from tests.simulator.partition.groups import GroupWorld
@@ -53,6 +54,9 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
     "busy nodes": BusyWorld,
     "moves during a restore": RestoringWorld,
+    "tiers": TieredWorld,
+    "transactions in tiers": lambda seed: TieredWorld(seed, transacting=True),
+    "queues in tiers": lambda seed: TieredWorld(seed, queueing=True),
     **ONE_GROUP,
     **STEADY,
     "a forgotten vote": ForgottenVote,

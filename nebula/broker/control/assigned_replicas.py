@@ -28,7 +28,7 @@ from nebula.cluster.commands import (
     SetConfigs,
     UnregisterNode,
 )
-from nebula.cluster.configs import effective
+from nebula.cluster.configs import effective, is_tiered
 from nebula.cluster.placement import controller_voters
 from nebula.cluster.results import Result
 from nebula.cluster.state import ClusterState
@@ -244,7 +244,8 @@ def _set(replica: Replica, info: PartitionPlacement, segment_bytes: int, min_dur
 
 def caches(topic: Topic) -> bool:
     """write.caching, which internal topics never have: groups' offsets are not to be lost."""
-    return topic.name not in INTERNAL and effective(topic.configs, "write.caching") == "true"
+    is_wanted = effective(topic.configs, "write.caching") == "true"
+    return is_wanted and topic.name not in INTERNAL and not is_tiered(topic.configs)
 
 
 class WantedVoters:

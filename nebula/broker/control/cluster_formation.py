@@ -33,6 +33,7 @@ def hello(
     trust: NodeTrust | None = None,
     space: DiskSpace | None = None,
     opening: Callable[[], bool] = lambda: False,
+    tier: str = "",
 ) -> Hello:
     """Build the hello that this node sends on every connection to a peer.
 
@@ -55,6 +56,7 @@ def hello(
         "secured": trust.stage if trust is not None else SecurityStage.OPEN,
         "level": NEWEST,
         "founded": identity.founded,
+        "tier": tier,
     }
 
 

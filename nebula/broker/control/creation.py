@@ -30,6 +30,7 @@ from nebula.cluster.config_edits import validate_topic
 from nebula.cluster.configs import validated
 from nebula.cluster.placement import place
 from nebula.cluster.state import ClusterState
+from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import COORDINATED, validate_name
 from nebula.model import NebulaError, NodeName
 from nebula.schemas.store import SCHEMAS_TOPIC
@@ -93,6 +94,7 @@ class TopicCreation:
             raise TopicNameTaken(f"Topic '{name}' already exists.")
         valid = validated(asked)
         validate_topic(valid, state.cluster_configs, state.level)
+        validate_tiering(name, {}, {**state.topics.defaults, **valid}, state.level, bool(self._settings.tier))
         if not assignments:
             replicas = self._placed(state, partitions, replication, load)
         elif (partitions, replication) != (-1, -1):

@@ -238,5 +238,10 @@ class LagWatch:
 
     def _age(self, replica: Replica, offset: Offset) -> float:
         """Seconds since the record at `offset` was written; 0 if none is there yet. :raises CorruptLog, OSError: it cannot be read."""
+        if offset < replica.local_start:  # an object's name has a timestamp, so nothing is downloaded
+            newest_ms = replica.tier.newest_ms_at(offset) if replica.tier is not None else -1
+            if newest_ms >= 0:
+                return max(0.0, (self._clock.wall_ms() - newest_ms) / 1000)
+            offset = replica.local_start
         chunks = replica.log.read_records_at(offset, 1, replica.records_end) if offset < replica.records_end else []
         return max(0.0, (self._clock.wall_ms() - read_header(chunks[0]).newest_ms) / 1000) if chunks else 0.0

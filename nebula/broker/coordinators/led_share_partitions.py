@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -17,7 +17,6 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.group_configs import RESET, in_effect, share_settings
-from nebula.cluster.producers import AbortedTransaction
 from nebula.cluster.shares import Acquired, RecordSpan, SharePartition, ShareRefused, ShareSettings
 from nebula.cluster.shares.partition import (
     BY_DURATION,
@@ -30,7 +29,8 @@ from nebula.cluster.shares.partition import (
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
 from nebula.model import Buffer, Offset
 from nebula.records.batch import walk
-from nebula.storage import CorruptLog
+from nebula.records.tier_objects import AbortedRow
+from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import errors
 
 LOCK_CHECK_INTERVAL_S = 0.25
@@ -276,12 +276,12 @@ class LedSharePartition:
                 self._state = await self._states.read(self.key, self.term)
                 if self._state.start == UNKNOWN:  # another node may just have taken a config that says where to begin
                     await self._catch_up()
-                start = self._state.start if self._state.start != UNKNOWN else self._first(end)
+                start = self._state.start if self._state.start != UNKNOWN else await self._first(end)
             except ShareRefused as refused:
                 if refused.kafka_code == errors.FENCED_LEADER_EPOCH:
                     self.end(errors.NOT_LEADER_OR_FOLLOWER)
                     return
-            except (CorruptLog, OSError) as error:
+            except (CorruptLog, NotLocal, OSError) as error:
                 self.replica.read_failed(error)
             else:
                 machine = SharePartition(start, self._state.spans, self.outcomes, *self._moment())
@@ -299,13 +299,13 @@ class LedSharePartition:
     def _moment(self) -> tuple[float, int]:
         return self._clock.seconds(), self._clock.wall_ms()
 
-    def _first(self, end: Offset) -> Offset:
+    async def _first(self, end: Offset) -> Offset:
         """The start offset of a group that has not read the partition before. :raises CorruptLog, OSError: the log cannot be read."""
         reset, replica = self.settings.reset, self.replica
         if reset == EARLIEST:
             return replica.log_start
         if reset.startswith(BY_DURATION):
-            found = replica.log.offset_for_time(self._clock.wall_ms() - duration_ms(reset.removeprefix(BY_DURATION)))
+            found = await replica.offset_for_time(self._clock.wall_ms() - duration_ms(reset.removeprefix(BY_DURATION)))
             return max(found[1], replica.log_start) if found is not None else end
         return end
 
@@ -488,12 +488,17 @@ def give(led: LedSharePartition, member: str, wanted: FetchLimits, now: float) -
         limit = min(wanted.records, giving.records + machine.end - at + max(0, settings.most_out - machine.held))
         if giving.records >= limit or (giving.rows and room <= 0):
             break
-        chunks = replica.log.read_records_at(at, 1 if portion.last_try else max(1, room), below)
-        size = sum(map(len, chunks))
-        if not chunks or (giving.rows and size > room):
+        try:
+            found = replica.batches_at(at, 1 if portion.last_try else max(1, room), below)
+        except NotLocal:
+            if not giving.rows:
+                raise
+            break  # the acquired records must reach the member
+        if not found.chunks or (giving.rows and found.size > room):
             break
-        replica.fetched.add(replica.log.read_to - at, size)
-        giving.take(chunks, portion, _aborted(replica, at, replica.log.read_to, settings), limit)
+        replica.fetched.add(found.end - at, found.size)
+        aborted = found.aborted.between(at, found.end) if settings.committed_only else []
+        giving.take(found.chunks, portion, aborted, limit)
         if giving.looks <= 0 or (portion.suspect and giving.rows):
             return AcquiredRecords(giving.batches, _rows(giving.rows, wanted.batch), not giving.rows, portion.last_try)
     else:
@@ -509,15 +514,15 @@ def waiting_bytes(led: LedSharePartition, wanted: FetchLimits) -> int:
     if machine is None or not replica.serving:
         return 0
     machine.trim(replica.log_start)
-    below, log = _below(replica, settings), replica.log
+    below = _below(replica, settings)
     ranges = machine.available(below, settings)
     if len(ranges) > READS or sum(end - first for first, end in ranges) >= wanted.records:
         return wanted.nbytes
     for first, end in ranges:
-        chunks = log.read_records_at(first, wanted.nbytes - found, end)
-        if chunks and log.read_to < end:
+        batches = replica.batches_at(first, wanted.nbytes - found, end)
+        if batches.chunks and batches.end < end:
             return wanted.nbytes
-        found += sum(map(len, chunks or log.read_records_at(first, 1, below)))  # the range may end within a batch
+        found += batches.size or replica.batches_at(first, 1, below).size  # the range may end within a batch
         if found >= wanted.nbytes:
             break
     return min(found, wanted.nbytes)
@@ -527,11 +532,6 @@ def _below(replica: Replica, settings: ShareSettings) -> Offset:
     """The offset below which records may be delivered: the high watermark, or the last stable offset."""
     high = replica.high_watermark
     return replica.producers.last_stable(high) if settings.committed_only else high
-
-
-def _aborted(replica: Replica, first: Offset, end: Offset, settings: ShareSettings) -> list[AbortedTransaction]:
-    """The transactions whose records the group may not have, between two offsets."""
-    return replica.producers.state.transactions.aborted.between(first, end) if settings.committed_only else []
 
 
 class RecordCollector:
@@ -549,15 +549,15 @@ class RecordCollector:
         self._last: Offset = -1
         """Where the last of `batches` begins."""
 
-    def take(self, chunks: Iterable[Buffer], portion: Portion, aborted: list[AbortedTransaction], limit: int) -> None:
+    def take(self, chunks: Iterable[Buffer], portion: Portion, aborted: Sequence[AbortedRow], limit: int) -> None:
         """Deliver the part of `portion` in these batches, up to `limit` records in all. `aborted` is sorted by first offset."""
-        ahead, ends = aborted[::-1], dict[int, Offset]()
+        ahead, ends = list(reversed(aborted)), dict[int, Offset]()
         seen = done = portion.first  # between the two lies nothing for the group: holes, markers, aborted records
         for chunk, place, header in ((memoryview(each), *found) for each in chunks for found in walk(each)):
             if self.records >= limit or self.looks <= 0 or seen >= portion.end:
                 break
             self.looks -= 1
-            while ahead and ahead[-1].first <= header.base_offset:
+            while ahead and ahead[-1][1] <= header.base_offset:
                 producer_id, _first, ends[producer_id] = ahead.pop()
             first, seen = max(seen, header.base_offset), header.end_offset
             hidden = header.is_transactional and header.base_offset < ends.get(header.producer_id, -1)

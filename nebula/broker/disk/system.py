@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol, TypeVar
 
 from nebula.broker.process.jobs import JobRunner, JobThread, ThreadedReactor, Worker
+from nebula.buckets import ObjectStore, open_bucket
 from nebula.model import Buffer
 from nebula.platforms import FILES
 
@@ -227,6 +228,9 @@ class System(Protocol):
     def jobs(self, reactor: Any) -> StoppableJobRunner:
         """A new thread for long work in short steps."""
 
+    def bucket(self, url: str, keys_file: str | None, use_role: bool) -> ObjectStore:
+        """See `nebula.buckets.open_bucket`."""
+
 
 class RealSystem:
     """The one that this process runs on."""
@@ -248,6 +252,9 @@ class RealSystem:
 
     def jobs(self, reactor: Any) -> JobThread:
         return JobThread(reactor)
+
+    def bucket(self, url: str, keys_file: str | None, use_role: bool) -> ObjectStore:
+        return open_bucket(url, keys_file, use_role)
 
 
 SYSTEM: System = RealSystem()

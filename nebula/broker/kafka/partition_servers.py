@@ -86,6 +86,8 @@ class PartitionServers:
         """The ID of the preferred read replica for a consumer in `rack` at `offset`; `NOBODY` to stay with the leader, `replica`."""
         if rack == self._rack:
             return NOBODY
+        if offset < ((replica.tier and replica.tier.uploaded) or replica.local_start):
+            return NOBODY  # a follower may have deleted whatever is uploaded
         nodes, members = self._cluster.state.nodes, replica.members
         able = [
             voter

@@ -201,7 +201,7 @@ class DeadLetters:
         while offset < given_up.end and led.alive and (settings := led.settings).letters_to:
             try:
                 target = await self._target(settings.letters_to)
-                copies = self._copies(led, offset, given_up.end) if settings.letters_copy else {}
+                copies = await self._copies(led, offset, given_up.end) if settings.letters_copy else {}
                 last = max(copies, default=given_up.end - 1)
                 while offset <= last and led.alive:
                     await self._write_one(led, target, offset, given_up.deliveries, copies.get(offset))
@@ -267,11 +267,12 @@ class DeadLetters:
                 headers.append((PREFIX + "copy.error", str(refused)[:MAX_REASON_LENGTH].encode()))
         await self._publisher.publish(target.name, *bare, partition)
 
-    def _copies(self, led: LedSharePartition, first: Offset, end: Offset) -> dict[Offset, Record]:
-        """Some of the records, from the first on; none if the log cannot be read."""
+    async def _copies(self, led: LedSharePartition, first: Offset, end: Offset) -> dict[Offset, Record]:
+        """Some of the records, from the first on; none if the log cannot be read. :raises NotLocal: try again."""
         replica = led.replica
         try:
-            chunks = replica.log.read_records_at(first, READ, replica.high_watermark)
+            # Deleted records have no copy.
+            chunks = (await replica.await_batches(max(first, replica.log_start), READ, replica.high_watermark)).chunks
         except (CorruptLog, OSError) as error:
             replica.read_failed(error)
             return {}

@@ -20,7 +20,7 @@ from nebula.cluster.transactions import TransactionRefused
 from nebula.model import DiskFailed, DiskFull, InvalidBatch, NebulaError, NotLeading
 from nebula.raft import Overloaded
 from nebula.records.batch import RefusedBatch
-from nebula.storage import CorruptLog
+from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import errors
 
 log = Logger()
@@ -49,6 +49,7 @@ CODES: dict[type[BaseException], int] = {
     DiskFull: errors.KAFKA_STORAGE_ERROR,
     DiskFailed: errors.KAFKA_STORAGE_ERROR,
     CorruptLog: errors.KAFKA_STORAGE_ERROR,
+    NotLocal: errors.KAFKA_STORAGE_ERROR,
     # The controller and the connection to it. The outcome of the command is unknown.
     ControllerUnreachable: errors.REQUEST_TIMED_OUT,
     PeerGone: errors.REQUEST_TIMED_OUT,

@@ -30,6 +30,7 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.stalls import StallProfiler
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.tiers.health import TierHealth
 from nebula.broker.trust.own_certificates import SOON, OwnCertificates, name_of
 from nebula.errors.words import counted, span
 from nebula.model import NodeName, Offset, TopicPartition
@@ -96,6 +97,7 @@ class HealthChecks:
         turns: StallProfiler,
         certificates: Callable[[], Iterable[OwnCertificates]],
         room: Callable[[], tuple[int, int]],
+        tiers: TierHealth,
     ) -> None:
         """`room` returns the disk's free and total bytes."""
         self._clock = clock
@@ -108,6 +110,7 @@ class HealthChecks:
         self.turns = turns
         self._certificates = certificates
         self._room = room
+        self._tiers = tiers
         self._me = cluster.me.node
         self._next = 0.0
         self._free: deque[tuple[float, int]] = deque(maxlen=int(PACE_S / CHECK_INTERVAL_S))
@@ -151,6 +154,8 @@ class HealthChecks:
             self._hanging,
             self._dead_letters,
             self._disk,
+            self._store_outage,
+            self._tier,
             self._unread,
             self._standing,
         )
@@ -162,6 +167,8 @@ class HealthChecks:
             yield "nebula_trouble", labels, 1
         yield "nebula_clock_ahead_seconds", (), round(next(iter(self._clock.ahead_s().values())), 2)
         yield "nebula_transaction_open_seconds_max", (), max((seconds for _, seconds in self.held()), default=0.0)
+        if (full_in_s := self._full_without_store_s()) is not None:
+            yield "nebula_tier_disk_full_seconds", (), round(full_in_s)
         ends = [each.end.timestamp() for each in self._certificates()]
         if ends:
             yield "nebula_certificate_left_seconds", (), round(min(ends) - self._clock.wall_ms() / 1000)
@@ -245,6 +252,30 @@ class HealthChecks:
         began, before = self._free[0] if self._free else (now, free)
         shrinks = now - began >= MIN_PACE_S and free < before
         return filling(self._me, free, size, free * (now - began) / (before - free) if shrinks else FULL_SOON_S)
+
+    def _full_without_store_s(self) -> float | None:
+        """Seconds until the disk is full, at its pace since the object store began to fail; None if it does not fail or fill."""
+        outage, now = self._tiers.outage, self._clock.seconds()
+        if outage is None:
+            return None
+        free = self._room()[0]
+        began, before = next((each for each in self._free if each[0] >= outage.since - CHECK_INTERVAL_S), (now, free))
+        return free * (now - began) / (before - free) if before > free else None
+
+    def _store_outage(self) -> Iterator[HealthProblem]:
+        outage = self._tiers.outage
+        if outage is not None:
+            full_in_s = self._full_without_store_s()
+            disk = "is not filling up now" if full_in_s is None else f"is full in {span(full_in_s)} at this pace"
+            text = (
+                f"The object store has failed for {span(self._clock.seconds() - outage.since)} on {self._me}: "
+                f"{outage.error}. Records stay on the disk until they are uploaded; it {disk}."
+            )
+            todo = "Check the store and the keys with `nebula tier check`. Uploads resume by themselves."
+            yield _problem("store", self._me, text, todo, bad=True)
+
+    def _tier(self) -> Iterator[HealthProblem]:
+        return (_problem("tier", *problem) for problem in self._tiers.problems())
 
     def _unread(self) -> Iterator[HealthProblem]:
         lags: dict[str, list[PartitionLag]] = {}

@@ -69,6 +69,23 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_log_files_reopened": MetricInfo(
         "counter", (), "How often a log file had to be opened again. If this grows fast, let the node open more files."
     ),
+    "nebula_tier_pending_bytes": MetricInfo(
+        "gauge",
+        ("topic",),
+        "Estimated committed bytes that are not uploaded yet, in the partitions that this node leads.",
+    ),
+    "nebula_tier_pending_seconds": MetricInfo("gauge", ("topic",), "Time since the oldest pending upload became due."),
+    "nebula_tier_stored_bytes": MetricInfo(
+        "gauge", ("topic",), "Bytes in the bucket, of the partitions that this node leads."
+    ),
+    "nebula_tier_requests": MetricInfo("counter", ("operation", "outcome"), "Requests to the object store."),
+    "nebula_tier_cache_bytes": MetricInfo("gauge", (), "Memory used by downloaded objects and downloads in progress."),
+    "nebula_tier_waiting_reads": MetricInfo(
+        "gauge", (), "Objects that are being downloaded, or wait for space in the cache."
+    ),
+    "nebula_tier_disk_full_seconds": MetricInfo(
+        "gauge", (), "While the object store fails and the disk fills up: the time until the disk is full at this pace."
+    ),
     "nebula_journal_size_bytes": MetricInfo(
         "gauge", (), "Size of the journal's ring; 0 while the journal is not in use."
     ),

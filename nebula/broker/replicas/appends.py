@@ -233,7 +233,7 @@ class ReplicaProducers:
         may send records of last year.
         """
         self.state.transactions.commit(high)  # otherwise this happens only on reads
-        self.state.transactions.aborted.forget(self._log.log_start)
+        self.state.transactions.aborted.forget(max(self._log.log_start, self._log.start().offset))
         marks, before = self._marks, 0
         while marks and now - marks[0][0] >= after:
             before = marks.popleft()[1]

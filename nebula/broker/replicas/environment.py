@@ -58,6 +58,8 @@ class Hello(TypedDict):
     """Its `SecurityStage` on the way to a secured cluster."""
     level: NotRequired[int]
     """The highest level that it knows (`nebula.levels`)."""
+    tier: NotRequired[str]
+    """The URL of its bucket for tiered storage; empty if it has none."""
     founded: NotRequired[int]
     """The level at which its cluster was founded, if the node was one of the founders."""
 

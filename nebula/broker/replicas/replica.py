@@ -162,7 +162,7 @@ class Replica(ReplicaState):
         """Report that consumers may get something else now, although the high watermark has not moved."""
         if self._drain.fast_path is not None:
             self._drain.fast_path.commit_changed(self)
-        self._wake()
+        self.wake_readers()
 
     def confirmed(self) -> Deferred[None]:
         """Fires when a heartbeat round begun now has shown that this node still leads; fails with NotLeading."""
@@ -486,7 +486,7 @@ class Replica(ReplicaState):
             before, self._seen_leader = self._seen_leader, (raft.term, raft.leader)
             self.led_before = self.led_before or raft.leader is not None
             self._listener.leader_changed(self, before)
-            self._wake()
+            self.wake_readers()
 
     def _fail_waiting(self) -> None:
         """Fail all waiters for a commit or a confirmation, so that their clients retry at the next leader."""
@@ -513,9 +513,10 @@ class Replica(ReplicaState):
         while self._rounds and self._rounds[0][0] <= self.raft.confirmed_round:
             self._rounds.pop(0)[1].callback(None)
         if self._watchers:
-            self._wake()
+            self.wake_readers()
 
-    def _wake(self) -> None:
+    def wake_readers(self) -> None:
+        """Call the watchers, because a read may have another result now."""
         for wake in list(self._watchers):
             wake()
 
@@ -543,7 +544,7 @@ class Replica(ReplicaState):
         self.stopped = True
         self._listener.closing(self)
         self._fail_waiting()
-        self._wake()
+        self.wake_readers()
         self.log.close(save)
 
     def _stop(self, error: NebulaError) -> None:

@@ -7,15 +7,52 @@ current. The fast path changes neither term nor leader nor members, so these are
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple, Protocol
 
 from nebula.broker.replicas.appends import ReplicaProducers, Traffic
+from nebula.cluster.cleaning import SegmentSummary
 from nebula.levels import FinalizedLevel
 from nebula.model import Buffer, Offset, Position, Term, Voter
 from nebula.raft import RaftNode
 from nebula.records.control import without_voters
-from nebula.storage import NebulaLog
+from nebula.records.tier_objects import AbortedRow
+from nebula.storage import NebulaLog, NotLocal
+
+
+class AbortedList(Protocol):
+    def between(self, low: Offset, high: Offset) -> Sequence[AbortedRow]:
+        """The aborted transactions that overlap the offsets from `low` to before `high`, sorted by first offset."""
+
+
+class Batches(NamedTuple):
+    """The result of a read from either tier."""
+
+    chunks: list[Buffer]
+    end: Offset
+    """Where the batches end; the requested offset if there are none."""
+    aborted: AbortedList
+    """The aborted transactions, from the same source as the batches (tier rule 1)."""
+
+    @property
+    def size(self) -> int:
+        return sum(map(len, self.chunks))
+
+
+class Tier(Protocol):
+    """A leader's view of its records in tiered storage. `tiers/partition.py` implements and describes it."""
+
+    @property
+    def uploaded(self) -> Offset | None: ...
+    def read(self, offset: Offset, max_bytes: int, below: Offset) -> Batches: ...
+    async def read_waiting(self, offset: Offset, max_bytes: int, below: Offset) -> Batches: ...
+    async def listed(self) -> object: ...
+    async def offset_for_time(self, timestamp_ms: int) -> tuple[int, Offset] | None: ...
+    async def max_timestamp(self) -> tuple[int, Offset] | None: ...
+    def newest_ms_at(self, offset: Offset) -> int: ...
+    def summaries(self) -> list[SegmentSummary] | None: ...
+    def release_local(self, before: Offset) -> None: ...
+    def status(self) -> Mapping[str, Any]: ...
 
 
 class ReplicaState:
@@ -33,6 +70,10 @@ class ReplicaState:
         """The replica is broken, deleted, or closed with its node, and takes part in nothing any more."""
         self.short = False
         """Entries wait in memory for disk space."""
+        self.tier: Tier | None = None
+        """Set while this replica leads a partition with tiered storage."""
+        self.local_goal: Offset = 0
+        """The bucket has all records before this offset, and the local files before it are to be deleted."""
 
     def refresh(self) -> None:
         """Take the progress of the fast path, if there is any."""
@@ -99,6 +140,16 @@ class ReplicaState:
         return max(self.log.outline.log_start, min(self.raft.start_goal, self.high_watermark))
 
     @property
+    def local_start(self) -> Offset:
+        """First offset that consumers can read from this disk. The records from `log_start` up to it are in tiered storage."""
+        return max(self.log_start, self._log.outline.start.position.offset)
+
+    @property
+    def has_cold_records(self) -> bool:
+        """Whether some of the log's records are only in tiered storage."""
+        return self._log.outline.start.tiered and self.log_start < self._log.outline.start.position.offset
+
+    @property
     def commit(self) -> Position:
         return self.raft.commit
 
@@ -125,14 +176,46 @@ class ReplicaState:
         """Return whether this replica leads, and its own marker is committed and applied."""
         return self._raft.serving and not self.stopped
 
-    def read(self, offset: Offset, max_bytes: int, below: Offset | None = None) -> list[Buffer]:
-        """Read whole batches for clients, from the one that holds `offset` up to `below`, or else the high watermark.
+    # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
+    # All of these raise CorruptLog, OSError or NotLocal if the records cannot be read. Pass the error to `read_failed`.
 
-        :raises CorruptLog, OSError: they cannot be read. Pass the error to `read_failed`.
+    def batches_at(self, offset: Offset, max_bytes: int, below: Offset) -> Batches:
+        """Read whole batches from either tier, from the one that has `offset` up to `below`.
+
+        If they must be downloaded first, there are none, and the replica's watchers are woken later.
         """
-        chunks = self.log.read_records_at(offset, max_bytes, self.high_watermark if below is None else below)
-        if chunks:
-            self.fetched.add(self.log.read_to - offset, sum(map(len, chunks)))
-            if self.log.outline.configs[-1][0].offset > offset:  # members have changed behind `offset`, which is rare
-                return [part for chunk in chunks for part in without_voters(chunk)]
-        return chunks
+        log = self.log
+        if self.tier is not None and offset < log.outline.start.position.offset and log.outline.start.tiered:
+            return self.tier.read(offset, max_bytes, below)
+        chunks = log.read_records_at(offset, max_bytes, below)
+        if log.outline.configs[-1][0].offset > offset:  # members have changed after `offset`, which is rare
+            chunks = [part for chunk in chunks for part in without_voters(chunk)]
+        return Batches(chunks, log.read_to if chunks else offset, self._producers.state.transactions.aborted)
+
+    async def await_batches(self, offset: Offset, max_bytes: int, below: Offset) -> Batches:
+        """Like `batches_at`, but wait for a download."""
+        if self.has_cold_records and offset < self.local_start:
+            return await self._cold_tier().read_waiting(offset, max_bytes, below)
+        return self.batches_at(offset, max_bytes, below)
+
+    def read(self, offset: Offset, max_bytes: int, below: Offset | None = None) -> list[Buffer]:
+        """Like `batches_at`, up to the high watermark by default. The batches count as fetched."""
+        found = self.batches_at(offset, max_bytes, self.high_watermark if below is None else below)
+        if found.chunks:
+            self.fetched.add(found.end - offset, found.size)
+        return found.chunks
+
+    async def offset_for_time(self, timestamp_ms: int) -> tuple[int, Offset] | None:
+        """(timestamp, offset) of the first record at or after `timestamp_ms`."""
+        if self.has_cold_records:
+            return await self._cold_tier().offset_for_time(timestamp_ms)
+        return self.log.offset_for_time(timestamp_ms)
+
+    async def max_timestamp(self) -> tuple[int, Offset] | None:
+        """(timestamp, offset) of the record with the largest timestamp."""
+        return await self._cold_tier().max_timestamp() if self.has_cold_records else self.log.max_timestamp()
+
+    def _cold_tier(self) -> Tier:
+        if self.tier is None:
+            raise NotLocal("These records are in tiered storage, which only a leader with --tier can read")
+        return self.tier

@@ -7,6 +7,7 @@ record is made durable in the background. Then the files are deleted, a few at a
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TypeVar
 
 from nebula.broker.process.jobs import Job, JobRunner
@@ -48,12 +49,12 @@ class Cleaner(ReplicaListener):
             withdraw()
 
     def move(self, replica: Replica) -> None:
-        """Move the log's start to its goal and delete the files before it, unless a job does so already."""
+        """Move the log's start to its goal, and delete the files before that or the local goal, unless a job does so already."""
         log = replica.log
         if self.is_busy(replica):
             return
         goal = max(log.log_start, min(replica.start_goal, replica.commit.offset))
-        place = log.base_below(goal, replica.commit)
+        place = log.base_below(max(goal, replica.local_goal), replica.commit)
         if place == log.start():  # no file goes: nothing is to be read
             if goal > log.log_start:
                 self._begin_at(replica, place, goal, log.start_producers())
@@ -82,7 +83,7 @@ class Cleaner(ReplicaListener):
 
     def _begin_at(self, replica: Replica, place: Position, visible: Offset, producers: bytes) -> None:
         """Write the start record, then go on. If the log is cut before that, the next look begins again."""
-        start = replica.log.record_at(place, visible, producers)
+        start = replace(replica.log.record_at(place, visible, producers), tiered=visible < place.offset)
 
         def written(error: BaseException | None) -> None:
             self.call_replica(replica, self._written, replica, start, error)

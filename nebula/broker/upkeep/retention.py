@@ -16,6 +16,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.cluster.cleaning import NeededOffsets, RetentionConfig, SegmentSummary, new_start, wants_roll
 from nebula.cluster.state import ClusterState
+from nebula.cluster.tiering import local_retention
 from nebula.cluster.topics import COORDINATED
 from nebula.model import TopicPartition
 from nebula.storage.segment import Segment
@@ -74,13 +75,16 @@ class RetentionRounds:
     async def _round(self) -> None:
         topics = Pace(Turns(self._clock)).through(self._state().topics.topics.values(), 10)
         policies = {topic.name: RetentionConfig.of(topic.configs) async for topic in topics}
+        by_id = self._state().topics.by_id
+        local = {by_id[each].name: local_retention(by_id[each].configs) for each in self._state().tiered & by_id.keys()}
         for name in COORDINATED & policies.keys():  # what is too old there is for the coordinators to say
             policies[name] = policies[name]._replace(delete=False)
         consumed = await self._consumed(self._question(policies))
         for number, (place, replica) in enumerate(list(self._replicas.by_name.items())):
             policy = policies.get(place.topic)
             if policy is not None and self._replicas.has(replica):
-                self._cleaner.call_replica(replica, self._one, place, replica, policy, consumed)
+                needs = consumed.needs(policy.idle_ms, place)
+                self._cleaner.call_replica(replica, self._one, replica, policy, local.get(place.topic), needs)
             if number % SLICE == SLICE - 1:
                 await pause(self._clock)
 
@@ -93,18 +97,30 @@ class RetentionRounds:
                 by_idle.setdefault(policy.idle_ms, []).append(name)
         return sorted(by_idle.items())
 
-    def _one(self, place: TopicPartition, replica: Replica, policy: RetentionConfig, consumed: GroupNeeds) -> None:
+    def _one(
+        self, replica: Replica, policy: RetentionConfig, local: RetentionConfig | None, needs: NeededOffsets
+    ) -> None:
+        """`local` is the retention of the segment files of a topic that uploads them."""
         log, now_ms = replica.log, self._clock.wall_ms() - self._clock.doubt_ms()
         slow_ms = max(0, self._clock.wall_ms() - int(self._clock.wall_s() * 1000))
         pieces = pieces_of(replica, slow_ms=slow_ms)
         high = replica.high_watermark
-        if wants_roll(pieces[-1], log.ages.active_ms(), log.log_start, high, now_ms, policy):
+        if wants_roll(pieces[-1], log.ages.active_ms(), log.log_start, high, now_ms, local or policy):
             if replica.roll():
                 pieces = pieces_of(replica, slow_ms=slow_ms)
-        if replica.serving:
-            start = new_start(pieces, high, now_ms, policy, consumed.needs(policy.idle_ms, place))
+        cold = replica.tier.summaries() if replica.tier is not None else None
+        cold = cold if replica.has_cold_records else []
+        if replica.serving and cold is not None:
+            start = new_start([*cold, *pieces], high, now_ms, policy, needs)
             if start > replica.log_start:
                 replica.follow_start(start)
+        if replica.serving and replica.tier is not None and local is not None:
+            # A timestamp in the future must not keep a file on the disk.
+            aged = [
+                piece._replace(newest_ms=log.ages.modified_ms(number) + slow_ms) if piece.newest_ms > now_ms else piece
+                for number, piece in enumerate(pieces)
+            ]
+            replica.tier.release_local(new_start(aged, high, now_ms, local, needs))
         self._cleaner.move(replica)
 
 

@@ -57,6 +57,10 @@ class Upkeep:
             self.retention.tick()
             self.compaction.tick()
 
+    def clean(self, replica: Replica) -> None:
+        """Delete a replica's files before its log start or its local goal."""
+        self.cleaner.call_replica(replica, self.cleaner.move, replica)
+
     def samples(self) -> Iterator[Sample]:
         yield "nebula_scrubbed_bytes", (), self._scrubber.checked_bytes
 

@@ -158,6 +158,26 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
         (f"nebula_log_files_open{{{NODE}}}", "open: {{instance}}"),
         (f"rate(nebula_log_files_reopened_total{{{NODE}}}[$__rate_interval])", "reopened per second: {{instance}}"),
     ), "Many reopened files mean that `open_files` is too small for the partitions in use."),
+), open=False), PanelRow("Tiered storage", (
+    Panel("Bytes in the bucket", "bytes", (
+        (f"sum by (topic) (nebula_tier_stored_bytes{{{TOPIC}}})", "{{topic}}"),
+    ), "As the partitions' leaders have listed them."),
+    Panel("Bytes not uploaded yet", "bytes", (
+        (f"sum by (topic) (nebula_tier_pending_bytes{{{TOPIC}}})", "{{topic}}"),
+    ), "Up to one segment for each partition is normal."),
+    Panel("Upload delay", "s", (
+        (f"max by (topic) (nebula_tier_pending_seconds{{{TOPIC}}})", "{{topic}}"),
+        (f"nebula_tier_disk_full_seconds{{{NODE}}}", "until the disk is full: {{instance}}"),
+    ), "The time until the disk is full is shown only while the object store fails."),
+    Panel("Requests to the object store", "reqps", (
+        (f"sum by (operation, outcome) (rate(nebula_tier_requests_total{{{NODE}}}[$__rate_interval]))", "{{operation}}: {{outcome}}"),
+    ), "Failed requests are retried."),
+    Panel("Cache of downloaded objects", "bytes", (
+        (f"nebula_tier_cache_bytes{{{NODE}}}", "{{instance}}"),
+    ), "The setting `tier_cache` is its limit."),
+    Panel("Waiting downloads", "short", (
+        (f"nebula_tier_waiting_reads{{{NODE}}}", "{{instance}}"),
+    ), "Many waiting downloads mean that the store is slow, or that the cache is too small for the partitions being read."),
 ), open=False))  # fmt: skip
 
 LISTS = (

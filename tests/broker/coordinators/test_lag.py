@@ -33,6 +33,7 @@ class LagTests(test_health.StandIn):
         self.answer = lambda method, params: succeed(self.watch.here(params))
         for replica in self.replicas.values():
             replica.serving = True
+            replica.local_start = 0
 
     def test_records_and_seconds(self) -> None:
         """Broken: lag is shown for a group that is at the end, or in records only."""

@@ -15,6 +15,8 @@ from nebula.broker.kafka.apis import fetch
 from nebula.broker.kafka.apis.produce import _refuse, _row
 from nebula.broker.kafka.long_poll import MAX_WAIT_MS
 from nebula.broker.kafka.refusals import CallRefused
+from nebula.broker.replicas.appends import Traffic
+from nebula.broker.replicas.replica_state import Batches
 from nebula.model import DiskFull, NotLeading, Position, TopicPartition
 from nebula.storage import CorruptLog
 from nebula.wire import errors
@@ -45,7 +47,8 @@ class FakePartition:
         self.watchers: list[Callable[[], None]] = []
         self.watch = self.watchers.append
         self.unwatch = self.watchers.remove
-        self.log = SimpleNamespace(epoch_end=lambda term: (term, self.high), read_to=0)
+        self.log = SimpleNamespace(epoch_end=lambda term: (term, self.high))
+        self.fetched = Traffic()
         self.producers = SimpleNamespace(last_stable=lambda high: high)
         self.read_failed = self.told.append
 
@@ -62,14 +65,13 @@ class FakePartition:
     def confirmed(self) -> Deferred[None]:
         return fail(NotLeading("replaced")) if self.replaced else succeed(None)
 
-    def read(self, offset: int, max_bytes: int, _below: int) -> list[bytes]:
+    def batches_at(self, offset: int, max_bytes: int, _below: int) -> Batches:
         self.reads += 1
         if self.error is not None:
             raise self.error
         if offset >= self.high:
-            return Records()
-        self.log.read_to = offset + 1
-        return Records([BATCH])
+            return Batches(Records(), offset, None)
+        return Batches(Records([BATCH]), offset + 1, None)
 
     def publish(self) -> None:
         self.high += 1

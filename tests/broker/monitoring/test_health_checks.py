@@ -28,8 +28,19 @@ class TroubleTests(SynchronousTestCase):
         )
         replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica})
         nothing = SimpleNamespace(rows=list, shards=list, recent=list, blocked_dead_letters=list)
+        self.tiers = SimpleNamespace(outage=None, problems=list)
         self.troubles = HealthChecks(
-            clock, cluster, replicas, None, nothing, nothing, nothing, nothing, list, lambda: (self.free, 1000)
+            clock,
+            cluster,
+            replicas,
+            None,
+            nothing,
+            nothing,
+            nothing,
+            nothing,
+            list,
+            lambda: (self.free, 1000),
+            self.tiers,
         )
 
     def after(self, seconds: float, taken_each_hour: float = 0) -> list[str]:

@@ -155,6 +155,9 @@ class Process:
     def jobs(self, _reactor: Any) -> SimulatedJobs:
         return SimulatedJobs(self)
 
+    def bucket(self, url: str, _keys_file: str | None, _use_role: bool) -> Any:
+        return self.machine.buckets[url].client(self)
+
 
 class Machine:
     """A machine with an address and a disk. At most one process runs on it."""
@@ -167,6 +170,8 @@ class Machine:
         self.wrong_by = 0.0
         """Seconds by which the wall clock is wrong."""
         self.has_power = True
+        self.buckets: dict[str, Any] = {}
+        """The `SimulatedBucket`s that it can reach, by URL."""
         self.process: Process | None = None
         network.machines[address] = self
         self.after_event: Callable[[Process], None] = lambda _process: None

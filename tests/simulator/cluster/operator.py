@@ -30,6 +30,7 @@ class Operator(User):
 
     most_partitions, smaller = 6, 48
     kept_partitions = 3
+    operations = OPERATIONS
 
     def __init__(self, cluster: SimulatedCluster, name: str) -> None:
         super().__init__(cluster, name, timeout=PATIENCE_S)
@@ -47,7 +48,7 @@ class Operator(User):
 
     async def work(self) -> None:
         """Do one thing after the other until time is up."""
-        kinds, weights = list(OPERATIONS), list(OPERATIONS.values())
+        kinds, weights = list(self.operations), list(self.operations.values())
         while self.cluster.clock.now < self.cluster.end:
             (kind,) = self.rng.choices(kinds, weights)
             await kind(self, self.rng)

@@ -108,7 +108,7 @@ def differing(cluster: SimulatedCluster) -> str:
     for group, replicas in groups.items():
         (first, *_) = replicas.values()
         topic = first.place.topic if first.place is not None else ""
-        start = max(replica.log_start for replica in replicas.values())
+        start = max(replica.local_start for replica in replicas.values())
         if topic in kept and len({batches_from(replica.log, start) for replica in replicas.values()}) > 1:
             return f"{first.name}: replicas differ at the end"
         if topic == OFFSETS:

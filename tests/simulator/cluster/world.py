@@ -36,6 +36,8 @@ OFTEN = 100
 class WholeWorld(SimulatedCluster):
     """One seed's world."""
 
+    operator_kind = Operator
+
     def __init__(self, seed: int, seconds: float = 10.0, transacting: bool = False, queueing: bool = False) -> None:
         """`transacting`: programs write in transactions, too. `queueing`: some share a queue."""
         dice = random.Random(f"{seed} nodes")
@@ -83,7 +85,7 @@ class WholeWorld(SimulatedCluster):
         return self.trace.hexdigest()
 
     def _begin_users(self) -> None:
-        operators = [Operator(self, f"o{number}") for number in range(self.rng.choice([1, 2]))]
+        operators = [self.operator_kind(self, f"o{number}") for number in range(self.rng.choice([1, 2]))]
         operators[0].begin(operators[0].prepare())
         self.wait("there are topics", lambda: not operators[0].works)
         if self._transacting:

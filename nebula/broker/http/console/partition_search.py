@@ -7,7 +7,7 @@ import re
 import time
 from base64 import b64encode
 from bisect import bisect_right
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from decimal import Decimal, InvalidOperation
 from functools import partial
 from typing import Any, NamedTuple
@@ -19,13 +19,13 @@ from nebula.broker.http.decoders import CUT, Decoder, RecordSchemas, hidden, ins
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.cluster.producers import PartitionTransactions
 from nebula.model import Buffer, NebulaError, Offset, TopicPartition
 from nebula.records.batch import HEADER_SIZE, Header, walk
 from nebula.records.compression import decompress
 from nebula.records.record import MAX_RECORDS_BYTES, Record, read_records
+from nebula.records.tier_objects import AbortedRow
 from nebula.schemas.values import framing
-from nebula.storage import CorruptLog
+from nebula.storage import CorruptLog, NotLocal
 
 PART_BYTES = 512 << 10
 """Bytes of a log that are looked through in one piece."""
@@ -62,10 +62,10 @@ class SearchedPiece(NamedTuple):
 class UncommittedRecords:
     """Which batches of a piece belong to transactions that were aborted, or are open. It is a copy, for another thread."""
 
-    def __init__(self, transactions: PartitionTransactions, low: Offset, high: Offset) -> None:
-        self._open = dict(transactions.open)
+    def __init__(self, open_since: Mapping[int, Offset], aborted: Iterable[AbortedRow]) -> None:
+        self._open = dict(open_since)
         self._aborted: dict[int, list[tuple[Offset, Offset]]] = {}
-        for producer_id, first, end in transactions.aborted.between(low, high):
+        for producer_id, first, end in aborted:
             self._aborted.setdefault(producer_id, []).append((first, end))
 
     def state(self, header: Header) -> Uncommitted | None:
@@ -93,7 +93,9 @@ class PartitionSearcher:
     def has(self, topic: str, partition: int) -> bool:
         """Can this node look through the partition by itself?"""
         replica = self._replicas.by_name.get(TopicPartition(topic, partition))
-        return replica is not None and not replica.stopped and replica.leader is not None
+        if replica is None or replica.stopped:
+            return False
+        return replica.leads or (replica.leader is not None and not replica.has_cold_records)
 
     def _replica(self, topic: str, partition: int) -> Replica:
         replica = self._replicas.by_name.get(TopicPartition(topic, partition))
@@ -101,22 +103,26 @@ class PartitionSearcher:
             raise NotHere(f"{topic}-{partition} is not on this node")
         return replica
 
-    def span(self, topic: str, partition: int, from_ms: int, to_ms: int) -> tuple[Offset, Offset, int]:
+    async def span(self, topic: str, partition: int, from_ms: int, to_ms: int) -> tuple[Offset, Offset, int]:
         """Where the records of a time range are, and how many bytes one takes."""
         replica = self._replica(topic, partition)
-        start, end, log = replica.log_start, replica.high_watermark, replica.log
+        start, end = replica.log_start, replica.high_watermark
         if from_ms > 0:
-            found = log.offset_for_time(from_ms)
+            found = await replica.offset_for_time(from_ms)
             start = max(start, found[1]) if found is not None else end
         if to_ms < 1 << 62:
-            found = log.offset_for_time(to_ms)
+            found = await replica.offset_for_time(to_ms)
             end = min(end, found[1]) if found is not None else end
-        each = log.size_bytes // max(1, replica.high_watermark - log.log_start)
+        size = replica.log.size_bytes
+        if replica.has_cold_records and (tier := replica.tier) is not None:
+            await tier.listed()
+            size += tier.status()["stored_bytes"]
+        each = size // max(1, replica.high_watermark - replica.log.log_start)
         return start, max(start, end), each
 
-    def scan(
+    async def scan(
         self, topic: str, partition: int, low: Offset, high: Offset, wanted: Mapping[str, Any], whole: bool
-    ) -> Deferred[SearchedPiece]:
+    ) -> SearchedPiece:
         """Look through a partition from `low` on, up to `high` if a piece is as long. `whole`: cut nothing.
 
         Records of aborted and open transactions are marked if `wanted` has "marked". Nodes of earlier releases do not get them.
@@ -124,18 +130,18 @@ class PartitionSearcher:
         replica = self._replica(topic, partition)
         low = max(low, replica.log_start)
         high = min(high, replica.high_watermark)
-        done: Deferred[SearchedPiece] = Deferred()
         if low >= high:
-            done.callback(SearchedPiece([], high, 0, 0, 0))
-            return done
+            return SearchedPiece([], high, 0, 0, 0)
         try:
-            read = replica.log.read_records_at  # it returns whole batches, and the range may end inside one
-            chunks = read(low, PART_BYTES, high) or read(low, 1, replica.high_watermark)
-        except (CorruptLog, OSError) as error:
+            chunks, end, aborted = await replica.await_batches(low, PART_BYTES, high)
+            if not chunks:  # reads return whole batches, and the range ends inside one
+                chunks, end, aborted = await replica.await_batches(low, 1, replica.high_watermark)
+        except (CorruptLog, NotLocal, OSError) as error:
             replica.read_failed(error)
             raise NotHere(f"{topic}-{partition} cannot be read here: {error}") from error
-        until = min(high, replica.log.read_to) if chunks else high
-        uncommitted = UncommittedRecords(replica.producers.state.transactions, low, until)
+        until = min(high, end) if chunks else high
+        uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(low, until))
+        done: Deferred[SearchedPiece] = Deferred()
         place, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
         row = partial(_row, place, _raw_part if wanted.get(RAW) else partial(self._part, topic, whole))
         job = self._job(chunks, place, (low, until), RecordFilter.of(wanted), row, uncommitted, marked)
@@ -147,7 +153,7 @@ class PartitionSearcher:
                 done.errback(error or NotHere("the node stops"))
 
         self._jobs.run(job, over)
-        return done
+        return await done
 
     def _job(
         self,

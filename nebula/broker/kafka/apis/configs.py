@@ -34,6 +34,7 @@ from nebula.cluster.config_edits import BROKER, BROKER_NAMES, CLUSTER, OPERATION
 from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
 from nebula.cluster.group_configs import GROUPS, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
+from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import validate_name
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
@@ -132,7 +133,7 @@ REASONS = (
     (("log.cleaner.",), "compaction has no buffers and threads to set"),
     (("num.", "background."), "a node has one thread for everything but its disk"),
     (("max.connection.",), "quotas for addresses bound how many connections are made a second"),
-    (("remote.", "log.local."), "there is no tiered storage"),
+    (("remote.", "log.local."), "tiered storage is set with --tier, and local retention with topic configs"),
     (("metric.",), "metrics are read over HTTP"),
 )
 """Prefixes of Kafka's config names, with the reason why they cannot be set. The first match applies."""
@@ -346,6 +347,8 @@ class ConfigApi:
         after = edited({} if edit.replace else current, edit.edits, known)
         if kind == "topic":
             validate_topic(after, state.cluster_configs, state.level)
+            in_force = {**state.topics.defaults, **after}
+            validate_tiering(edit.name, current, in_force, state.level, bool(self.settings.tier))
         elif kind == "cluster":
             validate_defaults(after)
         elif kind == "group":

@@ -22,8 +22,8 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
-from nebula.model import Buffer
-from nebula.storage import CorruptLog
+from nebula.model import Offset
+from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import bodies, errors
 
 MAX_RESPONSE_BYTES = 52_428_800
@@ -77,6 +77,8 @@ class FetchAttempts:
         """Rows that the session remembers once the response is sent."""
         self._bad_news: list[tuple[Replica, bodies.FetchResponsePartitions]] = []
         """Rows that would make a consumer reset its offset."""
+        self._read_to: Offset = 0
+        """Where the latest read ended."""
         self._max_bytes = int(min(MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
 
     def start(self) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
@@ -209,7 +211,7 @@ class FetchAttempts:
         if replica is None or self._is_finished or part.topic.partitions.get(part.key) is not part:
             return row, size
         part.watch(replica)
-        part.next_offset = replica.log.read_to if size else part.asked["fetch_offset"]
+        part.next_offset = self._read_to if size else part.asked["fetch_offset"]
         if not self._session.id or not _has_changed(part, row):
             _set_quiet_if_idle(part, row)
         return row, size
@@ -287,7 +289,7 @@ class FetchAttempts:
         self._api.follower_reads.read(replica)
         if part["fetch_offset"] > replica.high_watermark:
             return self._soon(errors.OFFSET_NOT_AVAILABLE)
-        if part["fetch_offset"] < replica.log_start or self._diverges(replica, part, NONE.copy()):
+        if part["fetch_offset"] < replica.local_start or self._diverges(replica, part, NONE.copy()):
             return errors.NOT_LEADER_OR_FOLLOWER
         return None
 
@@ -318,20 +320,24 @@ class FetchAttempts:
             self._more = self._more or part["fetch_offset"] < below
             return row, 0, replica
         try:
-            chunks: list[Buffer] = replica.read(part["fetch_offset"], max(1, limit), below)
-        except (CorruptLog, OSError) as error:
+            chunks, end, aborted = replica.batches_at(part["fetch_offset"], max(1, limit), below)
+        except (CorruptLog, NotLocal, OSError) as error:
             replica.read_failed(error)
             row["error_code"] = known_code("Fetch", self._version, errors.KAFKA_STORAGE_ERROR)
             return row, 0, replica
         size = sum(map(len, chunks))
-        self._more = self._more or size > limit or (size > 0 and replica.log.read_to < below)
+        self._more = self._more or size > limit or (size > 0 and end < below)
         if size > limit and not first:  # only the answer's first batch may be larger than asked for (KIP-74)
             return row, 0, replica
-        row["records"] = chunks if chunks else b""
-        if committed and chunks:
-            aborted = replica.producers.state.transactions.aborted.between(part["fetch_offset"], replica.log.read_to)
+        if not chunks:
+            return row, 0, replica
+        row["records"] = chunks
+        self._read_to = end
+        replica.fetched.add(end - part["fetch_offset"], size)
+        if committed:
             row["aborted_transactions"] = [
-                {"producer_id": each.producer_id, "first_offset": each.first} for each in aborted
+                {"producer_id": producer_id, "first_offset": first_offset}
+                for producer_id, first_offset, _ in aborted.between(part["fetch_offset"], end)
             ]
         return row, size, replica
 

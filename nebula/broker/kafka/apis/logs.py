@@ -27,15 +27,15 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.configs import effective
 from nebula.cluster.topics import COORDINATED, Topic
-from nebula.model import NotLeading, TopicPartition
-from nebula.storage import CorruptLog
+from nebula.model import NotLeading, Offset, TopicPartition
+from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import bodies, errors
 
 LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING = -1, -2, -3, -4, -5, -6
 FROM_VERSION = {LATEST: 1, EARLIEST: 1, MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIEST_PENDING: 11}
-"""The special negative timestamps, with the first version of each. There is no tiered storage: -4 is the earliest
-offset, and -5 and -6 have none.
-"""
+"""The special negative timestamps, with the first version of each."""
+COLD_LOOKUP_S = 30.0
+"""The maximum wait for tiered storage, if the request names none (Kafka's remote.list.offsets.request.timeout.ms)."""
 NO_VERSION = 1 << 15
 HIGH_WATERMARK = -1
 """The special offset that means all committed records."""
@@ -69,6 +69,8 @@ class LogApi:
         A partition asked for twice is refused, as by Kafka.
         """
         waits, pace, committed = [], Pace(self.turns), body.get("isolation_level", 0) == READ_COMMITTED
+        timeout_s = min(body.get("timeout_ms", 0), MAX_TIMEOUT_MS) / 1000
+        timeout_s = timeout_s if timeout_s > 0 else COLD_LOOKUP_S
         topics: list[bodies.ListOffsetsResponseTopics] = []
         for wanted in body["topics"]:
             topic = self.cluster.topic(wanted["name"])
@@ -87,7 +89,9 @@ class LogApi:
                 elif part["timestamp"] < 0 and version < FROM_VERSION.get(part["timestamp"], NO_VERSION):
                     row["error_code"] = errors.UNSUPPORTED_VERSION
                 else:
-                    waits.append(Deferred.fromCoroutine(self._list_one(topic, part, row, committed, version)))
+                    waits.append(
+                        Deferred.fromCoroutine(self._list_one(topic, part, row, committed, version, timeout_s))
+                    )
             topics.append({"name": wanted["name"], "partitions": rows})
         async for each in pace.through(waits, 2):
             await each
@@ -100,15 +104,19 @@ class LogApi:
         row: bodies.ListOffsetsResponsePartitions,
         committed: bool,
         version: int,
+        timeout_s: float,
     ) -> None:
         try:
             replica = self.partitions.leader(topic, part["partition_index"], part.get("current_leader_epoch", -1))
             if not replica.serving:  # gotcha 17: never let a client see offsets go backwards
                 raise CallRefused(errors.OFFSET_NOT_AVAILABLE)
             await replica.confirmed()
-            _set_offset(replica, part["timestamp"], row, committed)
+            lookup = _set_offset(replica, part["timestamp"], row, committed)
+            await (within(self.reactor, timeout_s, Deferred.fromCoroutine(lookup)) if replica.tier else lookup)
         except (CallRefused, NotLeading) as refused:
             row["error_code"] = code_of(refused)
+        except Overdue:
+            row["error_code"] = errors.REQUEST_TIMED_OUT
         row["error_code"] = known_code("ListOffsets", version, row["error_code"])
 
     async def offset_for_leader_epoch(
@@ -251,33 +259,42 @@ class LogApi:
         return 0 if TopicPartition(name, index) in self.replicas.by_name else errors.NOT_LEADER_OR_FOLLOWER
 
 
-def _set_offset(replica: Replica, timestamp: int, row: bodies.ListOffsetsResponsePartitions, committed: bool) -> None:
+async def _set_offset(
+    replica: Replica, timestamp: int, row: bodies.ListOffsetsResponsePartitions, committed: bool
+) -> None:
     """Write the offset into `row`. Log corruption fails only this row."""
     try:
-        _find(replica, timestamp, row, committed)
-    except (CorruptLog, OSError) as error:
+        await _find(replica, timestamp, row, committed)
+    except (CorruptLog, NotLocal, OSError) as error:
         replica.read_failed(error)
         row["error_code"] = errors.KAFKA_STORAGE_ERROR
 
 
-def _find(replica: Replica, timestamp: int, row: bodies.ListOffsetsResponsePartitions, committed: bool) -> None:
-    log, high = replica.log, replica.high_watermark
-    if committed:
-        high = replica.producers.last_stable(high)
-    found: tuple[int, int] | None
+async def _find(replica: Replica, timestamp: int, row: bodies.ListOffsetsResponsePartitions, committed: bool) -> None:
+    log = replica.log
     if timestamp == LATEST:
-        row["offset"], row["leader_epoch"] = high, replica.term
+        row["offset"], row["leader_epoch"] = _visible_end(replica, committed), replica.term
         return
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
-        start = replica.log_start
+        start = replica.log_start if timestamp == EARLIEST else replica.local_start
         row["offset"], row["leader_epoch"] = start, log.term_at(start)
         return
     if timestamp in (LATEST_TIERED, EARLIEST_PENDING):
+        if (tier := replica.tier) is not None:
+            await tier.listed()
+            offset = (tier.uploaded or replica.local_start) - (timestamp == LATEST_TIERED)
+            if offset >= replica.log_start:
+                row["offset"], row["leader_epoch"] = offset, log.term_at(offset)
         return
-    found = log.max_timestamp() if timestamp == MAX_TIMESTAMP else log.offset_for_time(timestamp)
-    if found is not None and replica.log_start <= found[1] < high:
+    found = await (replica.max_timestamp() if timestamp == MAX_TIMESTAMP else replica.offset_for_time(timestamp))
+    if found is not None and replica.log_start <= found[1] < _visible_end(replica, committed):
         row["timestamp"], row["offset"] = found
         row["leader_epoch"] = log.term_at(found[1])
+
+
+def _visible_end(replica: Replica, committed: bool) -> Offset:
+    high = replica.high_watermark
+    return replica.producers.last_stable(high) if committed else high
 
 
 def _too_many(index: int) -> bodies.DescribeProducersResponsePartitions:

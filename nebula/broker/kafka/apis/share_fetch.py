@@ -31,7 +31,7 @@ from nebula.cluster.shares import AcknowledgeType, ShareRefused
 from nebula.cluster.shares.partition import MAX_DELAY_MS, MemberAcknowledgements
 from nebula.cluster.shares.records import ShareKey
 from nebula.levels import FOURTH, SHARE_GROUPS
-from nebula.storage import CorruptLog
+from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
@@ -232,7 +232,7 @@ class ShareFetchAttempts:
                 led = self._api.led_partition(self._caller, self._session.key.group, place)
                 self._watched.append(led)
                 wanted = wanted._replace(nbytes=wanted.nbytes - waiting_bytes(led, wanted))
-            except (CallRefused, CorruptLog, OSError):
+            except (CallRefused, CorruptLog, NotLocal, OSError):
                 return True  # the attempt hits the error again and reports it
             if led.ended or wanted.nbytes <= 0:
                 return True
@@ -251,7 +251,7 @@ class ShareFetchAttempts:
             return self._refused(place, AcknowledgementOutcome(led.ended)), NOTHING
         try:
             given = give(led, self._session.key.member, wanted, self._api.shares.now())
-        except (CorruptLog, OSError) as error:
+        except (CorruptLog, NotLocal, OSError) as error:
             led.replica.read_failed(error)
             return self._refused(place, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
         led.store_changes()  # skipped markers and aborted records no longer count as lag

@@ -1,0 +1,135 @@
+"""Requests to the bucket. They run on threads of their own, so the reactor never waits for the store (tier rule 8)."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, Literal, NamedTuple, TypeVar
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.disk.system import Thread
+from nebula.buckets import ObjectMissing, ObjectStore, StoreError
+
+T = TypeVar("T")
+StoreOperation = Literal["get", "put", "list", "delete"]
+THREADS = 4
+"""Concurrent requests of one kind: downloads, uploads, and all others."""
+FAILURES_IN_A_ROW = 3
+"""After this many, queued requests fail without being sent. Otherwise each would wait for its own timeout at a store that hangs."""
+FORGOTTEN_S = 180.0
+"""Seconds after which a failure no longer counts. A request that is still needed has been retried by then."""
+
+
+class StoreFailure(NamedTuple):
+    """An operation that has failed every time since `since`."""
+
+    since: float
+    latest: float
+    error: str
+
+
+@dataclass(slots=True)
+class StoreRequest:
+    operation: StoreOperation
+    work: Callable[[ObjectStore], Any] | None
+    began: float = 0.0
+    done: Deferred[Any] = field(default_factory=Deferred)
+    result: Any = None
+    error: Exception | None = None
+    thread: Thread[StoreRequest] | None = None
+
+
+NewThread = Callable[[str, Callable[[StoreRequest], object], Callable[[StoreRequest], object]], Thread[StoreRequest]]
+
+
+@dataclass(slots=True)
+class _Pool:
+    idle: list[Thread[StoreRequest]]
+    queue: deque[StoreRequest] = field(default_factory=deque)
+    failures: int = 0
+
+
+class TierStore:
+    """The node's bucket. The queues are bounded by their users: a partition has one request in flight, apart from its downloads."""
+
+    def __init__(self, bucket: ObjectStore, new_thread: NewThread, seconds: Callable[[], float]) -> None:
+        self.bucket = bucket
+        self._seconds = seconds
+        downloads, uploads, others = (
+            _Pool([new_thread(name, self._run, self._finished) for _ in range(THREADS)])
+            for name in ("download", "upload", "listing")
+        )
+        self._pools: dict[StoreOperation, _Pool] = {"get": downloads, "put": uploads, "list": others, "delete": others}
+        self._failures: dict[StoreOperation, StoreFailure] = {}
+        self._stopped = False
+        self.requests = Counter[tuple[StoreOperation, str]]()
+        """The number of requests by operation and outcome."""
+
+    def request(self, operation: StoreOperation, work: Callable[[ObjectStore], T]) -> Deferred[T]:
+        """Call `work` on a thread. Fires with its result or fails with its exception; never fires after `stop`."""
+        request = StoreRequest(operation, work)
+        done: Deferred[T] = request.done
+        self._pools[operation].queue.append(request)
+        self._dispatch(self._pools[operation])
+        return done
+
+    @property
+    def failure(self) -> StoreFailure | None:
+        """The oldest failure that continues."""
+        since = self._seconds() - FORGOTTEN_S
+        self._failures = {operation: each for operation, each in self._failures.items() if each.latest > since}
+        return min(self._failures.values(), default=None)
+
+    def stop(self) -> None:
+        """End the idle threads. The others end after their requests, which nobody waits for."""
+        self._stopped = True
+        for pool in self._pools.values():
+            pool.queue.clear()
+            while pool.idle:
+                pool.idle.pop().stop()
+
+    def _dispatch(self, pool: _Pool) -> None:
+        while pool.queue and pool.idle:
+            request = pool.queue.popleft()
+            request.began = self._seconds()
+            request.thread = pool.idle.pop()
+            request.thread.give(request)
+
+    def _run(self, request: StoreRequest) -> None:
+        """On a thread."""
+        work, request.work = request.work, None  # the thread keeps its last request, which must not keep an object
+        try:
+            request.result = work(self.bucket) if work is not None else None
+        except Exception as error:
+            request.error = error
+
+    def _finished(self, request: StoreRequest) -> None:
+        assert request.thread is not None
+        if self._stopped:
+            return request.thread.stop()
+        pool = self._pools[request.operation]
+        pool.idle.append(request.thread)
+        done, result, error = request.done, request.result, request.error
+        request.done, request.result, request.error = Deferred(), None, None
+        has_failed = isinstance(error, StoreError) and not isinstance(error, ObjectMissing)
+        self._record(request, str(error) if has_failed else None)
+        self.requests[request.operation, "ok" if error is None else "error"] += 1
+        pool.failures = pool.failures + 1 if has_failed else 0
+        abandoned = [pool.queue.popleft() for _ in range(len(pool.queue) if pool.failures >= FAILURES_IN_A_ROW else 0)]
+        self._dispatch(pool)
+        if error is None:
+            done.callback(result)
+        else:
+            done.errback(error)
+        for each in abandoned:
+            each.done.errback(StoreError(str(error)))
+
+    def _record(self, request: StoreRequest, error: str | None) -> None:
+        earlier = self._failures.pop(request.operation, None)
+        if error is not None:
+            since = earlier.since if earlier is not None else request.began
+            self._failures[request.operation] = StoreFailure(since, self._seconds(), error)
+        elif request.operation == "list":
+            self._failures.pop("get", None)  # downloads are retried only while a consumer asks
