@@ -62,6 +62,7 @@ class Options(usage.Options):  # type: ignore[misc]
         ["join", None, None, "A token of `nebula token create`: the node gets the secret from its peers."],
         ["tier", None, None, "The bucket for tiered storage: s3://BUCKET/PREFIX, the same on all nodes."],
         ["tier-keys-file", None, None, "A file with the bucket's keys, endpoint and region, as AWS_* lines."],
+        ["sources-file", None, None, "A TOML file of the clusters that `nebula mirror` may follow."],
         ["config", "c", None, "A TOML file of settings; flags and NEBULA_* variables override it."],
     ]
 

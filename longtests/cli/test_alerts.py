@@ -23,6 +23,7 @@ from nebula.broker.monitoring.types import ProblemKind
 from nebula.cli.generate import alert_rules
 from nebula.cli.generate.prometheus import ALERTS
 from nebula.client import NebulaClient
+from nebula.testing import Broker
 from nebula.testing.fork_server import FunctionCalls
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.authorities import pem, sign
@@ -93,6 +94,8 @@ class AlertTests(SynchronousTestCase):
         self.folder = Path(self.cluster.directory)
         self.store = self.enterContext(S3Server())
         self.certify(days=30)
+        self.source = self.enterContext(Broker())
+        (self.folder / "sources.toml").write_text(f'[old]\nbrokers = "{self.source.bootstrap}"\n')
         for number, name in enumerate(
             self.cluster.names
         ):  # n3 shows a certificate at a second port, which no client here uses
@@ -101,6 +104,7 @@ class AlertTests(SynchronousTestCase):
             self.cluster.flags[name] = ["--listen-clients", f"tcp:{port}", "--listen-clients", second]
             self.cluster.flags[name] += ["--tier", self.store.new_url() if number == 2 else self.store.url]
             self.cluster.flags[name] += ["--tier-keys-file", self.store.keys_file]
+            self.cluster.flags[name] += ["--sources-file", str(self.folder / "sources.toml")]
         self.cluster.start()
         self.fired: set[str] = set()
 
@@ -174,6 +178,8 @@ class AlertTests(SynchronousTestCase):
         self.store.kill()
         client.create_topic("archive", partitions=1, configs={"remote.storage.enable": "true"})
         client.create_topic("copy", partitions=1, configs={"nebula.restoring": "true"})
+        self.source.client().create_topic("orders", partitions=1)
+        client.order(1, "mirror-create", '{"name": "old"}')
         client.alter_group_configs("workers", {"errors.deadletterqueue.topic.name": "dlq.missing"})
         with client.consume("orders", group="workers", protocol="share") as jobs:
             jobs.reject(next(jobs))
@@ -205,6 +211,7 @@ class AlertTests(SynchronousTestCase):
                 "NebulaWrongClock", "NebulaCertificateEnds", "NebulaDiskFillsUp", "NebulaTopicWaitsForRestore", "NebulaGroupUnread",
                 "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls", "NebulaDeadLettersBlocked",
                 "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
+                "NebulaMirrorProblem",
             ])  # fmt: skip
             code, said = self.doctor()
         self.assertEqual(code, 10, said)
@@ -213,6 +220,7 @@ class AlertTests(SynchronousTestCase):
             "The disk of n1 (95%) fills up.", "The topic copy takes no records", "The group billing stands still, and nobody reads",
             "readers of committed records wait in bills-0 at offset 0", "n3 answered nobody for 0.", "observer.Observer.alive",
             "Create or reconfigure the topic dlq.missing", "The object store has failed for", "so nothing is uploaded",
+            "Mirror old: topic orders is not mirrored",
         ):  # fmt: skip
             self.assertIn(sentence, said)
 

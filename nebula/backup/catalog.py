@@ -10,7 +10,15 @@ from nebula.model import DecodeError, NebulaError, Offset
 
 FORM = 2
 """The newest version of the catalog's form. A reader refuses one that it does not know."""
-SINCE_FORM_2 = ("group_configs", "node_configs", "users_without_credentials", "incomplete", "diverged", "tier_ends")
+SINCE_FORM_2 = (
+    "group_configs",
+    "node_configs",
+    "users_without_credentials",
+    "incomplete",
+    "diverged",
+    "tier_ends",
+    "mirrors",
+)
 """A catalog in which these fields are empty is written in form 1, which all releases read."""
 ID_DIGITS = 32
 """Hex digits of a topic's id."""
@@ -80,6 +88,8 @@ class Catalog:
     """Partitions, as "topic id/number", that have lost records which the backup has. Their offsets now stand for other records."""
     tier_ends: dict[str, dict[str, Offset]] = field(default_factory=dict)
     """By topic and partition number: the records before this offset are in objects of the cluster's tier, and are not copied."""
+    mirrors: list[dict[str, Any]] = field(default_factory=list)
+    """The name and the options of each active mirror."""
 
     @property
     def records(self) -> int:

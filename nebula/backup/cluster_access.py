@@ -9,15 +9,16 @@ from typing import Any, NamedTuple, TypeVar
 
 from nebula.client import GroupRow, NebulaClient
 from nebula.client.core.admin import BROKER, GROUP, SET, TOPIC, Config
-from nebula.client.core.apis import ALTER_CONFIGS, ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, LIST_GROUPS, PRODUCE
+from nebula.client.core.apis import ALTER_CONFIGS, ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, PRODUCE
 from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, commit
 from nebula.client.core.committed_batches import epoch_at
+from nebula.client.core.groups import GROUP_TOPICS
 from nebula.client.core.loop import Loop
 from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST, Fetched, fetch_batches, list_offsets
 from nebula.client.core.positions import whole
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.cluster.shares.records import pack_spans, unpack_spans
-from nebula.errors.client import ClientError, ConnectError, NotLeader, TimedOut, UnsupportedByBroker, from_kafka
+from nebula.errors.client import ClientError, ConnectError, TimedOut, UnsupportedByBroker, from_kafka
 from nebula.model import Offset, TopicPartition
 from nebula.wire.errors import NONE
 
@@ -30,8 +31,6 @@ FETCHED = 8 << 20
 LAST_TRY_S = 3.0
 """Seconds for one more request to a partition or node that seems unavailable: a little longer than an election."""
 LIST_CONFIG_RESOURCES = 74
-GROUP_TOPICS = ("__consumer_offsets", "__share_group_state")
-"""The internal topics that hold the positions of groups."""
 
 
 class ShareProgress(NamedTuple):
@@ -142,27 +141,9 @@ class ClusterAccess:
 
         :raises ClientError: some partition of the groups' internal topics has no leader that answers before the deadline.
         """
-        cluster = self._core.cluster
-
-        async def ask(deadline: float) -> list[GroupRow]:
-            await cluster.refresh(GROUP_TOPICS)
-            leaders = {name: known.leaders for name in GROUP_TOPICS if (known := cluster.metadata.topics.get(name))}
-            if dead := [
-                f"{name}-{number}" for name, row in leaders.items() for number, node in enumerate(row) if node < 0
-            ]:
-                raise NotLeader(f"{', '.join(dead)}: no leader")
-            found: set[GroupRow] = set()
-            for node in set(leaders.get(GROUP_TOPICS[0], ())):
-                body: dict[str, list[str]] = {"states_filter": [], "types_filter": []}
-                response = (await cluster.node(node).call(LIST_GROUPS, body, cluster.timeout(deadline))).body
-                if response["error_code"]:
-                    raise from_kafka(response["error_code"], f"listing the groups of node {node}")
-                found |= {GroupRow(row["group_id"], "", row["protocol_type"]) for row in response["groups"]}
-            return sorted(found)
-
         if GROUP_TOPICS[0] not in self.client.topics(internal=True):  # or this user may not describe it
             return self.client.groups()
-        return self._run(lambda deadline: cluster.retried("listing groups", lambda: ask(deadline), deadline))
+        return self._run(self._core.groups.of_all_coordinators)
 
     def commits(self, group: str) -> dict[TopicPartition, CommittedOffset]:
         """All that a group has committed."""

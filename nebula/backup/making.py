@@ -21,8 +21,9 @@ from nebula.client.core.admin import Config
 from nebula.client.core.committed_batches import epoch_at, kept
 from nebula.client.core.positions import whole
 from nebula.client.core.starts import start_of
-from nebula.cluster.config_edits import topic_defaults
+from nebula.cluster.config_edits import INHERITED, topic_defaults
 from nebula.cluster.configs import effective
+from nebula.cluster.mirrors import MIRROR
 from nebula.errors.client import (
     ClientError,
     InvalidArgument,
@@ -44,17 +45,6 @@ RESTORING = "nebula.restoring"
 TIERED = "remote.storage.enable"
 TOPIC_SOURCE, NODE_SOURCE, CLUSTER_SOURCE, GROUP_SOURCE = 1, 2, 3, 8
 """Where a config's value comes from, as Kafka numbers it."""
-INHERITED = (
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.message.bytes",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-)
-"""Configs that decide which records a topic keeps and accepts. If a topic has one from a default that is not restored with it, such as
-a line in Kafka's server.properties, the value becomes the topic's own."""
 CHUNK_NAME = re.compile(r"topics/([0-9a-f]+)/(\d+)/(\d+)-(\d+)\.batches")
 CATALOG_NAME = re.compile(r"catalogs/(.+)\.json")
 MOMENT = "%Y-%m-%dT%H-%M-%SZ"
@@ -157,6 +147,7 @@ class BackupWriter:
         if topics is None:
             self._look_at_configs()
             self._look_at_access()
+            self._read_mirrors()
         else:
             self._look_at_group_configs([*self.catalog.groups, *self.catalog.share_groups])
         names = self._client.topics() if topics is None else list(topics)
@@ -366,6 +357,12 @@ class BackupWriter:
         listed = None if rules is None else [rule._asdict() for rule in rules]
         self.catalog = replace(self.catalog, users=users, rules=listed)
 
+    def _read_mirrors(self) -> None:
+        """The options of the active mirrors. Kafka and earlier releases report none."""
+        for mirror in (self._client.report("mirrors") or {}).get("mirrors", ()):
+            if mirror["state"] == "active":
+                self.catalog.mirrors.append({key: mirror[key] for key in ("name", "topics", "groups", "access")})
+
     def _rules(self) -> list[Acl] | None:
         """The ACLs; None if authorization is disabled, or this user may not describe them."""
         try:
@@ -387,6 +384,7 @@ class BackupWriter:
             if key in configs and (value := configs[key].value) is not None and value != effective(usual, key)
         }
         own = inherited | _set_at(configs, TOPIC_SOURCE)
+        own.pop(MIRROR, None)  # a restored mirror adopts the topic
         if own.get(RESTORING) == "true":
             self.notes.append(f"{name} is left out: it is being restored from a backup")
             return None

@@ -17,8 +17,8 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import Catalog
-from nebula.backup.cluster_access import GROUP_TOPICS, ClusterAccess, ShareProgress, side_by_side
-from nebula.backup.making import INHERITED, RESTORING
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
+from nebula.backup.making import RESTORING
 from nebula.backup.state_writer import StateWriter
 from nebula.broker.disk.offline import (
     CONTROLLER,
@@ -31,11 +31,13 @@ from nebula.broker.disk.offline import (
 )
 from nebula.client.core.acls import KINDS, OPERATIONS, Acl
 from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.groups import GROUP_TOPICS
 from nebula.client.core.values import KeptTime
 from nebula.cluster.access.acls import Pattern, Rule
-from nebula.cluster.config_edits import topic_defaults
+from nebula.cluster.config_edits import INHERITED, topic_defaults
 from nebula.cluster.configs import DEFINITIONS, effective
 from nebula.cluster.groups import records as group_records
+from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.shares import records as share_records
 from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL
@@ -300,7 +302,7 @@ class Rescue:
                 )
         else:
             inherited = {key: value for key, value in known.configs.items() if key in INHERITED and not self.everything}
-            own = {key: value for key, value in {**inherited, **known.own}.items() if key != RESTORING}
+            own = {key: value for key, value in {**inherited, **known.own}.items() if key not in (RESTORING, MIRROR)}
         if self._survivor.whole and (absent := sorted(set(range(count)) - here)):
             numbers = ", ".join(map(str, absent))
             self.notes.append(

@@ -14,14 +14,14 @@ from typing import Any, NamedTuple
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import BackupChunk, Gap, batches_between, merged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
-from nebula.backup.making import INHERITED, RESTORING, chunks
+from nebula.backup.making import RESTORING, chunks
 from nebula.backup.places import Place
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.tier_references import TierListing, current_topic
 from nebula.client.core.commits import CommittedOffset
 from nebula.client.core.committed_batches import kept, placed
 from nebula.client.core.positions import whole
-from nebula.cluster.config_edits import topic_defaults
+from nebula.cluster.config_edits import INHERITED, topic_defaults
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.cluster.shares.records import spans_before
 from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
@@ -321,6 +321,11 @@ class Restorer:
     def access(self) -> None:
         """Put back users, ACLs and quotas. What the cluster has beside them stays."""
         self._writer.access(self._catalog)
+
+    def mirrors(self) -> None:
+        """Create the mirrors again. They adopt the restored topics, which must be open."""
+        for mirror in self._catalog.mirrors:
+            self._writer.mirror(mirror)
 
 
 def _records(batch: Buffer) -> list[Record]:

@@ -7,6 +7,7 @@ written. An outage raises.
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -144,6 +145,27 @@ class StateWriter:
             entity = ", ".join(f"{kind} {'*' if name is None else name}" for kind, name in quota["entity"].items())
             with self.unless_refused(f"the quotas of {entity}"):
                 self._client.alter_quota(quota["entity"], quota["values"])
+
+    def mirror(self, options: Mapping[str, Any]) -> None:
+        """Create a mirror. Its source may be gone for good, or unknown to this cluster on purpose, so a refusal is only a note."""
+        node = next(node for node in self._client.nodes() if node.running)
+        refused = _refusal(partial(self._client.order, node.id, "mirror-create", json.dumps(options)))
+        if refused is not None:
+            words = [
+                "nebula",
+                "mirror",
+                "create",
+                options["name"],
+                "--topics",
+                options["topics"],
+                "--groups",
+                options["groups"],
+            ]
+            command = shlex.join([*words, *["--access"] * options["access"]])
+            why = refused.text.rstrip(".")
+            self.notes.append(
+                f"mirror {options['name']} is not restored, and its topics accept records: {why}. To resume it, run: {command}"
+            )
 
     def _acls(self, acls: Sequence[Acl]) -> None:
         refused = _refusal(partial(self._client.add_acls, acls))

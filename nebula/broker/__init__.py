@@ -11,6 +11,7 @@ The layers
 
     node            the composition
     http            the console, the REST API and the schema registry    cluster_secret    joining, and rotating the secret
+    mirrors         topics that follow another cluster
     kafka           Kafka's APIs, authentication and authorization       monitoring        metrics, health checks and events
     coordinators    consumer groups, transactions                        tiers             tiered storage
     control         the cluster's state, followed    network    bytes to and from others    upkeep    logs lose what is old

@@ -43,6 +43,7 @@ from nebula.broker.kafka.auth.passwords import read_password
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.connection_limits import finish
 from nebula.broker.kafka.host import ServiceHost
+from nebula.broker.mirrors.service import MIRROR_ORDERS, Mirrors
 from nebula.broker.monitoring.clocks import ClusterClock
 from nebula.broker.monitoring.health import Health, ends
 from nebula.broker.monitoring.health_checks import HealthChecks
@@ -238,6 +239,7 @@ class NebulaNode(MultiService):
             fast_path=self.peers.fast_path,
         )  # fmt: skip
         self.coordinators, self.server, self.publisher = broker.groups, broker.server, broker.publisher
+        self.mirrors = Mirrors(broker, self.calls, self.clock)
 
     def _thread(self) -> StoppableJobRunner:
         """A thread for jobs, which stops with the node."""
@@ -288,6 +290,7 @@ class NebulaNode(MultiService):
             self.stall_profiler,
             lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
             self.tiers.health,
+            others=[self.mirrors.problems],
         )  # fmt: skip
         self.health = Health(
             self.view, self.replicas, self.peers, self.space, self.clock, self._awaited, health_checks.refusals
@@ -297,7 +300,7 @@ class NebulaNode(MultiService):
             self.gossip.samples, self.coordinators.samples, self.broker.shares.samples, self.lag.samples,
             self.upkeep.samples, health_checks.samples, self.stall_profiler.samples,
             lambda: [("nebula_insecure", (), int(bool(open_to(self.settings, self.identity))))],
-            self.broker.samples, self.drain.samples, self.tiers.samples,
+            self.broker.samples, self.drain.samples, self.tiers.samples, self.mirrors.samples,
         )  # fmt: skip
 
     def _serve_peers(self) -> None:
@@ -360,6 +363,8 @@ class NebulaNode(MultiService):
         if name in ORDERS:
             await self.maintenance.order(name, value)
             return self.broker.audit.changed(caller, ORDERS[name], [value], "")
+        if name in MIRROR_ORDERS:
+            return await self.mirrors.order(name, value, caller)
         if name != "finalize":
             return await self.security.order(name, value, caller)
         await self.broker.level.finalize(int(value) if value.isdecimal() else 0)
@@ -369,6 +374,8 @@ class NebulaNode(MultiService):
         """Build a report for a client on the cluster or this node, such as its readiness or security status."""
         if path == "levels":
             return self.broker.level.report()
+        if path == "mirrors":
+            return await self.mirrors.report(reader)
         if path == "security":
             return self.security.security_report(reader)
         return {"missing": await self.health.ready()} if path == "ready" else await self.console.report(path, reader)
@@ -426,6 +433,7 @@ class NebulaNode(MultiService):
         self.broker.expire()
         self.security.tick()
         self.rest.tick()
+        self.mirrors.tick()
         self.membership.tick()
         for name, node in self.view.state.nodes.items():
             self.peers.introduce(name, *node.raft_address)
@@ -484,6 +492,7 @@ class NebulaNode(MultiService):
     async def _stop(self) -> None:
         self.health.stopping()
         self.console.stop()
+        await self.mirrors.stop()
         self.membership.stop()
         self.observer.events.emit("node", "stopping")
         for each in self.attached:

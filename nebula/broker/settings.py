@@ -236,6 +236,8 @@ class NodeSettings:
     """The issuer that a token must name (`iss`)."""
     oauth_audience: str = ""
     """The audience that a token must name (`aud`)."""
+    sources_file: str = ""
+    """A TOML file with the addresses and credentials of the clusters that `nebula mirror` may follow. Every node needs it."""
     given: frozenset[str] = frozenset()
     """Not a setting: the names of the settings that were given by a flag, a variable or the file, and the deprecated names that were
     used for them."""

@@ -183,6 +183,8 @@ def restore(
                 restoring.groups()
                 restoring.access()
             restoring.open(wishes)
+            if not topics:
+                restoring.mirrors()
     for note in restoring.notes:
         click.echo(note, err=True)
     closed = ", closed to producers until a restore without --keep-closed" if keep_closed else ""

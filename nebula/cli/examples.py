@@ -55,6 +55,11 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "txn": ("nebula txn list", "nebula txn abort billing-1 --yes"),
     "txn list": ("nebula txn list", "nebula txn list -o json"),
     "txn abort": ("nebula txn abort billing-1", "nebula txn abort billing-1 --yes"),
+    "mirror": ("nebula mirror create old", "nebula mirror status old", "nebula mirror promote old"),
+    "mirror create": ("nebula mirror create old", "nebula mirror create old --topics 'orders.*|_schemas' --access"),
+    "mirror status": ("nebula mirror status", "nebula mirror status old --partitions"),
+    "mirror promote": ("nebula mirror promote old", "nebula mirror promote old --now"),
+    "mirror delete": ("nebula mirror delete old --yes",),
     "backup": ("nebula backup create ./kept", "nebula backup restore ./kept"),
     "backup create": (
         "nebula backup create ./kept",

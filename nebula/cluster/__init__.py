@@ -10,6 +10,7 @@ its own memory. Nothing here asks a peer, a clock or a disk: the state and the b
 - `topics`, `placement`, `moves`: topics as applied, where new replicas go, and how a partition's row changes while replicas move.
 - `configs`, `config_edits`: the configs that a topic can have, and changes of them.
 - `admission`: which batches a topic accepts. `json_forms`: commands and snapshots are read by their types.
+- `mirrors`: the mirrors of other clusters.
 - `cleaning`: which parts of a log may be deleted.
 - `producers`: the sequence numbers that each replica remembers, so that a retry is stored once.
 - `groups`: consumer groups.

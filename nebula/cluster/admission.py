@@ -37,6 +37,7 @@ PLAIN = {
     "cleanup.policy": "delete",
     "min.insync.replicas": "1",
     "nebula.restoring": "false",
+    "nebula.mirror": "",
     "confluent.key.schema.validation": "false",
     "confluent.value.schema.validation": "false",
 }
@@ -66,6 +67,8 @@ class Admission(NamedTuple):
     """Whether only batches from a backup are accepted."""
     schema_parts: tuple[str, ...] = ()
     """Which of "key" and "value" must name a registered schema."""
+    mirrored: bool = False
+    """Whether a mirror fills the topic, so that no producer's batch is accepted."""
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> Admission:
@@ -84,6 +87,7 @@ class Admission(NamedTuple):
             tuple(
                 part for part in ("key", "value") if effective(configs, f"confluent.{part}.schema.validation") == "true"
             ),
+            bool(effective(configs, "nebula.mirror")),
         )
 
     def check(self, batch: memoryview) -> Header:

@@ -14,6 +14,7 @@ from typing import get_args
 
 from nebula.cluster.access.register import AccessCommand
 from nebula.cluster.json_forms import from_json
+from nebula.cluster.mirrors import MirrorCommand
 from nebula.levels import NEWEST, Level
 from nebula.model import DecodeError, GroupID, NodeName
 
@@ -164,7 +165,7 @@ class FinishReassign:
 
 Command = (
     CreateTopic | DeleteTopic | RegisterNode | AllocateProducerIds | SetConfigs | EditConfigs | AddPartitions | Reassign
-    | FinishReassign | UnregisterNode | FinalizeLevel | AccessCommand | SetDrained | RecreatePartition | ForgetTier
+    | FinishReassign | UnregisterNode | FinalizeLevel | AccessCommand | SetDrained | RecreatePartition | ForgetTier | MirrorCommand
 )  # fmt: skip
 _KINDS: dict[str, type[Command]] = {kind.__name__: kind for kind in get_args(Command)}
 

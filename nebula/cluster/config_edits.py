@@ -57,6 +57,17 @@ TOPIC_NAMES: dict[str, str] = {
 }
 """Broker config -> the topic config that it gives the default of."""
 BROKER_NAMES: dict[str, str] = {topic: broker for broker, topic in TOPIC_NAMES.items()}
+INHERITED = (
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.message.bytes",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+)
+"""Configs that decide which records a topic keeps and accepts. If a topic has one from a default that is not copied with it, such as
+a line in Kafka's server.properties, the value becomes the topic's own."""
 
 PRODUCER_EXPIRATION = Definition(
     name="producer.id.expiration.ms", type="int", default="86400000", low=1, high=INT32_MAX,

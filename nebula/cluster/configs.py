@@ -192,6 +192,9 @@ remote.log.delete.on.disable boolean default=false since={FOURTH}
 nebula.restoring boolean default=false since={THIRD}
   Set by `nebula backup restore` while it fills the topic: only batches of a backup are taken, each at the offset that it had. Producers
   try again until that is over.
+nebula.mirror string default= since={FIFTH}
+  Set by `nebula mirror create` and removed by `nebula mirror promote`: the mirror that fills the topic, and the id of the source's topic.
+  Producers get a retriable error meanwhile.
 errors.deadletterqueue.group.enable boolean default=false choices=true,false since={THIRD}
   Whether share groups may write their dead letters to the topic.
 confluent.key.schema.validation boolean default=false choices=true,false since={FOURTH}

@@ -23,6 +23,7 @@ from nebula.cluster.commands import (
 )
 from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.group_configs import GROUPS, SHARE_DEFAULTS
+from nebula.cluster.mirrors import MirrorCommand
 from nebula.levels import CONSUMER_PROTOCOL, FIFTH, FIRST, FOURTH, SECOND, THIRD, TIERS, Level
 from nebula.wire.scram import USUAL_SALT
 
@@ -41,7 +42,7 @@ NEWER_CONFIGS: Mapping[str, Mapping[str, Level]] = {
 
 def needed_level(command: Command) -> Level:
     """The lowest level at which all nodes carry out this command in the same way."""
-    if isinstance(command, SetDrained | RecreatePartition | JoinTokenCommand):
+    if isinstance(command, SetDrained | RecreatePartition | JoinTokenCommand | MirrorCommand):
         return FIFTH
     if isinstance(command, ForgetTier) or _enables_tiering(command):
         return TIERS

@@ -34,6 +34,7 @@ from nebula.cluster.config_edits import BROKER, CLUSTER, edited, topic_defaults
 from nebula.cluster.configs import BadConfig, is_tiered, restored, validated
 from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.json_forms import from_json
+from nebula.cluster.mirrors import CopyMirrorAcls, MirrorRegistry, PromoteMirror, ReportMirrorLoss, SetMirror
 from nebula.cluster.results import Result, refused
 from nebula.cluster.topics import (
     BadTopicName,
@@ -127,6 +128,7 @@ class ClusterState:
         """Consumer group -> the configs that were set for it. The group itself need not exist."""
         self.access = Access()
         """Users, ACLs, quotas and tokens."""
+        self.mirrors = MirrorRegistry()
         self.level: Level = FIRST
         """The finalized level: what every node knows, and may use."""
         self.next_group: GroupID = 1
@@ -196,6 +198,8 @@ class ClusterState:
                 return self._reassign(wanted)
             case FinishReassign(group, goal):
                 return self._finish(group, goal)
+            case SetMirror() | PromoteMirror() | CopyMirrorAcls() | ReportMirrorLoss():
+                return self.mirrors.apply(command, self.topics, self.access)
             case access:
                 self.level = max(self.level, SECOND)  # the first release cannot read the log any more
                 return self.access.apply(access)
@@ -242,7 +246,7 @@ class ClusterState:
             return refused("TopicExists", f"Topic id {command.topic_id} is taken.")
         if not command.partitions:
             return refused("InvalidPlacement", "a topic has at least one partition")
-        return self._refuse_placement(command.partitions)
+        return self.mirrors.refusal(command.configs) or self._refuse_placement(command.partitions)
 
     def departed(self, name: NodeName, groups: list[GroupID]) -> list[GroupID]:
         """Those of `groups` that `name` need not hold any more. A group that is yet to be numbered is none of them."""
@@ -356,7 +360,10 @@ class ClusterState:
         try:
             if command.scope == "topic" and topic is not None:
                 base = {} if command.replace else topic.own
-                self.topics.set_configs(command.name, edited(base, command.edits))
+                after = edited(base, command.edits)
+                if refusal := self.mirrors.refusal(after):
+                    return refusal
+                self.topics.set_configs(command.name, after)
                 self._note_tier(command.name)
             elif command.scope == "cluster":
                 base = {} if command.replace else self.cluster_configs
@@ -455,6 +462,8 @@ class ClusterState:
             state["tiered"] = sorted(self.tiered)
         if self.drained:
             state["drained"] = sorted(self.drained)
+        if self.mirrors.definitions:
+            state["mirrors"] = self.mirrors.to_json()
         if self.level == FIRST:
             state = in_first_form(state)
         if not many:
@@ -498,6 +507,7 @@ class ClusterState:
             }
             state.topics.set_defaults(topic_defaults(state.cluster_configs))
             state.access = Access.from_json(fields.get("access", {}))
+            state.mirrors = MirrorRegistry.from_json(fields.get("mirrors", {}))
             state.next_group = int(fields["next_group"])
             state.next_producer_id = int(fields["next_producer_id"])
             state.former_term = int(fields.get("former_term", 0))

@@ -99,7 +99,7 @@ class Topic:
     @property
     def copies_offsets(self) -> bool:
         """Whether its records keep the offsets that they have elsewhere, so that nothing else may take an offset."""
-        return self.own.get("nebula.restoring") == "true"
+        return self.own.get("nebula.restoring") == "true" or "nebula.mirror" in self.own
 
 
 _VERSIONS = count(1)

@@ -78,6 +78,9 @@ NEB-1110 LeaderNotMoved kafka 80 83 84 again
 NEB-1111 OlderNodes
   what: The change requires a newer release of Nebula on all nodes, and the cluster's upgrade is not finalized.
   do: Upgrade all nodes, then run `nebula upgrade`. `nebula doctor` lists the nodes that still run an older release.
+NEB-1120 MirrorRefused
+  what: A mirror cannot be created, promoted or kept up to date.
+  do: Read the reason in the message. `nebula mirror status NAME` shows the state of each topic.
 NEB-1200 StartRefused
   what: The node cannot start with these settings. Nothing was changed.
   do: Read the message, which names the cause and how to fix it.

@@ -132,6 +132,10 @@ KINDS: dict[str, Callable[[NebulaClient], Any]] = {
     },
     "users": lambda client: (client.users(), [row for row in client.report("credentials") if row[0] != "admin"]),
     "ACLs": lambda client: client.acls(),
+    "mirrors": lambda client: [
+        [each[key] for key in ("name", "state", "topics", "groups", "access")]
+        for each in client.report("mirrors")["mirrors"]
+    ],
     "quotas": lambda client: sorted(client.quotas(), key=str),
 }
 """What the cluster reports of each kind of state that is restored."""
@@ -156,6 +160,7 @@ HOLDERS = {
         StoredSpan.first StoredSpan.end StoredSpan.state StoredSpan.deliveries StoredSpan.due_ms""",
     "users": "ClusterState.access Access.users DescribeUserScramCredentials",
     "ACLs": "Access.acls DescribeAcls",
+    "mirrors": "ClusterState.mirrors",
     "quotas": "Access.quotas DescribeClientQuotas",
     "nodes": """ClusterState.nodes ClusterState.former ClusterState.level DescribeCluster DescribeQuorum DescribeLogDirs
         ListPartitionReassignments ClusterState.drained""",
@@ -190,7 +195,9 @@ class StateTests(SynchronousTestCase):
 
     def cluster(self, stack: ExitStack, name: str) -> tuple[Broker, NebulaClient]:
         directory = os.path.join(self.directory, name)
-        broker = stack.enter_context(Broker(directory=directory, login="on", admin_password_file=self.password))
+        broker = stack.enter_context(
+            Broker(directory=directory, login="on", admin_password_file=self.password, sources_file=self.sources)
+        )
         return broker, broker.client(user="admin", password=PASSWORD)
 
     def command(self, broker: Broker, *words: str) -> None:
@@ -206,6 +213,9 @@ class StateTests(SynchronousTestCase):
         with open(self.password, "w", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             file.write(PASSWORD)
         place = os.path.join(self.directory, "kept")
+        self.sources = os.path.join(self.directory, "sources.toml")
+        with open(self.sources, "w") as file:
+            file.write(f'[other]\nbrokers = "{self.enterContext(Broker()).bootstrap}"\n')
         with ExitStack() as stack:
             old, client = self.cluster(stack, "old")
             empty = {kind: describe(client) for kind, describe in KINDS.items()}
@@ -214,13 +224,17 @@ class StateTests(SynchronousTestCase):
                 "the transaction is complete",
                 lambda: not client.open_transactions() and len(records(client, False)["orders"]) == 32,
             )
+            self.command(old, "mirror", "create", "other", "--topics", "copied.*", "--groups", "")
             registry(old, SUBJECT, {"schema": '"string"'})
             schema = registry(old, f"{SUBJECT}/latest")
             before = {kind: describe(client) for kind, describe in KINDS.items()}
             self.assertEqual([kind for kind in KINDS if before[kind] == empty[kind]], [], "`fill` leaves these out")
             self.command(old, "backup", "create", place)
         data = os.path.join(self.directory, "old", "data_n1")
-        for words, other in ((("backup", "restore", place), ()), (("log", "rescue", data, "--yes"), ("offsets",))):
+        for words, other in (
+            (("backup", "restore", place), ()),
+            (("log", "rescue", data, "--yes"), ("offsets", "mirrors")),
+        ):
             with ExitStack() as stack:
                 new, client = self.cluster(stack, words[1])
                 self.command(new, *words)

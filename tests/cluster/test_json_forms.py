@@ -11,6 +11,7 @@ from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, Rem
 from nebula.cluster.access.quotas import AlterQuotas
 from nebula.cluster.access.tokens import AddJoinToken, DelegationToken, EndToken, MakeToken, RevokeJoinToken
 from nebula.cluster.access.users import DropCredential, SetCredential
+from nebula.cluster.mirrors import CopyMirrorAcls, PromoteMirror, ReportMirrorLoss, SetMirror
 from nebula.model import DecodeError
 
 RULE = Rule("User:a", "*", Operation.READ, Resource.TOPIC, Pattern.LITERAL, "t", True)
@@ -43,6 +44,11 @@ WRITTEN = {
     '"SetDrained","drained":true,"name":"n"': c.SetDrained("n", True),
     '"RecreatePartition","group":1,"hosts":["n1"],"term":7': c.RecreatePartition(1, ("n1",), 7),
     '"ForgetTier","topic_id":"ab"': c.ForgetTier("ab"),
+    '"SetMirror","access":true,"cluster_id":"c","created_ms":1,"groups":"g","name":"m","topics":"t"':
+        SetMirror("m", "c", "t", "g", True, 1),
+    '"PromoteMirror","delete":true,"name":"m"': PromoteMirror("m", True),
+    '"CopyMirrorAcls","added":[["User:a","*",3,2,3,"t",true]],"name":"m","removed":[]': CopyMirrorAcls("m", (RULE,), ()),
+    '"ReportMirrorLoss","diverged":"d","expired":[2,3],"group":1,"time_ms":4,"tombstones":true': ReportMirrorLoss(1, 4, "d", (2, 3), True),
 }  # fmt: skip
 
 

@@ -29,6 +29,7 @@ from nebula.cluster.commands import (
     UnregisterNode,
 )
 from nebula.cluster.configs import effective, is_tiered
+from nebula.cluster.mirrors import PromoteMirror
 from nebula.cluster.placement import controller_voters
 from nebula.cluster.results import Result
 from nebula.cluster.state import ClusterState
@@ -99,6 +100,8 @@ class AssignedReplicas:
             self._configure(state.topics.topics[command.name])
         elif isinstance(command, EditConfigs) and command.scope == "cluster":
             self._configure_all(iter(list(state.topics.topics)))
+        elif isinstance(command, PromoteMirror):
+            self._configure_all(iter(outcome["topics"]))
 
     def restored(self, state: ClusterState) -> None:
         """Handle a state from a snapshot: open its replicas, and delete those of groups that it no longer has.

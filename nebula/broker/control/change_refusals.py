@@ -102,6 +102,7 @@ KINDS: dict[str, type[NebulaError]] = {
     "TooManyTokens": TooManyTokens,
     "TopicExists": TopicNameTaken,
     "UnknownBroker": ConfigRefused,
+    "UnknownMirror": ClusterChangeRefused,
     "UnknownNode": UnknownNode,
     "UnknownToken": UnknownToken,
     "UnknownTopic": UnknownTopic,

@@ -25,6 +25,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.cluster import commands
 from nebula.cluster.access.register import AccessCommand
 from nebula.cluster.commands import Command, EditConfigs, SetConfigs, SetDrained
+from nebula.cluster.mirrors import PromoteMirror, SetMirror
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.results import Result, refused
 from nebula.cluster.state import ClusterState
@@ -324,7 +325,7 @@ class Controller:
             waiting.callback(outcome)
 
 
-ENFORCED_BY_EVERY_NODE = EditConfigs | SetConfigs | AccessCommand | SetDrained
+ENFORCED_BY_EVERY_NODE = EditConfigs | SetConfigs | AccessCommand | SetDrained | SetMirror | PromoteMirror
 PROPAGATION_TIMEOUT_S = 0.25
 """How long the result of such a command waits for the slowest node. A healthy one needs an fsync and two round trips."""
 

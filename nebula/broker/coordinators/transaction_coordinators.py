@@ -21,6 +21,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.commands import AllocateProducerIds
 from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch
+from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import (
     ProducerEpoch,
     Transaction,
@@ -211,7 +212,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
     def __init__(
         self, cluster: ClusterView, replicas: Replicas, links: Links, clock: DatedClock, offsets: TransactionalOffsets
     ) -> None:
-        self.markers = MarkerWriter(replicas, offsets, clock, clock.wall_ms)
+        self.markers = MarkerWriter(replicas, offsets, clock, clock.wall_ms, cluster.topic)
         """Ends transactions in this node's partitions."""
         self._sender = MarkerSender(cluster, links, clock, self.markers.write)
         super().__init__(TOPIC, TransactionRefused, TransactionShards(clock, self._sender), cluster, replicas)
@@ -618,8 +619,14 @@ class MarkerWriter:
     """
 
     def __init__(
-        self, replicas: Replicas, offsets: TransactionalOffsets, clock: Clock, wall_ms: Callable[[], int]
+        self,
+        replicas: Replicas,
+        offsets: TransactionalOffsets,
+        clock: Clock,
+        wall_ms: Callable[[], int],
+        topic: Callable[[str], Topic | None],
     ) -> None:
+        self._topic = topic
         self._replicas = replicas
         self._offsets = offsets
         self._clock = clock
@@ -647,6 +654,11 @@ class MarkerWriter:
             return self._settle(row, errors.NOT_LEADER_OR_FOLLOWER)
         if not self._offsets.takes_markers(place):
             return self._settle(row, errors.COORDINATOR_LOAD_IN_PROGRESS)
+        known = self._topic(topic)
+        if known is not None and known.copies_offsets and producer_id not in replica.producers.state.transactions.open:
+            return self._settle(
+                row, 0
+            )  # its batches were refused, and a marker would take the offset of a copied record
         batch = end_batch(producer_id, epoch, TransactionEnd(committed, coordinator_epoch), self._wall_ms())
         try:
             replica.appends.end_transaction(batch, partial(self._done, row))

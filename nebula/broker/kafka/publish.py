@@ -133,6 +133,8 @@ class InProcessPublisher:
         if known is None or replica is None:
             raise NotLeading(f"{topic}-{index} is not here")
         admission = replica.admit(known.configs)
+        if admission.mirrored:
+            raise NotLeading(f"{replica.name} is a mirror of another cluster")
         if admission.restoring:
             raise NotLeading(f"{replica.name} is being restored from a backup")
         records, header = self._admitted(admission, TopicPartition(topic, index), batch)

@@ -98,8 +98,10 @@ class HealthChecks:
         certificates: Callable[[], Iterable[OwnCertificates]],
         room: Callable[[], tuple[int, int]],
         tiers: TierHealth,
+        others: Sequence[Callable[[], Iterable[HealthProblem]]] = (),
     ) -> None:
-        """`room` returns the disk's free and total bytes."""
+        """`room` returns the disk's free and total bytes. `others` are the checks of higher layers, one for each kind."""
+        self._others = others
         self._clock = clock
         self._cluster = cluster
         self._replicas = replicas
@@ -158,6 +160,7 @@ class HealthChecks:
             self._tier,
             self._unread,
             self._standing,
+            *self._others,
         )
         return [problem for kind in kinds for problem in islice(kind(), MAX_PROBLEMS_PER_KIND)]
 

@@ -150,11 +150,24 @@ METRICS: dict[str, MetricInfo] = {
         (),
         "How often the node computed for more than 50 ms without a look at its sockets. Its log says on what.",
     ),
+    "nebula_mirror_lag_records": MetricInfo(
+        "gauge",
+        ("mirror", "topic"),
+        "Offsets by which the mirrored partitions led by this node are behind their source.",
+    ),
+    "nebula_mirror_lag_seconds": MetricInfo(
+        "gauge",
+        ("mirror", "topic"),
+        "Longest time since one of the mirrored partitions led by this node was caught up.",
+    ),
+    "nebula_mirror_skipped_records": MetricInfo(
+        "counter", ("mirror", "topic"), "Offsets that expired at the source before this node copied them."
+    ),
     "nebula_trouble": MetricInfo(
         "gauge",
         ("kind", "about"),
         "1 for each thing that `nebula doctor` wants somebody to see to: a clock, certificate, disk, "
-        "restore, group, transaction, dead_letter or turn.",
+        "restore, group, transaction, dead_letter, mirror or turn.",
     ),
     "nebula_clock_ahead_seconds": MetricInfo(
         "gauge", (), "By how much the node's clock is ahead of those of a majority; 0 while they agree within 5 s."

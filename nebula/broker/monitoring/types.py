@@ -27,7 +27,7 @@ Event = TypedDict(
 Event.__doc__ = "Something that happened. Fields that do not apply are null."
 VerdictStatus = Literal["ok", "warn", "bad"]
 ProblemKind = Literal[
-    "clock", "certificate", "disk", "restore", "group", "transaction", "dead_letter", "turn", "store", "tier"
+    "clock", "certificate", "disk", "restore", "group", "transaction", "dead_letter", "turn", "store", "tier", "mirror"
 ]
 
 

@@ -111,7 +111,17 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
           "The ten replicas that are furthest behind their leaders, in records."),
     Panel("Nodes by gossip state", "short", (("max by (state) (nebula_gossip_members)", "{{state}}"),),
           "The state of the nodes according to the gossip protocol."),
-)), PanelRow("Nodes", (
+)), PanelRow("Mirrors", (
+    Panel("Mirror lag (records)", "short", (
+        (f"sum by (mirror, topic) (nebula_mirror_lag_records{{{TOPIC}}}) or on () vector(0)", "{{mirror}} {{topic}}"),
+    ), "Offsets by which each mirrored topic is behind its source."),
+    Panel("Mirror lag (time)", "s", (
+        (f"max by (mirror, topic) (nebula_mirror_lag_seconds{{{TOPIC}}}) or on () vector(0)", "{{mirror}} {{topic}}"),
+    ), "Time since each mirrored topic was caught up. `nebula mirror status` says why it grows."),
+    Panel("Records that mirrors have missed", "short", (
+        (f"sum(increase(nebula_mirror_skipped_records_total{{{TOPIC}}}[$__rate_interval])) or vector(0)", "expired"),
+    ), "Offsets that expired at the source before they were copied."),
+), open=False), PanelRow("Nodes", (
     Panel("CPU", "percentunit", ((f'rate(process_cpu_seconds_total{{job="nebula",{NODE}}}[$__rate_interval])', "{{instance}}"),),
           "A node uses at most one core, plus a little for background threads."),
     Panel("Memory", "bytes", ((f'process_resident_memory_bytes{{job="nebula",{NODE}}}', "{{instance}}"),), "Resident."),

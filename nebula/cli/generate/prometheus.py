@@ -44,6 +44,8 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
      "A certificate has expired, so clients reject this node. Replace the certificate file; no restart is needed."),
     ("NebulaTopicWaitsForRestore", 'max by (about) (nebula_trouble{kind="restore"})', "30m",
      "The topic {{ $labels.about }} accepts no records until its restore is finished. If `nebula backup restore` has exited, rerun it."),
+    ("NebulaMirrorProblem", 'max by (about) (nebula_trouble{kind="mirror"})', "1m",
+     "The mirror of {{ $labels.about }} is stopped, is far behind, or has missed records. Run `nebula mirror status`."),
     ("NebulaGroupUnread", 'max by (about) (nebula_trouble{kind="group"})', "10m",
      "The group {{ $labels.about }} has lag but no active consumers. Start its consumers, or delete the group."),
     ("NebulaTransactionHangs", 'max by (about) (nebula_trouble{kind="transaction"})', "1m",

@@ -85,14 +85,7 @@ class AclCalls:
 
     async def add(self, acls: Iterable[Acl], deadline: float) -> None:
         """Add rules. One that is there already is no error."""
-        creations = [
-            {
-                "principal": acl.principal, "host": acl.host, "operation": OPERATIONS[acl.operation],
-                "permission_type": PERMISSIONS[acl.allow], "resource_type": KINDS[acl.kind], "resource_name": acl.name,
-                "resource_pattern_type": PATTERNS["prefix" if acl.prefix else "literal"],
-            }
-            for acl in acls
-        ]  # fmt: skip
+        creations = [acl_fields(acl) for acl in acls]
         errors: list[ClientError] = []
         for first in range(0, len(creations), AT_ONCE):
             try:
@@ -120,6 +113,19 @@ class AclCalls:
             return response
 
         return await self._cluster.retried(what, ask, deadline)
+
+
+def acl_fields(acl: Acl) -> dict[str, Any]:
+    """An ACL as a row of CreateAcls."""
+    return {
+        "principal": acl.principal,
+        "host": acl.host,
+        "operation": OPERATIONS[acl.operation],
+        "permission_type": PERMISSIONS[acl.allow],
+        "resource_type": KINDS[acl.kind],
+        "resource_name": acl.name,
+        "resource_pattern_type": PATTERNS["prefix" if acl.prefix else "literal"],
+    }
 
 
 def _filter(wanted: AclFilter) -> dict[str, Any]:

@@ -39,7 +39,7 @@ def kept(
             return
         if hidden.covers(data, at, header) or header.is_control or not header.count or header.end_offset <= first:
             continue
-        yield header, _without_producer(data[at : at + header.size], header)
+        yield header, without_producer(data[at : at + header.size], header)
 
 
 def epoch_at(data: memoryview, offset: Offset) -> int | None:
@@ -47,7 +47,8 @@ def epoch_at(data: memoryview, offset: Offset) -> int | None:
     return next((each.leader_epoch for _at, each in walk(data) if each.base_offset <= offset < each.end_offset), None)
 
 
-def _without_producer(batch: Buffer, header: Header) -> bytearray:
+def without_producer(batch: Buffer, header: Header) -> bytearray:
+    """A copy of a batch that belongs to no producer and no transaction."""
     changed = bytearray(batch)
     if header.producer_id >= 0 or header.is_transactional:
         _PRODUCER.pack_into(changed, _PRODUCER_AT, *NOBODY)

@@ -22,6 +22,7 @@ from nebula.errors.client import (
     InvalidArgument,
     InvalidGroup,
     NoSuchTopic,
+    NotLeader,
     UnsupportedByBroker,
     from_kafka,
 )
@@ -31,6 +32,8 @@ DEAD = "Dead"
 """The state that brokers report for a group that does not exist."""
 GROUP = 32
 """Kafka's number for groups among the resources that can have configs."""
+GROUP_TOPICS = ("__consumer_offsets", "__share_group_state")
+"""The internal topics that hold the positions of groups."""
 PORTRAIT = "nebula.portrait"
 
 
@@ -107,24 +110,48 @@ class GroupCalls:
         failures: dict[Any, ClientError] = {}
         for node, address in cluster.metadata.nodes.items():
             try:
-                body: dict[str, list[str]] = {"states_filter": [], "types_filter": []}
-                response = (await cluster.node(node).call(apis.LIST_GROUPS, body, cluster.timeout(deadline))).body
-                if response["error_code"]:
-                    raise from_kafka(response["error_code"], f"listing groups of node {node}")
-                rows |= {
-                    GroupRow(
-                        row["group_id"],
-                        row.get("group_state", ""),
-                        row["protocol_type"],
-                        row.get("group_type", "").lower(),
-                    )
-                    for row in response["groups"]
-                }
+                rows |= await self._of_node(node, deadline)
             except ClientError as failed:
                 failures[address] = failed
         if failures and len(failures) == len(cluster.metadata.nodes):
             raise cluster.unreachable_error(failures)
         return sorted(rows)
+
+    async def of_all_coordinators(self, deadline: float) -> list[GroupRow]:
+        """The groups of every coordinator. `all` lacks those of a node that is down, is loading, or was just elected.
+
+        :raises ClientError: some partition of the groups' internal topics has no leader that responds before the deadline.
+        """
+        cluster = self._cluster
+
+        async def ask() -> list[GroupRow]:
+            await cluster.refresh(GROUP_TOPICS)
+            leaders = {name: known.leaders for name in GROUP_TOPICS if (known := cluster.metadata.topics.get(name))}
+            if dead := [
+                f"{name}-{number}" for name, row in leaders.items() for number, node in enumerate(row) if node < 0
+            ]:
+                raise NotLeader(f"{', '.join(dead)}: no leader")
+            found: dict[str, GroupRow] = {}
+            for node in set(
+                leaders.get(GROUP_TOPICS[0]) or cluster.metadata.nodes
+            ):  # the topic may be hidden from this user
+                found |= {row.name: row for row in await self._of_node(node, deadline)}
+            return sorted(found.values())
+
+        return await cluster.retried("listing groups", ask, deadline)
+
+    async def _of_node(self, node: int, deadline: float) -> set[GroupRow]:
+        cluster = self._cluster
+        body: dict[str, list[str]] = {"states_filter": [], "types_filter": []}
+        response = (await cluster.node(node).call(apis.LIST_GROUPS, body, cluster.timeout(deadline))).body
+        if response["error_code"]:
+            raise from_kafka(response["error_code"], f"listing groups of node {node}")
+        return {
+            GroupRow(
+                row["group_id"], row.get("group_state", ""), row["protocol_type"], row.get("group_type", "").lower()
+            )
+            for row in response["groups"]
+        }
 
     async def describe(self, name: str, deadline: float) -> GroupInfo:
         """A group's state and members. :raises InvalidGroup: there is no such group."""

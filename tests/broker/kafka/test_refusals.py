@@ -25,6 +25,8 @@ NEVER_ANSWERED = {
     "InvariantBroken", "StartRefused", "UnsafePath",
     # Between nodes: a peer hears the text, and what asked it gets a PeerGone.
     "ChangeRefused", "UnknownPeerCall",
+    # A mirror's: they appear in its status, or as the text of a refused order.
+    "MirrorRefused", "Diverged",
     # The console's: answered over HTTP.
     "BadRequest", "LeaderMoving", "CredentialsRequired", "NotHere", "RecordRequestRefused", "ForeignRequest", "IncompleteDownload",
     "TopicRecreated",

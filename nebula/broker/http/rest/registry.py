@@ -319,6 +319,10 @@ class SchemaRegistry:
     def _configs(self) -> Any:
         """The topic's. :raises RegistryRefusal: nothing may be written to it."""
         configs = self._schemas.topic.configs if self._schemas.topic is not None else {}
+        if effective(configs, "nebula.mirror"):
+            raise RegistryRefusal(
+                42205, f"The registry is read-only until the mirror that fills {SCHEMAS_TOPIC} is promoted"
+            )
         if effective(configs, "nebula.restoring") == "true":
             raise RegistryRefusal(50301, f"The topic {SCHEMAS_TOPIC} is being restored from a backup")
         if effective(configs, "cleanup.policy") != "compact":

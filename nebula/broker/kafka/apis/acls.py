@@ -89,7 +89,7 @@ class AclApi:
                 raise CallRefused(
                     errors.POLICY_VIOLATION, f"At most {MAX_ACLS_PER_REQUEST} ACLs are created by one request."
                 )
-            rules.append(_rule(asked))
+            rules.append(parse_rule(asked))
 
         response = await self.CREATED.each(body, take)
         try:
@@ -155,7 +155,7 @@ def _filter(row: Any) -> Filter:
     )  # fmt: skip
 
 
-def _rule(row: Any) -> Rule:
+def parse_rule(row: Any) -> Rule:
     """Parse an ACL. As in Kafka, any principal type is accepted, because tools store ACLs such as Group:ops. Clients
     are always users.
 

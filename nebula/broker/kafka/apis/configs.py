@@ -34,6 +34,7 @@ from nebula.cluster.config_edits import BROKER, BROKER_NAMES, CLUSTER, OPERATION
 from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
 from nebula.cluster.group_configs import GROUPS, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
+from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import validate_name
 from nebula.model import NebulaError
@@ -346,6 +347,7 @@ class ConfigApi:
         edit = plan(resource["configs"], kind, resource["resource_name"])
         after = edited({} if edit.replace else current, edit.edits, known)
         if kind == "topic":
+            check_mirror_unchanged(current, after)
             validate_topic(after, state.cluster_configs, state.level)
             in_force = {**state.topics.defaults, **after}
             validate_tiering(edit.name, current, in_force, state.level, bool(self.settings.tier))
@@ -438,6 +440,12 @@ class ConfigApi:
         return {"error_code": 0, "config_resources": rows}
 
 
+def check_mirror_unchanged(before: Mapping[str, str], after: Mapping[str, str]) -> None:
+    """:raises BadConfig: a client sets or removes the config that belongs to `nebula mirror`."""
+    if before.get(MIRROR) != after.get(MIRROR):
+        raise BadConfig(f"{MIRROR} is read-only. Use `nebula mirror create` and `nebula mirror promote`.")
+
+
 def _unsupported(kind: int) -> ConfigRefused:
     return ConfigRefused(f"Unsupported resource type: {kind}. {NOT_BUILT.get(kind, '')}".strip())
 
@@ -467,7 +475,7 @@ def topic_configs(
         if broker_name in cluster:
             chain.append(_link(broker_name, cluster[broker_name], SOURCE_CLUSTER))
         chain.append(_link(broker_name, definition.default, SOURCE_DEFAULT))
-        yield _row(definition, chain)
+        yield _row(definition, chain, read_only=name == MIRROR)
 
 
 def _static_row(static: StaticConfig) -> bodies.DescribeConfigsResponseConfigs:

@@ -224,6 +224,11 @@ class ProduceApi:
             records = part["records"]
             if records is None:
                 raise InvalidBatch("a produce request without records")
+            if admission.mirrored:
+                text = (
+                    f"{replica.name} is a mirror of another cluster. It accepts records after `nebula mirror promote`"
+                )
+                raise CallRefused(errors.NOT_ENOUGH_REPLICAS, text)
             if admission.restoring:
                 restore(replica, records, lambda header: call.waiter(replica, row, header))
                 return

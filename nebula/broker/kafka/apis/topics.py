@@ -19,7 +19,7 @@ from nebula.broker.control.change_refusals import (
 from nebula.broker.control.creation import MAX_PARTITIONS, TopicCreation, assigned, leaders, spread
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.apis.configs import topic_configs
+from nebula.broker.kafka.apis.configs import check_mirror_unchanged, topic_configs
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID
@@ -31,6 +31,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.cluster import moves
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.commands import AddPartitions, DeleteTopic, Reassign
+from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.topics import COORDINATED, PartitionPlacement, Topic
 from nebula.model import GroupID, NebulaError, NodeName
 from nebula.wire import bodies, errors
@@ -87,6 +88,7 @@ class TopicApi:
                 [(each["partition_index"], each["broker_ids"]) for each in wanted["assignments"]],
                 {config["name"]: config["value"] for config in wanted["configs"]}, load,
             )  # fmt: skip
+            check_mirror_unchanged({}, command.configs)
             if not body["validate_only"]:
                 self.quotas.change(caller, "CreateTopics", version, len(command.partitions))
                 await self.topics.create(command)
@@ -193,6 +195,8 @@ class TopicApi:
                 f"{name} keeps its partitions: where a group or a transactional id belongs follows from their number."
             )
             raise CallRefused(errors.INVALID_REQUEST, text)
+        if MIRROR in topic.own:
+            raise PartitionCountRefused(f"{name} is a mirror. Add the partitions at its source.")
         have = len(topic.partitions)
         if count == have:
             raise PartitionCountRefused(f"Topic already has {have} partition(s).")

@@ -1,0 +1,240 @@
+"""The sources file, which names the clusters that mirrors may contact, and the client of one source.
+
+Error messages name files and keys, never a password or a token.
+"""
+
+from __future__ import annotations
+
+import os
+import tomllib
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from shlex import quote
+from typing import Any, TypeVar
+
+from OpenSSL import crypto
+from twisted.internet.defer import Deferred
+from twisted.internet.ssl import (
+    Certificate,
+    KeyPair,
+    PrivateCertificate,
+    optionsForClientTLS,
+    trustRootFromCertificates,
+)
+from twisted.logger import Logger
+
+from nebula.broker.process.clock import pause
+from nebula.broker.settings import NAME
+from nebula.broker.trust.certificate_files import read_file
+from nebula.broker.trust.watched_files import WatchedFiles
+from nebula.client.core.cluster import brief
+from nebula.client.core.connection import OPEN
+from nebula.client.core.network import Address, parse_brokers
+from nebula.client.core.settings import Settings
+from nebula.client.deferred import ReactorHost, TLSCreator
+from nebula.client.host import CoreCall
+from nebula.errors.client import ClientError
+from nebula.model import StartRefused
+from nebula.text_files import UnclearText, decoded, first_line, is_public
+
+T = TypeVar("T")
+KEYS = ("brokers", "user", "password", "password_file", "mechanism", "token_file", "ca", "certificate", "key")
+FILE_KEYS = ("password_file", "token_file", "ca", "certificate", "key")
+MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN")
+SYSTEM = "system"
+"""The value of `ca` that stands for the machine's trusted certificates."""
+TIMEOUT_S = 10.0
+"""The timeout of a call to a source, with its retries."""
+AFTER_BUG_S = 5.0
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class MirrorSource:
+    """One table of the sources file."""
+
+    addresses: list[Address]
+    settings: Settings
+    tls: TLSCreator | None = field(repr=False)
+
+
+class SourcesFile:
+    """The sources by name. The file, and those that it names, are read again when they change."""
+
+    log = Logger()
+
+    def __init__(self, path: str) -> None:
+        """:raises StartRefused: the file cannot be used."""
+        self._path = path
+        self._named: list[str] = []
+        self.sources: dict[str, MirrorSource] = {}
+        self._watched = WatchedFiles(path, lambda: [path, *self._named], self._read)
+        self.tick = self._watched.tick
+
+    def _read(self) -> None:
+        try:
+            with open(self._path, "rb") as file:
+                tables = tomllib.loads(decoded(file.read()))
+        except (OSError, UnclearText, tomllib.TOMLDecodeError) as error:
+            raise StartRefused(f"NEB-1206 sources_file: cannot read {self._path}: {error}") from None
+        self._named = []
+        sources = {}
+        for name, table in tables.items():
+            try:
+                sources[name] = _source(self._checked(name, table))
+            except (OSError, ValueError, UnclearText, ClientError) as error:
+                text = error.text if isinstance(error, ClientError) else error
+                raise StartRefused(f"NEB-1206 sources_file: [{name}] in {self._path}: {text}") from None
+        self.sources = sources
+
+    def _checked(self, name: str, table: Any) -> dict[str, str]:
+        """A source's keys, with its files found relative to the sources file. :raises ValueError: the table is malformed."""
+        if not isinstance(table, dict) or not NAME.fullmatch(name):
+            raise ValueError(
+                "a source is a table whose name has up to 64 letters, digits, '-', '_' or '.', as in [old]"
+            )
+        given = dict(table)
+        if isinstance(given.get("brokers"), list):
+            given["brokers"] = ",".join(map(str, given["brokers"]))
+        for key, value in given.items():
+            if key not in KEYS:
+                raise ValueError(f"unknown key {key!r}. The keys are {', '.join(KEYS)}")
+            if not isinstance(value, str) or not value:
+                raise ValueError(f"{key} must be text in quotes, and not empty")
+            if key in FILE_KEYS and (key, value) != ("ca", SYSTEM):
+                given[key] = os.path.join(os.path.dirname(self._path), value)
+                self._named.append(given[key])
+        secrets = [given.get(key) for key in ("password_file", "token_file", "key")]
+        for path in filter(None, [*secrets, "password" in given and self._path]):
+            if is_public(path):
+                self.log.warn(
+                    "every user of this machine can read the credentials in {path}: chmod 600 {path}", path=quote(path)
+                )
+        return given
+
+
+def _source(given: Mapping[str, str]) -> MirrorSource:
+    """:raises ValueError, OSError, ClientError: the keys contradict each other, or a value or file cannot be used."""
+    mechanism = "OAUTHBEARER" if "token_file" in given else given.get("mechanism", MECHANISMS[0]).upper()
+    passwords = given.keys() & {"password", "password_file"}
+    if "brokers" not in given:
+        raise ValueError('brokers is missing. Add the addresses, as in brokers = "kafka1:9092,kafka2:9092"')
+    if len(passwords) != ("user" in given) or ("mechanism" in given and not passwords):
+        raise ValueError("SASL with a password needs user, and either password or password_file")
+    if passwords and mechanism not in MECHANISMS:
+        raise ValueError(
+            f"the mechanism of a password is one of {', '.join(MECHANISMS)}. For OAUTHBEARER, set only token_file"
+        )
+    if "ca" not in given and (mechanism in OPEN or "certificate" in given):
+        raise ValueError(
+            f'{"a certificate" if "certificate" in given else mechanism} needs TLS. Set ca to a file, or to "{SYSTEM}"'
+        )
+    if "key" in given and "certificate" not in given:
+        raise ValueError("key needs certificate")
+    settings = Settings(
+        client_id="nebula-mirror",
+        user=given.get("user", ""),
+        password=given.get("password") or _secret(given.get("password_file")),
+        token=_secret(given.get("token_file")),
+        mechanism=mechanism,
+        stall_timeout=5.0,  # a long poll is silent for half a second, and sources may be far away
+        request_timeout=30.0,
+    )
+    return MirrorSource(parse_brokers(given["brokers"]), settings, _tls(given) if "ca" in given else None)
+
+
+def _secret(path: str | None) -> str:
+    if path is None:
+        return ""
+    with open(path, "rb") as file:
+        secret = first_line(file)
+    if not secret:
+        raise ValueError(f"the first line of {path} is empty")
+    return secret
+
+
+def _tls(given: Mapping[str, str]) -> TLSCreator:
+    """The TLS options for each of a source's hosts. Their names are verified."""
+
+    def contents(path: str, part: str) -> list[Any]:
+        try:
+            found: list[Any] = getattr(read_file(path), part)
+        except ValueError as error:
+            raise ValueError(f"{path}: {error}") from None
+        if not found:
+            raise ValueError(f"{path} has no {part}")
+        return found
+
+    options: dict[str, Any] = {}
+    if given["ca"] != SYSTEM:
+        trusted = map(crypto.X509.from_cryptography, contents(given["ca"], "certificates"))
+        options["trustRoot"] = trustRootFromCertificates(map(Certificate, trusted))
+    if "certificate" in given:
+        own, *chain = contents(given["certificate"], "certificates")
+        key = contents(given.get("key", given["certificate"]), "keys")[0]
+        if key.public_key() != own.public_key():
+            raise ValueError(f"the private key does not belong to the first certificate in {given['certificate']}")
+        pair = KeyPair(crypto.PKey.from_cryptography_key(key))
+        options["clientCertificate"] = PrivateCertificate.fromCertificateAndKeyPair(
+            Certificate(crypto.X509.from_cryptography(own)), pair
+        )
+        options["extraCertificateOptions"] = {"extraCertChain": [crypto.X509.from_cryptography(each) for each in chain]}
+    return lambda host: optionsForClientTLS(host, **options)
+
+
+def describe_error(error: BaseException) -> str:
+    """An error for a status line. A client's remedy is left out, because it is meant for applications."""
+    return brief(error) if isinstance(error, ClientError) else str(error) or type(error).__name__
+
+
+class SourceClient:
+    """The Python client's core on the node's reactor, and the loops that use it."""
+
+    log = Logger()
+
+    def __init__(self, reactor: Any, source: MirrorSource) -> None:
+        self.source = source
+        self._reactor = reactor
+        self._host = ReactorHost(reactor, source.addresses, source.settings, source.tls)
+        self.core = self._host.core
+        self.cluster = self.core.cluster
+        self._loops: set[Deferred[None]] = set()
+        self._closed = False
+
+    def call(self, begin: CoreCall[T], timeout: float = TIMEOUT_S) -> Awaitable[T]:
+        """Run a coroutine of the core. `begin` receives its deadline."""
+        return self._host.run(begin, timeout)
+
+    async def refresh(self, topics: list[str] | None) -> None:
+        """Request the metadata of these topics, or of all. :raises ClientError: no broker responds."""
+
+        async def refresh(_deadline: float) -> None:
+            await self.cluster.refresh(topics)
+
+        await self.call(refresh)
+
+    def repeat(self, step: Callable[[], Awaitable[float | None]]) -> None:
+        """Run `step` until it returns None or the client is closed. It returns the seconds until its next run."""
+
+        async def loop() -> None:
+            while not self._closed:
+                try:
+                    delay = await step()
+                except Exception:
+                    if self._closed:
+                        return
+                    self.log.failure("a step of a mirror failed, and will be retried")
+                    delay = AFTER_BUG_S
+                if delay is None or self._closed:
+                    return
+                await pause(self._reactor, delay)
+
+        running = Deferred.fromCoroutine(loop())
+        self._loops.add(running)
+        running.addBoth(lambda _outcome: self._loops.discard(running))
+
+    def close(self) -> Deferred[None]:
+        """End the loops and close the connections."""
+        self._closed = True
+        for running in list(self._loops):
+            running.cancel()
+        return Deferred.fromCoroutine(self._host.shut(0))

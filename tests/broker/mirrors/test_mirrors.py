@@ -1,0 +1,315 @@
+"""Mirrors between two Nebula clusters in this process, through the `nebula mirror` command."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shutil
+from unittest import mock
+from urllib.error import HTTPError
+from urllib.request import urlopen
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.backup.cluster_access import ClusterAccess
+from nebula.client import NebulaClient
+from nebula.client.core.acls import Acl, AclFilter
+from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.committed_batches import placed
+from nebula.errors.client import ClientError, InvalidConfig, InvalidPartitions, NotEnoughReplicas
+from nebula.model import TopicPartition
+from nebula.records.record import build_batch
+from nebula.testing.processes import eventually
+from tests.backup.test_backup import records
+from tests.backup.test_state import PASSWORD, SUBJECT, registry
+from tests.broker.mirrors.pair import Pair
+
+
+def publish(client: NebulaClient, topic: str, count: int, word: str = "v") -> None:
+    client.publish_many(topic, [(f"k{n}", f"{word}{n}", (("h", b"1"),)) for n in range(count)])
+
+
+def transact(writer: NebulaClient, topic: str, value: str) -> None:
+    """Publish one record in a transaction, which is aborted if the value says so."""
+    with contextlib.suppress(KeyError), writer.transaction():
+        writer.publish(topic, "t", value)
+        if value == "aborted":
+            raise KeyError
+
+
+class FollowingTests(SynchronousTestCase):
+    def test_from_creation_to_the_way_back(self) -> None:
+        """If this failed, a migration would lose or move records, configs or offsets, or the former cluster could not follow again."""
+        pair = self.enterContext(Pair()).start()
+        old, new = pair.old.client, pair.new.client
+        writer = pair.old.broker.client(transactional_id="t")
+        place = TopicPartition("orders", 0)
+        ClusterAccess(old).set_configs(None, {"log.retention.ms": "-1"})
+        old.create_topic("orders", 1, configs={"segment.bytes": 4096, "write.caching": True})
+        old.create_topic("private", 1)
+        publish(old, "orders", 10)
+        old.delete_records("orders", 0, 3)
+        for value in ("committed", "aborted"):
+            transact(writer, "orders", value)
+        ClusterAccess(old).commit("billing", {place: CommittedOffset(5, "a note")})
+        registry(pair.old.broker, SUBJECT, {"schema": '"string"'})
+        pair.new.mirror("create", "old", "--topics", "orders.*|_schemas")
+        pair.wait_for_copy("orders")
+        own = {name: each.value for name, each in new.topic_configs("orders").items() if each.source == 1}
+        source_id = old.describe_topic("orders").id.hex()
+        self.assertEqual(own, {"segment.bytes": "4096", "retention.ms": "-1", "nebula.mirror": f"old/{source_id}"})
+        eventually("the group follows", lambda: ClusterAccess(new).commits("billing") == {place: (5, "a note")})
+        pair.wait_for_copy("_schemas")
+        self.assertEqual(registry(pair.new.broker, f"{SUBJECT}/latest"), registry(pair.old.broker, f"{SUBJECT}/latest"))
+        with self.assertRaises(HTTPError) as refused:
+            registry(pair.new.broker, "/subjects/other/versions", {"schema": '"int"'})
+        self.assertIn(b"read-only", refused.exception.read())
+        self.check_closed(pair)
+
+        old.create_topic("orders2", 2)
+        old.add_partitions("orders", 2)
+        old.alter_topic_configs("orders", {"segment.bytes": None, "retention.bytes": 1 << 30})
+        publish(old, "orders", 20)
+        old.delete_records("orders", 0, 12)
+        pair.wait_for_copy("orders")
+        pair.wait_for_copy("orders2")
+        eventually("configs follow", lambda: new.topic_configs("orders")["segment.bytes"].default)
+        self.assertEqual(new.topic_configs("orders")["retention.bytes"].value, str(1 << 30))
+        self.assertNotIn("private", new.topics())
+
+        with writer.transaction():
+            writer.publish("orders", "t", "open", partition=0)
+            ClusterAccess(old).commit("billing", {place: CommittedOffset(old.offsets("orders")[0][1])})
+            held = old.offsets("orders")[0][1] - 1
+            eventually("the group stops at the mirror's end", lambda: new.group_offsets("billing") == {place: held})
+            eventually("the status says so", lambda: "transactions are open" in pair.new.mirror("status", "old"))
+            self.assertIn("transactions are open", pair.new.run("mirror", "promote", "old", "--wait", "0").err)
+            with old.consume("orders", group="billing", auto_commit=False) as member:
+                member.poll(0.1)
+                writer.publish("orders", "t", "last", partition=0)
+                eventually(
+                    "members are an obstacle",
+                    lambda: "members at the source: billing" in pair.new.mirror("status", "old"),
+                )
+        self.assertIn("3 topics open", pair.new.mirror("promote", "old"))
+        self.assertIn("already", pair.new.mirror("promote", "old"))
+        pair.wait_for_copy("orders")
+        self.assertEqual(new.group_offsets("billing"), old.group_offsets("billing"))
+        end = new.offsets("orders")[0][1]
+        self.assertEqual(new.publish("orders", "k", "here", partition=0)["offset"], end)
+
+        old.publish("orders2", "k", "only in the old cluster")
+        new.publish("orders2", "k", "only in the new cluster")
+        new.reset_group("billing", "orders", "latest", partitions=[0])
+        pair.old.mirror("create", "new")
+        pair.wait_for_copy("orders")
+        eventually("the group follows back", lambda: old.group_offsets("billing") == {place: end + 1})
+        eventually(
+            "the other topic is named",
+            lambda: "topic orders2 is not mirrored: it exists here with other" in pair.old.problems(),
+        )
+        old.publish("orders2", "k", "it stays open")
+        self.assertIn("would delete", pair.old.mirror("delete", "new"))
+        pair.old.mirror("delete", "new", "--yes")
+        self.assertEqual(old.publish("orders", "k", "back", partition=0)["offset"], end + 1)
+        self.assertEqual(json.loads(pair.old.run("mirror", "status", "-o", "json").out), [])
+
+    def check_closed(self, pair: Pair) -> None:
+        """Check that no client can make the mirrored topic differ from its source."""
+        new = pair.new.client
+        end = new.offsets("orders")[0][1]
+        with self.assertRaisesRegex(NotEnoughReplicas, "is a mirror"):
+            ClusterAccess(new).put_back(
+                TopicPartition("orders", 0), bytes(placed(build_batch([(b"k", b"v", (), 0)]), end))
+            )
+        writer = pair.new.broker.client(transactional_id="local", delivery_timeout=0.1)
+        self.assertRaises(ClientError, transact, writer, "orders", "refused")
+        pair.new.broker.client(transactional_id="local").create_topic("local", 1)
+        transact(pair.new.broker.client(transactional_id="local"), "local", "ends the transaction before it")
+        self.assertRaises(InvalidConfig, new.alter_topic_configs, "orders", {"nebula.mirror": None})
+        self.assertRaises(InvalidConfig, new.alter_topic_configs, "local", {"nebula.mirror": "old/00"})
+        self.assertRaises(InvalidConfig, new.create_topic, "private", configs={"nebula.mirror": "old/00"})
+        self.assertRaises(InvalidPartitions, new.add_partitions, "orders", 2)
+        self.assertEqual(new.offsets("orders")[0][1], end)
+        new.delete_topic("local")
+
+    def test_consumers_move_first(self) -> None:
+        """If this failed, a group that has moved to the mirror would be set back to its old offsets whenever its consumers restart."""
+        pair = self.enterContext(Pair()).start()
+        old, new = pair.old.client, pair.new.client
+        place = TopicPartition("orders", 0)
+        old.create_topic("orders", 1)
+        publish(old, "orders", 6)
+        old.reset_group("billing", "orders", 2)
+        pair.new.mirror("create", "old")
+        eventually("the group follows", lambda: new.group_offsets("billing") == {place: 2})
+        with new.consume("orders", group="billing") as member:
+            self.assertEqual([next(member).offset for _ in range(4)], [2, 3, 4, 5])
+            member.commit()
+        old.reset_group("witness", "orders", 1)
+        eventually("a round has passed", lambda: new.group_offsets("witness"))
+        self.assertEqual(new.group_offsets("billing"), {place: 6})
+        old.reset_group("billing", "orders", 0)
+        eventually("a reset at the source follows", lambda: new.group_offsets("billing") == {place: 0})
+
+
+class MoveTests(SynchronousTestCase):
+    def test_replicas_and_leaders_move(self) -> None:
+        """If this failed, a reassignment or an election would shift, repeat or drop mirrored records."""
+        pair = self.enterContext(Pair(nodes=3)).start()
+        old, new = pair.old.client, pair.new.client
+        place = TopicPartition("orders", 0)
+        old.create_topic("orders", 1)
+        publish(old, "orders", 5)
+        pair.new.mirror("create", "old")
+        pair.wait_for_copy("orders")
+        committed = records(new, "orders")
+
+        def has_moved(nodes: list[int]) -> bool:
+            publish(old, "orders", 2)
+            return not new.moving() and new.describe_topic("orders", offsets=False).partitions[0].leader in nodes
+
+        for nodes in ([2], [1, 3]):
+            new.move_replicas({place: nodes})
+            eventually(f"the partition is on {nodes}", lambda nodes=nodes: has_moved(nodes))
+            self.assertLessEqual(committed.items(), (committed := records(new, "orders")).items())
+        pair.new.mirror("promote", "old")
+        pair.wait_for_copy("orders")
+        self.assertEqual(new.publish("orders", "k", "v")["offset"], old.offsets("orders")[0][1])
+
+
+class DivergenceTests(SynchronousTestCase):
+    def test_the_source_loses_records(self) -> None:
+        """If this failed, a mirror would hide a loss, mix two histories in one log, or give up records that it has committed."""
+        pair = self.enterContext(Pair()).start()
+        topics = ("shorter", "rewritten", "recreated", "deleted", "expired", "intact")
+        for topic in topics:
+            pair.old.client.create_topic(topic, 1)
+            publish(pair.old.client, topic, 5)
+        pair.old.stop()
+        shutil.copytree(pair.old.folder, pair.folder / "copy")
+        pair.old.start()
+        for topic in topics[:2]:
+            publish(pair.old.client, topic, 5, "lost")
+        pair.new.mirror("create", "old")
+        for topic in topics:
+            pair.wait_for_copy(topic)
+        before = {topic: records(pair.new.client, topic) for topic in topics[:4]}
+
+        pair.new.stop()
+        pair.old.stop()
+        shutil.rmtree(pair.old.folder)
+        shutil.move(pair.folder / "copy", pair.old.folder)
+        pair.old.start()
+        old = pair.old.client
+        old.delete_topic("deleted")
+        old.delete_topic("recreated")
+        old.create_topic("recreated", 1)
+        for topic in ("rewritten", "recreated", "expired", "intact"):
+            publish(old, topic, 5, "other")
+            publish(old, topic, 5, "later")
+        old.delete_records("expired", 0, 12)
+        pair.new.start()
+        reasons = {
+            "shorter": "truncated to offset 5, and the mirror ends at 10",
+            "rewritten": "another record at offset 5",
+            "recreated": "deleted and created again",
+            "deleted": "no longer has the topic",
+        }
+        for topic, reason in reasons.items():
+            eventually(f"{topic} stops", lambda topic=topic: pair.new.partition("old", topic)["state"] == "stopped")
+            self.assertIn(reason, pair.new.partition("old", topic)["reason"])
+        pair.wait_for_copy("expired")
+        pair.wait_for_copy("intact")
+        self.assertEqual(pair.new.partition("old", "expired")["skipped_records"], 7)
+        with urlopen(pair.new.broker.registry_url + "/metrics") as page:
+            self.assertIn(b'nebula_mirror_skipped_records_total{mirror="old",topic="expired"} 7', page.read())
+        eventually("doctor names the expiry", lambda: "7 offsets of expired-0 expired" in pair.new.run("doctor").out)
+        for reason in reasons.values():
+            self.assertIn(reason, pair.new.problems())
+
+        old.delete_records("rewritten", 0, 10)  # the evidence is gone, and the partition must stay stopped
+        pair.new.stop()
+        pair.new.start()
+        publish(old, "intact", 1)
+        pair.wait_for_copy("intact")
+        self.assertEqual({topic: records(pair.new.client, topic) for topic in before}, before)
+        eventually(
+            "the obstacles are known",
+            lambda: "not being copied: rewritten-0 and shorter-0" in pair.new.mirror("status", "old"),
+        )
+        self.assertIn(
+            "created again at the source: recreated", pair.new.run("mirror", "promote", "old", "--wait", "0").err
+        )
+        pair.new.client.delete_topic("recreated")
+        eventually("the new topic is copied", lambda: pair.new.partition("old", "recreated")["end"] == 10)
+        pair.wait_for_copy("recreated")
+
+        pair.old.stop()
+        self.assertIn("last known lag", pair.new.mirror("promote", "old", "--now"))
+        self.assertEqual(pair.new.client.publish("shorter", "k", "v")["offset"], 10)
+        pair.old.start()
+
+
+class AccessTests(SynchronousTestCase):
+    def test_acls_follow_and_guard(self) -> None:
+        """If this failed, a mirror would keep revoked ACLs, remove local ones, obey any user, or store its source's password."""
+        pair = self.enterContext(Pair(auth="on", admin_password_file=(password := self.mktemp())))
+        with open(password, "w", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+            file.write(PASSWORD)
+        table = f'[old]\nbrokers = "{pair.old.bootstrap}"\nuser = "admin"\npassword = "{PASSWORD}"\n'
+        pair.sources.write_text(table + table.replace("[old]", "[wrong]").replace(PASSWORD, "not the password"))
+        pair.start(user="admin", password=PASSWORD)
+        old, new = pair.old.client, pair.new.client
+        revoked, kept, local = (Acl(f"User:{user}", "read", "topic", "orders") for user in ("alice", "bob", "carol"))
+        old.add_acls([revoked, kept, local])
+        old.alter_quota({"user": "alice"}, {"producer_byte_rate": 1e6})
+        new.add_acls([local])
+        new.set_password("carol", PASSWORD)
+        with mock.patch.dict(os.environ, NEBULA_USER="admin", NEBULA_PASSWORD_FILE=password):
+            refused = pair.new.run("mirror", "create", "wrong")
+            pair.new.mirror("create", "old", "--access")
+            eventually("ACLs follow", lambda: new.acls() == old.acls())
+            eventually(
+                "the users are named", lambda: "`nebula user add`: alice, bob\n" in pair.new.mirror("status", "old")
+            )
+        self.assertRegex(refused.err, "n1 cannot use the source 'wrong': AuthenticationFailed")
+        self.assertNotIn("not the password", refused.err)
+        self.assertEqual(new.quotas(), old.quotas())
+        for user in ("alice", "carol"):
+            old.remove_acls(AclFilter(f"User:{user}"))
+        eventually("the revocation follows", lambda: new.acls() == [kept, local])
+
+        new.add_acls([Acl("User:carol", "all", "topic", "*"), Acl("User:carol", "describe-configs", "cluster")])
+        carol = pair.new.broker.client(user="carol", password=PASSWORD)
+        self.assertIn("not authorized", carol.report("mirrors")["error"]["text"])
+        new.add_acls([Acl("User:carol", "alter-configs", "cluster")])
+        for order in ("create", "promote", "delete"):
+            with self.assertRaisesRegex(ClientError, "not authorized"):
+                carol.order(1, f"mirror-{order}", '{"name": "old", "now": true}')
+        pair.new.stop()
+        stored = b"".join(
+            path.read_bytes() for path in pair.new.folder.rglob("*") if path.is_file() and path.stat().st_size < 1 << 24
+        )
+        self.assertIn(b"SetMirror", stored)
+        self.assertNotIn(PASSWORD.encode(), stored)
+
+    def test_bad_commands(self) -> None:
+        """If this failed, a mistake in a command would create a mirror that never copies, or end without a usable message."""
+        pair = self.enterContext(Pair())
+        pair.sources.write_text(pair.sources.read_text() + f'[down]\nbrokers = "{pair.old.bootstrap}"\n')
+        pair.new.start()
+        self.addCleanup(pair.new.stop)
+        for words, text in (
+            (("create", "odl"), "no source 'odl'. It has: new, old, down"),
+            (("create", "new"), "is this cluster"),
+            (("create", "down"), "n1 cannot use the source 'down': ConnectionRefused"),
+            (("create", "old", "--topics", "*"), "--topics '*' is not a regular expression"),
+            (("status", "old"), "there is no mirror 'old'"),
+            (("promote", "old"), "there is no mirror 'old'"),
+            (("delete", "old", "--yes"), "there is no mirror 'old'"),
+        ):
+            ran = pair.new.run("mirror", *words)
+            self.assertEqual((ran.code, text in ran.err), (1, True), ran)
+        self.assertIn("no mirrors", pair.new.mirror("status"))
