@@ -9,7 +9,7 @@ from functools import lru_cache
 from ipaddress import IPv6Address, ip_address
 
 PARSE_CACHE_SIZE = 1024
-"""Of how many texts is known what they are: each datagram and connection asks about the same few."""
+"""The number of parsed addresses to cache. Datagrams and connections keep using the same few."""
 
 
 def text_of(address: tuple[str, int]) -> str:
@@ -27,7 +27,7 @@ def bare_host(text: str) -> str:
 
 
 def address_hint(text: str) -> str:
-    """The end of a message about `text`, which is no address with a port: what is wrong with it, where that is clear."""
+    """A hint to append to the error for `text`, which is not a valid host:port. Empty if the mistake is unclear."""
     if "://" in text:
         return f"; leave out {text[: text.index('://') + 3]}"
     if any(mark in text.strip() for mark in "; "):
@@ -37,7 +37,7 @@ def address_hint(text: str) -> str:
 
 @lru_cache(PARSE_CACHE_SIZE)
 def is_address(text: str) -> bool:
-    """Is it an IP address, and no name?"""
+    """Whether `text` is an IP address and not a host name."""
     try:
         return bool(ip_address(text))
     except ValueError:
@@ -45,15 +45,15 @@ def is_address(text: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Is it an address that only this machine reaches?"""
+    """Whether `host` is reachable only from this machine."""
     return host == "localhost" or (is_address(host) and ip_address(plain_address(host)).is_loopback)
 
 
 @lru_cache(PARSE_CACHE_SIZE)
 def plain_address(text: str) -> str:
-    """An IP address in its usual form; a listener for both versions of IP shows those of version 4 as `::ffff:192.0.2.1`.
+    """Normalize an IP address. A dual-stack listener reports IPv4 addresses as `::ffff:192.0.2.1`.
 
-    :raises ValueError: it is no IP address.
+    :raises ValueError: `text` is not an IP address.
     """
     address = ip_address(text)
     mapped = address.ipv4_mapped if isinstance(address, IPv6Address) else None
@@ -61,7 +61,7 @@ def plain_address(text: str) -> str:
 
 
 def plain_if_address(text: str) -> str:
-    """Like `plain_address`, but what is no IP address stays as it is: `*`, a name, or the empty address of a Unix socket."""
+    """Like `plain_address`, but return anything else unchanged: `*`, a host name, or the empty address of a Unix socket."""
     try:
         return plain_address(text)
     except ValueError:

@@ -1,14 +1,14 @@
-"""Levels: what all nodes of a cluster must know before one of them uses it.
+"""Cluster levels, which hold back new formats and features until every node supports them.
 
-A release that adds a format, a call between nodes or a controller's command has a level of its own. Nodes of several releases work together
+A release that adds a stored format, a peer call or a controller command gets a new level. Nodes of several releases work together
 while a cluster is upgraded one node at a time:
 
-1. A cluster has a *finalized* level, which is part of its state. A new cluster has the highest one that all its founders know.
-2. Until a higher level is finalized, nothing is written or sent that the finalized one does not have. So each node can go back to the
-   release that it ran before, with the data that was written meanwhile.
-3. A level is finalized when every registered node knows it, and somebody has asked for it (`nebula upgrade`). There is no way back then.
+1. A cluster has a *finalized* level, which is part of its state. A new cluster starts at the highest level that all its nodes support.
+2. Until a higher level is finalized, nodes write and send only what the finalized level defines. So each node can be rolled back to the
+   release that it ran before, and keep the data written since.
+3. A level is finalized when every registered node supports it and an operator runs `nebula upgrade`. This cannot be undone.
 
-Whoever needs everybody asks `ClusterView.finalized(LEVEL)`, or `ClusterState.finalized` where there is no view.
+Code that depends on a level checks `ClusterView.finalized(LEVEL)`, or `ClusterState.finalized` where there is no view.
 
 All additions to one release share its level. The first addition after that release raises `NEWEST`.
 """
@@ -25,39 +25,41 @@ FIRST: Level = 1
 SECOND: Level = 2
 """Users, ACLs, quotas, tokens and secured links. Packed producer state. Followers report how far their logs are compacted."""
 THIRD: Level = 3
-"""The controller's log says which level is finalized, and in which racks nodes stand."""
+"""The controller's log records the finalized level and the nodes' racks."""
 FOURTH: Level = 4
-"""Version 0.2.0; the three before it are all 0.1.0. Nodes compare their clocks, and there are further configs."""
+"""Version 0.2.0; levels 1 to 3 are all version 0.1.0. Clock comparison between nodes, and more configs."""
 FIFTH: Level = 5
 """Version 0.3.0."""
 NEWEST: Level = FIFTH
-"""The highest level that this release knows."""
+"""The highest level that this release supports."""
 CONSUMER_PROTOCOL: Level = THIRD
-"""Groups whose coordinator assigns (KIP-848, KIP-1071), and configs of single groups."""
+"""Groups with server-side assignment (KIP-848, KIP-1071), and per-group configs."""
 SHARE_GROUPS: Level = THIRD
-"""Groups that read a partition together like a queue (KIP-932), and the topic with their states."""
+"""Share groups (KIP-932), and the internal topic that stores their state."""
 SEGMENT_LISTS: Level = FOURTH
-"""Checkpoints of long logs have the rows of older segments in a file of their own."""
+"""The checkpoint of a long log keeps the rows of older segments in a separate file."""
 JOURNAL: Level = FIFTH
 """Acknowledged records may be only in the node's journal, which earlier releases do not replay."""
 TIERS: Level = FIFTH
 """Tiered storage: start records whose log begins in the bucket, and the cluster's list of tiered topics."""
 STEADY_GROUPS: Level = FIFTH
-"""Raft groups send no heartbeats while records flow, and the calls between nodes that replace them."""
+"""Raft groups send no heartbeats while records flow; per-node peer calls replace them."""
 MEMBERS_IN_MARKERS: Level = FIFTH
 """A term marker may carry a membership change, which earlier releases would overlook."""
 
 
 class FinalizedLevel:
-    """The level that is finalized now, for parts of a node that know no cluster state and write files."""
+    """The current finalized level, for components that write files but have no access to the cluster state."""
 
     def __init__(self, now: Level = NEWEST) -> None:
         self.now = now
 
 
 def level_of(hello: Mapping[str, Any]) -> Level:
-    """The highest level that a node knows, by what it says of itself. The first two releases do not say it, but the second one names the
-    run of its process."""
+    """The highest level that a node supports, according to its hello message.
+
+    The first two releases do not send a level. Only the second of them sends the field "run".
+    """
     level = hello.get("level")
     if isinstance(level, int) and level > 0:
         return level

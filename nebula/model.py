@@ -1,4 +1,4 @@
-"""The few types that every package shares: positions, names, and the root of the error tree."""
+"""The types that every package shares: positions, names, and the base class of all errors."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ Term = int
 Offset = int
 Buffer = bytes | bytearray | memoryview
 TERMS = range(1 << 31)
-"""A batch's header has 32 bits for the term. A group that accepted a larger one could not write any more."""
+"""The valid terms. A batch header stores the term as an int32, so a group with a larger one could no longer write."""
 OFFSETS = range(1 << 62)
-"""A log that began at a larger one could soon not count on."""
+"""The valid offsets. The bound leaves space below the int64 maximum for a log to grow."""
 
 
 class Position(NamedTuple):
-    """A place in a log between two entries (position rule 1). Compared by term, then offset: Raft's "more up to date" (§5.4.1)."""
+    """A point in a log between two entries (position rule 1). Compared by term, then offset: Raft's "more up to date" (§5.4.1)."""
 
     term: Term
-    """Term of the last entry before this place; 0 at the start of an empty log."""
+    """Term of the last entry before this position; 0 at the start of an empty log."""
 
     offset: Offset
-    """End offset: the first offset that is not yet there. A term marker moves the term and not the offset."""
+    """The offset of the next record. A term marker advances the term but not the offset."""
 
     def __str__(self) -> str:
         return f"{self.offset}@{self.term}"
@@ -57,7 +57,7 @@ class NebulaError(Exception):
 
 
 class InvariantBroken(NebulaError):
-    """A check inside Nebula failed. It stops the partition concerned, loudly; it is never an error reply."""
+    """An internal check failed. This stops the affected partition and is logged; it is never sent as an error response."""
 
     code = "NEB-0001"
 
@@ -75,13 +75,13 @@ class DecodeError(NebulaError):
 
 
 class NotLeading(NebulaError):
-    """This replica does not lead the group (any more); the client asks again elsewhere."""
+    """This replica is not the group's leader. The client retries at another node."""
 
     code = "NEB-2107"
 
 
 class DiskFailed(NebulaError):
-    """A write or an fsync failed: this log directory is dead until restart (durability rule 3)."""
+    """A write or an fsync failed. The log directory is unusable until the node restarts (durability rule 3)."""
 
     code = "NEB-1301"
 
@@ -93,6 +93,6 @@ class DiskFull(NebulaError):
 
 
 class StartRefused(NebulaError):
-    """The node cannot start; the message names the cause and the way out. Nothing was changed."""
+    """The node cannot start, and has changed nothing. The message names the cause and the remedy."""
 
     code = "NEB-1200"

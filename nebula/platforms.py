@@ -144,7 +144,7 @@ def restrict_to_owner(fd: int) -> None:
 
 
 def input_is_ready(fd: int) -> bool:
-    """Whether a read would return at once. :raises OSError: the system cannot tell."""
+    """Whether a read would return at once. :raises OSError: the platform cannot determine that."""
     winapi, msvcrt = _optional("_winapi"), _optional("msvcrt")
     if winapi is None:
         import select

@@ -23,10 +23,10 @@ class Ports(NamedTuple):
 
     @classmethod
     def of(cls, port: int) -> Ports:
-        """Those of the node with this P."""
+        """The ports of the node with this base port."""
         return cls(port, port + STEP, port + 2 * STEP, port + 3 * STEP)
 
     @classmethod
     def of_clients(cls, port: int) -> Ports:
-        """Those of the node whose clients use this port."""
+        """The ports of the node with this client port."""
         return cls.of(port - 2 * STEP)

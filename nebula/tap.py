@@ -115,7 +115,7 @@ class Options(usage.Options):  # type: ignore[misc]
         try:
             require_posix("The broker")
             self.settings = self._of_worker(load_settings(flags, os.environ))
-            import_module("nebula.native")  # refuses to go on if the C extension is required and missing
+            import_module("nebula.native")  # fails if the C extension is required and missing
             require_private_names()
         except StartRefused as refused:
             raise usage.UsageError(str(refused)) from refused
@@ -128,7 +128,7 @@ class Options(usage.Options):  # type: ignore[misc]
 
     @property
     def supervises(self) -> bool:
-        """Does this process start the machine's workers, and is no node itself?"""
+        """Whether this process supervises the machine's workers, instead of being a node."""
         return self.settings.workers > 1 and not self.settings.worker
 
     def _of_worker(self, settings: NodeSettings) -> NodeSettings:
@@ -172,7 +172,7 @@ def makeService(options: Options) -> IService:
 
     if options.supervises:
         return _machine(options, reactor)
-    gc.disable()  # until `tune_process`: what is imported stays
+    gc.disable()  # until `tune_process`: imported objects are never garbage
     from nebula.broker.control.securing import secret_path
     from nebula.broker.node import NebulaNode
     from nebula.broker.process.reactor import tune_process
@@ -206,7 +206,7 @@ def _machine(options: Options, reactor: Any) -> IService:
 
 
 def attach_all(node: Any, reactor: Any) -> None:
-    """Add what a node in a process of its own has: the HTTP server, and notifications to its supervisor.
+    """Attach the services of a standalone node: the HTTP server, and notifications to its supervisor.
 
     :raises StartRefused: a setting is not valid.
     """

@@ -23,7 +23,7 @@ MARKS = (
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
-"""Byte-order marks and what they stand for. The mark of UTF-32 begins with that of UTF-16, so it comes first."""
+"""Byte-order marks and their encodings. The mark of UTF-32 begins with that of UTF-16, so it comes first."""
 SAVE = "Save the file as UTF-8"
 FORMULA_START = r"^[=+\-@\t\r]"
 PLAIN_NUMBER = r"^[+-][0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?$"
@@ -36,7 +36,7 @@ def escape_formula(cell: str) -> str:
 
 
 class UnclearText(ValueError):
-    """The text cannot be read for certain. It says why, and what to do."""
+    """The text's encoding is ambiguous. The message gives the cause and the remedy."""
 
 
 def marked(start: bytes) -> tuple[bytes, str]:
@@ -60,7 +60,7 @@ def decoded(data: bytes) -> str:
 
 
 def is_public(path: str) -> bool:
-    """May everybody on this machine read the file? One with a password or a key should be for its owner alone."""
+    """Whether the file is world-readable, which a file with a password or a key should not be."""
     try:
         mode = os.stat(path).st_mode
     except OSError:
@@ -69,7 +69,7 @@ def is_public(path: str) -> bool:
 
 
 def first_line(file: BinaryIO) -> str:
-    """The first line of a file, without its end: where people keep a password. :raises UnclearText: see `decoded`."""
+    """The first line of a file, such as a password file, without its line ending. :raises UnclearText: see `decoded`."""
     data = file.readline()
     if marked(data)[1] != "utf-8":  # the line's end has more than one byte there
         data += file.read()

@@ -1,6 +1,6 @@
 """Names of workers: `n1.w2` is the second of the nodes that run on machine `n1` as one; the first is `n1` itself.
 
-So a node that ran alone goes on as the first worker, and everybody can tell by the names which nodes fail together.
+So a node that ran alone continues as the first worker, and the names show which nodes fail together.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import re
 
 _LATER = re.compile(r"(.+)\.w([1-9][0-9]?)")
 MAX_WORKERS = 64
-"""Most workers of one machine. Their ports follow from one another, and each takes some 70 MB of memory before it has done anything."""
+"""The maximum number of workers per machine. They use consecutive ports, and each takes about 70 MB of memory when idle."""
 
 
 def worker_name(machine: str, number: int) -> str:

@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 
 def _from_core(future: asyncio.Future[Any], call: Callable[..., object], *args: Any) -> None:
-    with suppress(RuntimeError):  # the event loop has ended, and nobody waits any more
+    with suppress(RuntimeError):  # the event loop has ended, so no task is waiting
         future.get_loop().call_soon_threadsafe(call, *args)
 
 
@@ -114,7 +114,7 @@ class AsyncioSession(ClientSession):
 
 @adapted(awaited)
 class Records(AwaitedRecords, Awaits):
-    """The consumer that `Client.consume` returns: use ``async for``, or await `poll`. It begins to read with the first of these.
+    """The consumer that `Client.consume` returns: use ``async for``, or await `poll`. It starts fetching at the first read.
 
     It has the methods of the blocking client's `nebula.client.Records`; all but `assignment`, `position` and `lag` are awaited. One task
     at a time may read. Cancelling a read loses no record.
@@ -131,8 +131,8 @@ class Client(
     """A client of a Nebula or Kafka cluster for asyncio.
 
     It has the methods of `NebulaClient`. All but `consume`, `transaction` and `dead_letters` are awaited; a topic that does not exist is
-    reported by the first read. The client has a thread of its own for its connections. So it may be made before the event loop runs, and
-    a handler that takes long does not delay a group's heartbeats.
+    reported by the first read. The client has a thread of its own for its connections. So it may be created before the event loop runs, and
+    a slow handler does not delay a group's heartbeats.
 
     ::
 

@@ -160,7 +160,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         try:
             row = core.producer.prepared(*record)
         except ClientError as wrong:
-            if not host.holds_back:  # the error goes to a Deferred, which the program may not look at
+            if not host.holds_back:  # the error goes to a Deferred, which the program may ignore
                 host.schedule(core.producer.spoil, wrong)
             raise
         return host.published(lambda patience: core.publisher.one(topic, row, patience), _patience(timeout))
@@ -505,7 +505,7 @@ class TransactionSteps:
             await self._host.run(end, patience)
         except ClientError:
             if failed is None:
-                raise  # otherwise the block's own error says more
+                raise  # otherwise the block's own error is more informative
         return False
 
 
@@ -541,7 +541,7 @@ class BaseRecords:
         )
 
     async def _more(self) -> bool:
-        """Wait for the next records of a loop; False if it is over."""
+        """Wait for the next records of a loop. Returns False if the loop has ended."""
         try:
             consumer = await self._opened()
             found = [] if consumer.at_end else await self._read(DEFAULT_MAX_RECORDS, self._timeout, mark=False)

@@ -121,5 +121,5 @@ class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager
         return records
 
     def _call(self, begin: CoreCall[T], timeout: float | None) -> T:
-        """The result of any coroutine of the core, for Nebula's own tools."""
+        """Run a coroutine of the core and return its result. For Nebula's own tools."""
         return at_once(self._ask(begin, timeout))

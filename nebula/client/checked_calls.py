@@ -229,10 +229,10 @@ def check_of(annotation: str) -> Check | None:
 
 
 def made(kind: type[T], given: Mapping[str, Any], names: list[str], others: Mapping[str, str], **known: Any) -> T:
-    """A `kind`, which is a dataclass, of these keyword arguments; `known` are checked already.
+    """Create the dataclass `kind` from keyword arguments. `known` are already validated.
 
-    :param names: all arguments of the call, for the error. :param others: those of another call, as for `instead`.
-    :raises TypeError: one is unknown; the text says what it may mean. :raises nebula.errors.InvalidArgument: one is not valid.
+    :param names: all arguments of the call, for the error. :param others: the arguments of a related method, as for `instead`.
+    :raises TypeError: one is unknown; the message suggests a correction. :raises nebula.errors.InvalidArgument: one is not valid.
     """
     annotations = {field.name: str(field.type) for field in fields(kind)}  # type: ignore[arg-type]
     taken = {}
@@ -267,7 +267,7 @@ def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
 
 
 def _is_awaited(caller: FrameType) -> bool:
-    """Does the caller write `await` before its call? Python would complain only afterwards, when a record is published already."""
+    """Whether the caller awaits its call. Python itself would raise the error only after a record has been published."""
     if not caller.f_code.co_flags & inspect.CO_COROUTINE:
         return False
     coming = caller.f_code.co_code[caller.f_lasti + 2 : caller.f_lasti + 32 : 2]

@@ -119,8 +119,8 @@ _publish_later = _publishing(fired(BaseClient[Any, Any, Any].publish_later, at_o
 
 @adapted(fired)
 class Subscription(AwaitedRecords, Fires):
-    """The consumer that `Client.consume` gives: call `poll`, or use ``async for`` in a coroutine. Such a loop ends when the reactor stops,
-    unless it reads up to an end: then it fails with `ClientClosed`, for the rest is missing.
+    """The consumer that `Client.consume` returns: call `poll`, or use ``async for`` in a coroutine. Such a loop ends when the reactor
+    stops, unless it reads up to an end: then it fails with `ClientClosed`, because records remain unread.
 
     It has the methods of the blocking client's `nebula.client.Records`; `poll`, `commit` and `close` return Deferreds.
     """
@@ -138,7 +138,7 @@ class Subscription(AwaitedRecords, Fires):
 
     @either_order
     def poll(self, timeout: float | None = None, max_records: int = DEFAULT_MAX_RECORDS) -> Deferred[list[Message]]:  # type: ignore[override]
-        """Fires with at least one record, or with none when `timeout` seconds are over.
+        """Fires with at least one record, or with none when `timeout` seconds have passed.
 
         Name the arguments. Of two positional integers the first is `timeout` and the smaller is `max_records`, with a warning. A single
         one counts as both.
@@ -155,9 +155,9 @@ class Client(
     It has the methods of `NebulaClient`. All but `transaction` and `dead_letters` return Deferreds, which fail with
     a `nebula.errors.ClientError`. Cancelling one withdraws a record that was not sent yet; any other request may still be carried out.
 
-    Records published in one reactor turn are sent together. While `buffer_bytes` are used up, `publish` and `publish_many` fail with
-    `BufferFull` unless they have a `timeout`, and the record of `publish_later` is queued: await `room()` if you publish very
-    many. The `timeout` of `consume` is for that call alone, and that of `close` is `delivery_timeout` by default.
+    Records published in one reactor turn are sent together. While the buffer (`buffer_bytes`) is full, `publish` and `publish_many`
+    fail with `BufferFull` unless they have a `timeout`, and the record of `publish_later` is queued: await `room()` if you publish many
+    records. The `timeout` of `consume` applies only to that call, and that of `close` is `delivery_timeout` by default.
     """
 
     def __init__(
@@ -170,7 +170,7 @@ class Client(
         tls: TLSCreator | None = None,
         **settings: Unpack[SettingArguments],
     ) -> None:
-        """Create a client; it connects at its first call. The arguments are those of `NebulaClient`, but for these:
+        """Create a client; it connects at its first call. The arguments are those of `NebulaClient`, and also:
 
         :param tls: returns the TLS options for a host's name, as `twisted.internet.ssl.optionsForClientTLS` does.
         """
@@ -276,7 +276,9 @@ class ReactorHost(ClientHost):
     def _reactor_stops(self) -> Deferred[None]:
         async def end() -> None:
             await self.shut(STOPPED_S)
-            for _turn in range(2):  # the reactor sends what callbacks have just written, as a web server's last answers
+            for _turn in range(
+                2
+            ):  # lets the reactor send what callbacks have just written, such as a web server's last responses
                 await self.sleep(0)
 
         self._ending = True
@@ -324,7 +326,7 @@ class ReactorHost(ClientHost):
         self.turn()
 
     def _overdue(self) -> None:
-        """The reactor's timers stand still, because the system's clock was set back."""
+        """Handle reactor timers that stall because the system clock was set back."""
         if self._due is not None and not self._stopped:
             self._due.cancel()
             self._on_time()
@@ -354,7 +356,7 @@ class ReactorHost(ClientHost):
 
 
 class RecordTarget:
-    """The `FutureTarget` of one record: it fires a Deferred. Nothing else is made for each record."""
+    """The `FutureTarget` of one record, which fires a Deferred. No other object is allocated per record."""
 
     __slots__ = ("_host", "_topic", "future")
 
@@ -500,7 +502,7 @@ FOREVER = float("inf")
 
 
 def clock_of(reactor: Any) -> Callable[[], float]:
-    """The clock for a client on `reactor`. A reactor of tests has a clock of its own, and timers that follow it."""
+    """The clock for a client on `reactor`. A test reactor has its own clock, which its timers follow."""
     return time.monotonic if isinstance(reactor, ReactorBase) else reactor.seconds
 
 
@@ -508,24 +510,24 @@ class Watched:
     """The next timer of one client."""
 
     def __init__(self, overdue: Callable[[], object]) -> None:
-        """`overdue` is called in the thread below if the timer was not moved in time."""
+        """`overdue` is called in the thread of `Watch` if the timer is not rescheduled in time."""
         self.due = FOREVER
         self.overdue = overdue
         self.known = False
 
 
 class Watch:
-    """Looks after the timers of all clients of a process, in a thread that begins with the first timer."""
+    """Watches the timers of all clients in the process, from a thread that starts with the first timer."""
 
     def __init__(self) -> None:
         self._timers: WeakSet[Watched] = WeakSet()
         self._changed = threading.Condition()
         self._until = FOREVER
-        """Until when the thread sleeps."""
+        """The time at which the thread next wakes."""
         self._thread: threading.Thread | None = None
 
     def at(self, timer: Watched, due: float) -> None:
-        """The timer is due then, on the monotonic clock. This wakes the thread only if it would sleep for too long."""
+        """Set the monotonic time at which `timer` is due. Wakes the thread only if it would otherwise sleep past that."""
         timer.due = due
         if due + LATE_S < self._until or not timer.known:
             with self._changed:
@@ -539,7 +541,7 @@ class Watch:
     def _run(self) -> None:
         with self._changed:
             while True:
-                self._until = FOREVER  # whoever sets a timer from now on wakes this thread
+                self._until = FOREVER  # any timer that is set from now on wakes this thread
                 now = time.monotonic()
                 for timer in [each for each in self._timers if each.due + LATE_S <= now]:
                     timer.due = FOREVER

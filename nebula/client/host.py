@@ -51,7 +51,7 @@ class ClientHost(ABC):
 
     @abstractmethod
     def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> Awaitable[T]:
-        """Have the core call `begin`, and wait for its promise, which settles within `patience`. Cancelling the wait
+        """Call `begin` in the core, and wait for its promise, which settles within `patience`. Cancelling the wait
         cancels the promise.
 
         :param unwanted: called in the core with a result that arrived just as the wait was cancelled.
@@ -71,7 +71,7 @@ class ClientHost(ABC):
 
     @abstractmethod
     def delay_exit(self) -> None:
-        """From now on, delay the termination of the process until the core has shut down."""
+        """Delay the termination of the process, from now on, until the core has shut down."""
 
     @abstractmethod
     def work(self, job: Callable[[], T]) -> Awaitable[T]:
@@ -84,7 +84,7 @@ class ClientHost(ABC):
         return self.ask(lambda: core.loop.spawn(begin(core.deadline(patience))), patience, unwanted)
 
     async def do(self, act: Callable[[], object]) -> None:
-        """Have the core do something that takes no time, and may fail."""
+        """Run a non-blocking function in the core. Its exception is passed to the caller."""
 
         async def once(_deadline: float) -> None:
             act()
@@ -96,5 +96,5 @@ class ClientHost(ABC):
         return self.ask(lambda: begin(timeout), MAX_TIMEOUT_S, nothing)
 
     def ends_loop(self, consumer: Consumer) -> bool:
-        """Does a loop over this consumer simply end, now that it is closed?"""
+        """Whether a loop over this closed consumer ends normally, instead of raising an error."""
         return True

@@ -422,9 +422,9 @@ STAGGER_S = 0.25
 
 
 class Dialer:
-    """Connects to the first of a host's addresses that answers: they are tried side by side, as browsers do (RFC 8305).
+    """Connects to the first of a host's addresses that responds. They are tried concurrently, as browsers do (RFC 8305).
 
-    Begins with the first address, and goes on to the next after `STAGGER_S`, or at once when one refuses. Runs in the I/O thread.
+    Begins with the first address, and starts the next after `STAGGER_S`, or at once when one refuses. Runs in the I/O thread.
     """
 
     def __init__(
@@ -483,7 +483,7 @@ class Dialer:
         self._done(trying)
 
     def stop(self) -> None:
-        """Give up what is still being tried."""
+        """Cancel the remaining connection attempts."""
         if self._timer is not None:
             self._timer.cancel()
         self._left = []

@@ -34,11 +34,11 @@ ONE_PROCESS = "a transactional_id is for one process: make a client in the child
 TOGETHER_S = 1.0
 """How long lost records are collected for one line of the log."""
 GRACE = 1.0
-"""Seconds that a waiting thread waits longer than the core: the core's error says what was tried, a mere timeout does not."""
+"""Extra seconds that a waiting thread allows the core, whose error is more informative than a plain timeout."""
 
 
 class PublishFuture(Future[Published]):
-    """The result of one record. If it failed, and the program drops the future without a look at it, `unheard` gets the error."""
+    """The result of one record. If the program drops a failed future without reading it, `unheard` gets the error."""
 
     def __init__(self, unheard: Callable[[BaseException], object]) -> None:
         super().__init__()
@@ -131,7 +131,7 @@ class ClientSession(ClientHost):
         return self.thread.wait(begin, patience + GRACE, lambda promise: promise.abandon(unwanted))
 
     async def published(self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> T:
-        """The waiting thread keeps the time. When that is over, or at Ctrl-C, the core says whether the records were sent."""
+        """Wait for a result, timed by the calling thread. On a timeout or Ctrl-C, the core reports whether the records were sent."""
         patience = self.core.settings.delivery_timeout + GRACE if timeout is None else timeout
         give_up = self.core.publisher.give_up
         try:
@@ -172,7 +172,7 @@ class ClientSession(ClientHost):
     def unheard(self, error: BaseException) -> None:
         """Note a record that was not stored and whose result the program ignores. Failures close together share one log line."""
         if self.core.producer.transactions is not None and not isinstance(error, TransactionMisuse):
-            return  # the program hears it at the end of the transaction
+            return  # the end of the transaction reports it
         self._unheard.append(error)
         if len(self._unheard) == 1:
             try:
@@ -192,7 +192,7 @@ class ClientSession(ClientHost):
             log.error("%s not stored, and nobody looked at the result. %s", counted(len(lost), "record"), lost[-1])
 
     def begin_to_close(self, seconds: float) -> threading.Event:
-        """Leave groups and send what waits, within so many seconds. The event is set after that."""
+        """Leave groups and flush the records within `seconds`. The returned event is set when that is done."""
         done, core = threading.Event(), self.core
 
         def begin() -> None:
@@ -288,7 +288,7 @@ def _after_fork_in_child() -> None:
 
 
 def _end() -> None:
-    """The program ends: close what it has not closed."""
+    """Close the clients that are still open when the program exits."""
     if _open:
         _close(max(session.core.settings.delivery_timeout for session in _open))
 
@@ -331,7 +331,7 @@ def _left(sessions: Iterable[ClientSession]) -> int:
 
 
 def finish_when_stopped() -> None:
-    """From now on, a signal that ends the process has its clients send what they have and leave their groups first."""
+    """Install handlers, so that a terminating signal first lets the clients flush their records and leave their groups."""
     global _handlers_installed
     if _handlers_installed or threading.current_thread() is not threading.main_thread():
         return  # only the main thread may ask for signals

@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("nebula.client")
 Spans = dict[TopicPartition, tuple[Offset, Offset]]
-"""Of each partition, the first offset to read and the end."""
+"""The first offset to read and the end offset, for each partition."""
 FETCH_BYTES, SAMPLE_FETCH_BYTES = 4 << 20, 64 << 10
 """The size of a normal fetch, and of a fetch for the sample."""
 SAMPLED, SAMPLED_PARTITIONS = 200, 16
-"""The sample has so many records from the beginning and from the end of so many partitions: fields come and go with time."""
+"""The records sampled from each end of a partition, and the partitions sampled. Fields appear and disappear over time."""
 
 
 class TableBatches:
@@ -45,7 +45,7 @@ class TableBatches:
         self._host, self._topic, self._timeout = host, topic, timeout
         self._shape = Shape(topic, **shape)
         self._trusts_ids = shape.get("values") == "schema"
-        """The caller says that the values name schemas, so those of other topics decode them too."""
+        """Whether the caller has declared that the values reference schemas. Schemas of other topics then decode them too."""
         self._spans: Spans = {}
         self._reported: set[str] = set()
         self.failure: ClientError | None = None
@@ -166,7 +166,7 @@ class TableBatches:
                     raise CorruptRecords(f"the answer for offset {begun} of {place} has no whole batch")
 
     async def _asked(self, place: TopicPartition, offset: Offset, size: int) -> list[Promise[Fetched]]:
-        """Begin a fetch. Its promise is in a list, so that nobody waits for it yet."""
+        """Start a fetch. The promise is wrapped in a list, so that returning it does not await it."""
         core = self._host.core
 
         async def begin(deadline: float) -> list[Promise[Fetched]]:

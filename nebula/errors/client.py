@@ -19,7 +19,7 @@ class ClientError(NebulaError):
         self.text = text
         """The details, without code and remedy."""
         self.kafka_code = kafka_code
-        """The code in the broker's answer, if one was given."""
+        """The error code in the broker's response, if there was one."""
         self.results: list[Any] | None = None
         """Set by `publish_many`: for each record its result as from `publish`, or its error."""
 
@@ -35,7 +35,7 @@ class ClientError(NebulaError):
 
     @property
     def retriable(self) -> bool:
-        """May the same call succeed later? The client has already retried until its timeout."""
+        """Whether the same call may succeed later. The client has already retried until its timeout."""
         return REGISTRY[self.code].retriable
 
     def __str__(self) -> str:
@@ -139,7 +139,7 @@ class PlainTextExpected(ConnectError): ...
 class CertificateRefused(ConnectError):
     @property
     def untimely(self) -> bool:
-        """Has the certificate ended, or not begun? Then no authority helps."""
+        """Whether the certificate has expired or is not yet valid. Trusting another authority does not help then."""
         return "has expired" in self.text or "not yet valid" in self.text
 
     @property
@@ -267,7 +267,7 @@ class SchemaRefused(ClientError):
 
 
 def from_kafka(kafka_code: int, text: str = "") -> ClientError:
-    """The exception for an error code in a broker's answer; `text` says what it was about."""
+    """The exception for an error code in a broker's response. `text` describes the request."""
     entry = BY_KAFKA.get(kafka_code)
     made = _CLASSES.get(entry.code, UnknownKafkaError) if entry is not None else UnknownKafkaError
     if made is UnknownKafkaError:

@@ -35,14 +35,14 @@ def describe_resource(resource: str, name: str) -> str:
 
 
 def describe_operation(operation: str, resource: str, name: str) -> str:
-    """`read topic orders`, or `create topics` for what is a right on the cluster."""
+    """Describe an operation, as in `read topic orders`, or `create topics` for an operation on the cluster."""
     if resource == "CLUSTER" and operation in CLUSTER_OPERATION_PHRASES:
         return CLUSTER_OPERATION_PHRASES[operation]
     return f"{OPERATION_PHRASES[operation]} {describe_resource(resource, name)}"
 
 
 def command(principal: str, operation: str, resource: str, name: str) -> str:
-    """The command that gives somebody a right."""
+    """The command that grants a permission to a principal."""
     about = "" if resource == "CLUSTER" else f" {name}"
     return f"nebula acl add {user(principal)} {operation.lower().replace('_', '-')} {KINDS[resource]}{about}"
 

@@ -1,4 +1,4 @@
-"""Words that all messages for people are made of."""
+"""Formatting of counts, lists, sizes and durations for user-facing messages."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def lost_advice(name: str, new_disks: Sequence[str], empty: bool, more: int = 0)
 
 
 def span(seconds: float) -> str:
-    """A time as a person says it."""
+    """Format a duration in a readable unit."""
     for size, name in ((86400, "days"), (3600, "hours"), (60, "minutes")):
         if seconds >= 1.99 * size:
             return f"{seconds / size:.0f} {name}"

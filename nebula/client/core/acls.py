@@ -1,4 +1,4 @@
-"""ACLs: who may do what, as an administrator lists, adds and removes it."""
+"""Listing, adding and removing ACLs."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Acl(NamedTuple):
     """One rule."""
 
     principal: str
-    """User:alice; User:* is everybody."""
+    """A principal such as User:alice. User:* matches all users."""
     operation: str
     """One of `OPERATIONS`."""
     kind: str
@@ -61,7 +61,7 @@ class AclFilter(NamedTuple):
     pattern: str = "any"
     """"literal", "prefix", or "match": all rules that are about the resource `name`."""
     allow: bool | None = None
-    """Those that allow, those that deny, or with None both."""
+    """True selects ACLs that allow, False those that deny, and None both."""
     host: str | None = None
     """None is any."""
 

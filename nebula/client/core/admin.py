@@ -26,7 +26,7 @@ SET_FOR_GROUP = 8
 ENDS_S = 3.0
 """Seconds that a description waits for a partition's first and last offset: a little longer than an election. Then they are unknown."""
 MISSING_TOPIC_RETRY_S = 0.3
-"""Seconds before asking again for a topic that seems not to exist: the node that answered may not know yet that it was created."""
+"""Seconds before retrying for a topic that seems not to exist. The responding node may not know yet that it was created."""
 
 
 @fields_in_help
@@ -34,7 +34,7 @@ class PartitionInfo(NamedTuple):
     """One partition."""
 
     partition: int
-    """Its number."""
+    """The partition number."""
     leader: int
     """Node id; -1 if there is no leader."""
     term: int
@@ -59,13 +59,13 @@ class TopicInfo(NamedTuple):
     """One topic."""
 
     name: str
-    """Its name."""
+    """The topic name."""
     id: bytes
-    """Its id, 16 bytes; another one if it was deleted and made again."""
+    """The 16-byte topic ID. It changes if the topic is deleted and created again."""
     internal: bool
     """Whether this is one of the cluster's internal topics."""
     partitions: list[PartitionInfo]
-    """Its partitions, in order."""
+    """The topic's partitions, in order."""
 
 
 @fields_in_help
@@ -73,7 +73,7 @@ class Config(NamedTuple):
     """One config of a topic, a group or a node."""
 
     name: str
-    """Its name."""
+    """The config name."""
     value: str | None
     """None if it is secret."""
     default: bool
@@ -139,7 +139,7 @@ class TopicCalls:
     async def ends(
         self, places: list[TopicPartition], deadline: float
     ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
-        """First offsets and ends of the partitions whose leaders answer in time."""
+        """The start and end offsets of the partitions whose leaders respond in time."""
         found: list[dict[TopicPartition, tuple[int, int]]] = [{}, {}]
         deadline = min(deadline, self._cluster.loop.now + ENDS_S)
         try:
@@ -258,7 +258,7 @@ class TopicCalls:
         return await cluster.retried(what, ask, deadline)
 
     async def order(self, node: int, name: str, value: str, deadline: float) -> None:
-        """Have a node of Nebula do something that Kafka's protocol has no call for. It is asked once. :raises ClientError: it refuses."""
+        """Run a Nebula operation that has no Kafka API on a node, without retries. :raises ClientError: the node refuses."""
         cluster = self._cluster
         row = {"name": f"nebula.do/{name}", "config_operation": SET, "value": value}
         body = {"resources": [{"resource_type": BROKER, "resource_name": str(node), "configs": [row]}], "validate_only": False}  # fmt: skip
@@ -354,9 +354,9 @@ class Moving(NamedTuple):
 
 
 async def reassign(cluster: Cluster, wanted: Mapping[TopicPartition, Sequence[int] | None], deadline: float) -> None:
-    """Say which nodes shall have which partitions; None cancels a move. The cluster then copies, and nobody has to wait for it.
+    """Start partition reassignments; None cancels one. Returns without waiting for the data to be copied.
 
-    :raises ClientError: one of them cannot be moved so. The others may have been accepted.
+    :raises ClientError: a reassignment is invalid. The others may have been accepted.
     """
     rows = ((at, {"partition_index": at.partition, "replicas": ids and list(ids)}) for at, ids in wanted.items())
     body = {"timeout_ms": 30_000, "topics": apis.by_topic(rows)}
@@ -408,12 +408,12 @@ def _check(row: Mapping[str, Any], what: str) -> None:
 
 # Asks leaders which replicas of a partition vote, and which of them have everything that is committed.
 #
-# Only Nebula answers this for the partitions of topics; Apache Kafka answers it only for its own metadata.
+# Only Nebula serves this for topic partitions; Apache Kafka serves it only for its metadata log.
 
 CONTROLLER = TopicPartition("__cluster_metadata", 0)
 """The group that holds nodes, topics and configs, under Kafka's name for it."""
 AT_ONCE = 500
-"""Most partitions in a request, so that the node does not stall while it answers."""
+"""The maximum number of partitions per request, so that the node does not stall while it responds."""
 
 
 @fields_in_help
@@ -437,7 +437,7 @@ class Quorum(NamedTuple):
 
 
 async def quorums(cluster: Cluster, places: Iterable[TopicPartition], deadline: float) -> dict[TopicPartition, Quorum]:
-    """Ask each leader for the partitions that it leads. Partitions without a leader, or whose leader does not answer, are left out."""
+    """Query each leader for its partitions. Partitions without a leader, or whose leader does not respond, are omitted."""
     by_leader: dict[int, list[TopicPartition]] = {}
     for place in places:
         by_leader.setdefault(cluster.metadata.leader(place) if place != CONTROLLER else -1, []).append(place)
@@ -485,9 +485,9 @@ class Quota(NamedTuple):
     """The quota of one user, client ID or address."""
 
     entity: dict[str, str | None]
-    """By kind: "user", "client-id" or "ip". None stands for all that have no quota of their own."""
+    """The entity's name for each type: "user", "client-id" or "ip". None selects the default for that type."""
     values: dict[str, float]
-    """By Kafka's name: "producer_byte_rate", say."""
+    """The quotas by their Kafka names, such as "producer_byte_rate"."""
 
 
 async def quotas(cluster: Cluster, deadline: float) -> list[Quota]:

@@ -51,13 +51,13 @@ CONTROLLED = frozenset(
         UNREGISTER_BROKER,
     }
 )
-"""Calls that only the controller carries out. Nebula's nodes pass them on, and so do Kafka's since KRaft; others answer NOT_CONTROLLER."""
+"""The APIs that only the controller executes. Nebula and Kafka with KRaft forward them; older brokers return NOT_CONTROLLER."""
 
 
 def by_topic(
     rows: Iterable[tuple[TopicPartition, Any]], name: str = "name", partitions: str = "partitions"
 ) -> list[dict[str, Any]]:
-    """A row for each partition, grouped as requests want them. `name` and `partitions` are what a request calls these fields."""
+    """Group per-partition rows by topic, as requests do. `name` and `partitions` are the request's names for these fields."""
     topics: dict[str, list[Any]] = {}
     for place, row in rows:
         topics.setdefault(place.topic, []).append(row)

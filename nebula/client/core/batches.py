@@ -21,11 +21,11 @@ class Published(TypedDict):
     partition: int
     """The number of its partition."""
     offset: int
-    """Its place there; -1 if the broker does not report it (acks=0)."""
+    """The record's offset; -1 if the broker does not report it (acks=0)."""
 
 
 class Target(Protocol):
-    """Learns the outcome of records. `index` says which of the target's records it is."""
+    """Receives the outcomes of records. `index` identifies a record among the target's records."""
 
     def stored(self, index: int, partition: int, offset: int) -> None: ...
     def failed(self, index: int, error: ClientError) -> None: ...
@@ -125,7 +125,8 @@ class OutgoingBatch:
         self.rows: list[PlainRecord] = []
         self.targets: list[Target] = []
         self.indices: list[int] = []
-        """For each record, its index among its target's records. A list of its own: a tuple for each record would burden the collector."""
+        """Each record's index among its target's records. A separate list, because a tuple per record would burden the garbage
+        collector."""
         self.size = 0
         self.closed = False
         """No more records are added."""
@@ -133,7 +134,7 @@ class OutgoingBatch:
         """Producer id, epoch and first sequence number; -1 until they are assigned."""
         self.attempts = 0
         self.doubt = False
-        """A try ended without a clear answer, so the batch may be in the log."""
+        """Whether an attempt ended with an unknown outcome, so that the batch may be in the log."""
         self.error: ClientError | None = None
         """Error of the last try."""
 
@@ -252,7 +253,7 @@ MAX_RECORD = 64 << 20
 """The maximum record size. Brokers close the connection without a response if a request exceeds 100 MB."""
 FORMS = "(key, value), and after these, if wanted, headers, timestamp_ms and partition"
 CLEAR_TIME = RECENT_SECONDS.stop
-"""From here on a whole number is surely in milliseconds."""
+"""The smallest integer timestamp that is certainly in milliseconds."""
 
 
 def outgoing(key: Any, value: Any, partition: Any, headers: Any, timestamp_ms: Any, now_ms: int) -> Outgoing:
@@ -313,14 +314,14 @@ def _or_invalid_record(check: Any, name: str, value: Any, *limits: int) -> Any:
 
 
 class PublishCall:
-    """One call of a program: what it publishes, and who learns the outcome."""
+    """One call of a publish method: its records, and the target that receives their outcomes."""
 
     __slots__ = ("rows", "target", "topic")
 
     def __init__(self, topic: str, rows: Sequence[Outgoing | ClientError], target: Target) -> None:
         self.topic = topic
         self.rows = rows
-        """In the place of each record that cannot be published stands its error."""
+        """The records. One that cannot be published is replaced by its error."""
         self.target = target
 
     @property
@@ -329,6 +330,6 @@ class PublishCall:
         return sum(row[1] for row in self.rows if isinstance(row, tuple))
 
     def refused(self, error: ClientError) -> None:
-        """Tell the target that nothing was accepted."""
+        """Report to the target that none of the records was accepted."""
         for index in range(len(self.rows)):
             self.target.failed(index, error)

@@ -119,13 +119,13 @@ class Message(NamedTuple):
     partition: int
     """The number of its partition."""
     offset: int
-    """Its place in the partition."""
+    """The record's offset in the partition."""
     timestamp: int
-    """When it was published, or what the publisher gave as `timestamp_ms`: milliseconds since 1970."""
+    """The time of publishing, or the producer's `timestamp_ms`, in milliseconds since 1970."""
     key: bytes | None
-    """Its key, in UTF-8 if that was text; None if it has none."""
+    """The key, with text encoded as UTF-8; None if the record has no key."""
     value: bytes | None
-    """Its value, in UTF-8 if that was text, as JSON if it was a dict or list; None if it was null."""
+    """The value, with text encoded as UTF-8, and a dict or list as JSON; None for a tombstone."""
     headers: tuple[HeaderPair, ...]
     """Pairs of a name (str) and a value (bytes or None), in order. A name may come more than once."""
 
@@ -141,7 +141,7 @@ class Message(NamedTuple):
 
     @property
     def deliveries(self) -> int | None:
-        """How often a share group has given it out, this time included. None elsewhere: nobody counts there."""
+        """The record's delivery count in a share group, including this delivery. None for other consumers."""
         return getattr(self, "_deliveries", None)
 
     def text(self) -> str | None:
@@ -242,14 +242,14 @@ def read(data: memoryview, low: int, place: TopicPartition, aborted: Sequence[di
 
 
 class AbortedBatches:
-    """Tells which batches belong to aborted transactions: those from a transaction's first offset to its abort marker."""
+    """Identifies the batches of aborted transactions, which lie between a transaction's first offset and its abort marker."""
 
     def __init__(self, aborted: Sequence[dict[str, int]]) -> None:
         self._left = deque(sorted((row["first_offset"], row["producer_id"]) for row in aborted))
         self._open: set[int] = set()
 
     def covers(self, data: memoryview, at: int, header: Header) -> bool:
-        """Does the batch belong to an aborted transaction? Must be called for the batches in order."""
+        """Whether the batch belongs to an aborted transaction. Must be called for the batches in order."""
         while self._left and self._left[0][0] < header.end_offset:
             self._open.add(self._left.popleft()[1])
         if not header.attributes & TRANSACTIONAL or header.producer_id not in self._open:

@@ -1,5 +1,4 @@
-"""A member of a group with the classic protocol: the members agree among themselves who reads what, and join again whenever one comes or
-goes."""
+"""A member of a group with the classic protocol, in which one member computes the assignment and all rejoin at each rebalance."""
 
 from __future__ import annotations
 
@@ -183,7 +182,7 @@ class GroupMembership:
 
     @property
     def cooperative(self) -> bool:
-        """Does this member keep its partitions in a rebalance? Only if all its assignors support that."""
+        """Whether this member keeps its partitions during a rebalance, which all its assignors must support."""
         return all(name == "cooperative-sticky" for name in self.assignors)
 
     @property

@@ -32,9 +32,9 @@ from nebula.errors.client import ControllerUnavailable, InvalidArgument, NoSuchT
 from nebula.model import NebulaError, TopicPartition
 
 NOTICE_S = 1.0
-"""Seconds after which the log says that a consumer waits for its topic."""
+"""Seconds after which a consumer logs that it is waiting for its topic."""
 GroupProtocol = str
-"""classic, consumer or share: how the members of a group learn what they read."""
+"""The group protocol: classic, consumer or share."""
 
 
 @fields_in_help
@@ -45,13 +45,13 @@ class Node(NamedTuple):
     id: int
     """Kafka's node id."""
     host: str
-    """Its address for clients."""
+    """The host that clients connect to."""
     port: int
-    """Its port for clients."""
+    """The port that clients connect to."""
     running: bool = True
-    """False: the cluster has not heard from it for a while."""
+    """False if the cluster considers the node down."""
     rack: str | None = None
-    """Where it stands, as its operator named it; None if nobody did."""
+    """The node's rack; None if it has none."""
 
 
 @fields_in_help
@@ -69,7 +69,7 @@ class Consume:
     until_end: bool = False
     """The same as end="latest"."""
     reset: Start | None = None
-    """Where to go on if a partition does not hold the next offset: "earliest", "latest" or a moment. None: raise `OffsetOutOfRange`."""
+    """Where to continue if the next offset is out of range: "earliest", "latest" or a time. None: raise `OffsetOutOfRange`."""
     group: str | None = None
     """The group's name; None: read alone."""
     protocol: GroupProtocol = "classic"
@@ -176,7 +176,7 @@ class Core:
         return made
 
     def _end_dropped(self, group: str | None) -> None:
-        """End consumers that nobody reads any more. Those in this group would keep partitions from the next one.
+        """Close consumers that the program has dropped. In this group, they would withhold partitions from the next member.
 
         Members of other groups stay until the client is closed, because the program may still be processing their last record.
         """
@@ -264,7 +264,7 @@ class Core:
         return Node(found, *self.cluster.metadata.nodes[found])
 
     async def nodes(self, deadline: float) -> list[Node]:
-        """All nodes of the cluster; before Kafka 4 only those that run."""
+        """All nodes of the cluster. Brokers before Kafka 4 report only the running ones."""
         await self.cluster.retried("listing nodes", lambda: self.cluster.refresh([]), deadline)
         known = {number: Node(number, *address) for number, address in self.cluster.metadata.nodes.items()}
         body = {"include_cluster_authorized_operations": False, "endpoint_type": 1, "include_fenced_brokers": True}

@@ -1,4 +1,4 @@
-"""All nodes of a cluster: connections by node and purpose, metadata from any node that answers, and retries until a deadline."""
+"""The client's view of a cluster: connections by node and purpose, metadata from any node, and retries until a deadline."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ PERMANENT = frozenset(
         "AuthenticationDisabled",
     }
 )
-"""Errors that no retry helps against. If they are the only reason why no node can be reached, a call fails at once."""
+"""Errors that a retry cannot fix. If they are the only reason why no node can be reached, a call fails at once."""
 
 
 class Cluster:
@@ -73,7 +73,7 @@ class Cluster:
         self.seeds = list(dict.fromkeys(seeds))
         self.closed = False
         self.on_metadata: list[Callable[[], None]] = []
-        """Called after every Metadata answer, and when a node hangs."""
+        """Called after every Metadata response, and when a node hangs."""
         self._network = network
         self._connections: dict[ConnectionKey, Connection] = {}
         self._refused: dict[Address, tuple[float, ClientError]] = {}
@@ -82,11 +82,11 @@ class Cluster:
         """Nodes with an overdue response, by address. True if a new connection got no response either."""
         self._asking: dict[tuple[str, ...] | None, Promise[None]] = {}
         self.met = False
-        """Whether any node has ever answered."""
+        """Whether any node has ever responded."""
         self.not_found: dict[str, ClientError] = {}
-        """Topics that somebody waits for, with what the last try has met."""
+        """The topics that callers are waiting for, each with the error of the last attempt."""
         self.member_name = settings.client_id
-        """The client id as groups hear it."""
+        """The client ID that is used in groups."""
         self._used: set[str] = set()
         """Topics that were asked for by name. The client refreshes them every `metadata_max_age`."""
         self._renewal: LoopTimer | None = None
@@ -129,7 +129,7 @@ class Cluster:
         self._doubted.pop(address, None)
 
     def hangs(self, address: Address) -> bool:
-        """Is this a node that accepts connections but does not answer?"""
+        """Whether the node accepts connections but does not respond."""
         return self._doubted.get(address, False)
 
     def _late(self, connection: Connection) -> None:
@@ -151,7 +151,7 @@ class Cluster:
             await self.loop.sleep(self.settings.stall_timeout / 4)
 
     def _give_up(self, address: Address) -> None:
-        """The node hangs: close its connections, so that callers ask other nodes. Keep those on which something came lately."""
+        """Close a hung node's connections, so that callers try other nodes. Connections that received data recently stay open."""
         self._doubted[address] = True
         lately = self.loop.now - self.settings.stall_timeout
         for (where, _purpose), each in list(self._connections.items()):
@@ -194,9 +194,10 @@ class Cluster:
         useful: Callable[[dict[str, Any]], bool] = lambda _body: True,
         causes: dict[Address, ClientError] | None = None,
     ) -> NodeResponse:
-        """Ask one address after the other until one gives a useful answer. `causes` gets the errors of the others.
+        """Try one address after another until one returns a useful response. `causes` collects the errors of the others.
 
-        :raises NoNodeAvailable: none did; the message lists why. :raises ClientError: all failed for the same reason.
+        :raises NoNodeAvailable: no address did; the message lists the reasons.
+        :raises ClientError: all failed for the same reason.
         """
         causes, moved = {} if causes is None else causes, False
         for address in self.addresses(self.metadata.controller if api_key in CONTROLLED else -1):
@@ -221,7 +222,7 @@ class Cluster:
         raise self.unreachable_error(causes)
 
     async def _unready(self, address: Address, timeout: float) -> ClientError:
-        """Why a node knows of no cluster, as it says itself: perhaps it waits for others before its first start."""
+        """Ask a node why it has no cluster yet. It may be waiting for its peers at its first start."""
         body = {"include_cluster_authorized_operations": False, "endpoint_type": 1, "include_fenced_brokers": False}
         text = None
         with suppress(ClientError):
@@ -229,14 +230,14 @@ class Cluster:
         return ControllerUnavailable(text or f"{address} has not caught up with its cluster yet")
 
     def unreachable_error(self, causes: dict[Address, ClientError]) -> ClientError:
-        """The error if no node gave a useful answer: their common error, or one that lists them."""
-        # All nodes have the same users; and who tries a wrong password again and again is made to wait.
+        """The error to raise if no node returned a useful response: their common error, or one that lists them all."""
+        # All nodes have the same users, and a client that repeats a wrong password is locked out for a while.
         for error in causes.values():
             if isinstance(error, AuthenticationFailed):
                 return error
         waiting = [causes[address] for address in sorted(causes) if isinstance(causes[address], ControllerUnavailable)]
         if waiting and all(isinstance(error, ControllerUnavailable | ConnectError) for error in causes.values()):
-            return waiting[0]  # it says for whom it waits: probably for those that cannot be reached
+            return waiting[0]  # it names the nodes that it waits for, which are probably the unreachable ones
         kinds = {type(error) for error in causes.values()}
         if len(kinds) == 1:
             (kind,) = kinds
@@ -325,9 +326,10 @@ class Cluster:
         return from_kafka(code, missing(user, operation, resource, name) if lacks else what)
 
     async def topic(self, name: str, deadline: float, create: bool = False, partition: int = 0) -> KnownTopic:
-        """Wait until a topic exists, and return it. :raises NoSuchTopic: it does not appear within `topic_wait`, and nobody creates it.
+        """Wait until a topic exists, and return it. :raises NoSuchTopic: it does not appear within `topic_wait`, and is not created
+        automatically.
 
-        If this client does not know the `partition`, it asks the cluster once more: somebody may have added it.
+        If this client does not know the `partition`, it refreshes the metadata once, in case the partition is new.
         """
         patience = min(deadline, self.loop.now + self.settings.topic_wait)
         asked = False
@@ -361,7 +363,7 @@ class Cluster:
         except NotRetried as gone:
             raise gone.error from None
         except TimedOut as late:
-            if isinstance(late.__cause__, NoSuchTopic):  # this says more than that time is over
+            if isinstance(late.__cause__, NoSuchTopic):  # more informative than the timeout
                 raise late.__cause__ from None
             raise
         finally:
@@ -535,7 +537,7 @@ class Metadata:
         return True
 
     def lost(self, place: TopicPartition) -> None:
-        """Forget the leader, because it did not answer or does not lead any more. The next refresh finds the new one."""
+        """Forget a partition's leader, which did not respond or no longer leads. The next refresh finds the new one."""
         known = self.topics.get(place.topic)
         if known is not None and place.partition < len(known.leaders):
             known.leaders[place.partition] = -1

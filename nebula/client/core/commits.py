@@ -38,7 +38,7 @@ class Coordinator:
         self._address: Address | None = None
 
     def forget(self) -> None:
-        """Look the coordinator up again at the next request: it did not answer, or is not the coordinator any more."""
+        """Look the coordinator up again at the next request, because it did not respond or has changed."""
         self._address = None
 
     async def connection(self, purpose: str, deadline: float) -> Connection:
@@ -101,7 +101,7 @@ async def fetch_committed(
 ) -> dict[TopicPartition, CommittedOffset]:
     """The committed offsets of these partitions, or of all. :raises ClientError: they could not be read before the deadline.
 
-    :param stable: wait for transactions that are about to commit others (KIP-447): whoever reads on needs that, whoever looks does not.
+    :param stable: wait for transactions that are about to commit others (KIP-447): a consumer needs that, and monitoring does not.
     """
     rows = None if places is None else apis.numbers_by_topic(places, "partition_indexes")
     body = {"group_id": coordinator.group, "topics": rows, "require_stable": stable}

@@ -58,7 +58,7 @@ def without_producer(batch: Buffer, header: Header) -> bytearray:
 
 
 def placed(batch: Buffer, offset: Offset) -> bytearray:
-    """A batch for a topic that is being restored: it says at which offset it belongs."""
+    """A copy of a batch for a topic that is being restored, marked with the offset at which it belongs."""
     changed = bytearray(batch)
     _OFFSET.pack_into(changed, 0, ~offset)
     return changed

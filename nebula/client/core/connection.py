@@ -75,14 +75,14 @@ class Connection:
         met: Callable[[], bool] = lambda: False,
     ) -> None:
         """`on_late` is called when a request is in flight and the node has been silent for `stall_timeout`, then for twice that, and so
-        on. `met` says whether any node of the cluster has answered before."""
+        on. `met` is whether any node of the cluster has responded before."""
         self.address = address
         self.closed: ClientError | None = None
         """Why it ended."""
         self.ready: Promise[None] = loop.promise()
         self.heard_at = loop.now
         self.muted_until = 0.0
-        """The node has said that it reads nothing from this connection before then, because the client is over its quota (KIP-219)."""
+        """The time until which the node throttles this connection, because the client exceeded its quota (KIP-219)."""
         self._loop = loop
         self._network = network
         self._settings = settings
@@ -95,9 +95,9 @@ class Connection:
         self._first = b""
         self._opened = False
         self._open_to_calls = False
-        """The node's versions are known, and it knows who asks."""
+        """Whether version negotiation and authentication are complete."""
         self._served = False
-        """The node has answered a call."""
+        """Whether the node has responded to a request."""
         self._login: LoopTimer | None = None
         self._made_by = loop.now + settings.connect_timeout * 2
         self._timer: LoopTimer | None = None
@@ -106,7 +106,7 @@ class Connection:
 
     @property
     def usable(self) -> bool:
-        """Requests can be sent right now."""
+        """Whether requests can be sent right now."""
         return self._open_to_calls and self.closed is None
 
     @property
@@ -138,7 +138,7 @@ class Connection:
         return await self.send(api_key, body, max(0.001, deadline - self._loop.now), highest)
 
     def _ready_within(self, timeout: float) -> Promise[None]:
-        """Wait up to `stall_timeout` for the connection to be usable: the caller may ask another node. Connecting goes on."""
+        """Wait up to `stall_timeout` for the connection to be usable, so that the caller can try another node. Connecting continues."""
         waiting: Promise[None] = self._loop.promise()
         timer = self._loop.at(self._loop.now + min(timeout, self._settings.stall_timeout), self._not_ready, waiting)
 
@@ -286,7 +286,7 @@ class Connection:
             waiter.deadline += seconds
 
     def _authenticate(self) -> None:
-        """Say who asks. Calls wait meanwhile; those that the node has are still answered."""
+        """Authenticate. New requests wait meanwhile; those in flight still get their responses."""
 
         async def ask(api_key: int, body: dict[str, Any]) -> dict[str, Any]:
             return (await self.send(api_key, body, self._settings.request_timeout)).body
@@ -337,7 +337,7 @@ class Connection:
             self._look_later(due)
 
     def _what_it_is(self, bad: DecodeError) -> ClientError:
-        """The error for bytes that cannot be decoded. The first bytes show what kind of server answers."""
+        """The error for bytes that cannot be decoded. The first bytes show what kind of server responded."""
         if not self._wire.ready:
             if self._first.startswith(TLS_ALERT):
                 return TLSExpected(f"{self.address} speaks TLS")
@@ -354,7 +354,7 @@ SaslCall = Callable[[int, dict[str, Any]], Awaitable[dict[str, Any]]]
 """Sends a request and returns the response body."""
 SaslTokens = Generator[bytes, bytes, None]
 MAX_ITERATIONS = 100_000
-"""A broker says how long the client has to compute, and may say far too much: a million iterations take most of a second."""
+"""The maximum SCRAM iteration count accepted from a broker. A million iterations take most of a second."""
 OPEN = ("PLAIN", "OAUTHBEARER")
 """Mechanisms that send the password or the token itself."""
 
@@ -438,7 +438,7 @@ SIGNATURES = (0x0403, 0x0804, 0x0401, 0x0503, 0x0805, 0x0501)
 
 
 def client_hello() -> bytes:
-    """A TLS 1.2 ClientHello that any server answers, with its own hello or with an alert (RFC 5246 §7.4.1.2)."""
+    """A TLS 1.2 ClientHello to which any TLS server responds, with its own hello or with an alert (RFC 5246 §7.4.1.2)."""
 
     def listed(numbers: tuple[int, ...]) -> bytes:
         return struct.pack(f">H{len(numbers)}H", 2 * len(numbers), *numbers)
@@ -465,7 +465,7 @@ class TLSProbe:
 
     def __init__(self, loop: Loop, network: Network, address: Address) -> None:
         self.answer: Promise[bool] = loop.promise()
-        """Does the port speak TLS?"""
+        """Resolves to whether the port speaks TLS."""
         self._timer = loop.at(loop.now + PROBE_TIMEOUT_S, self._end, False)
         self._link: Link = network.connect(address, self, PROBE_TIMEOUT_S)
 

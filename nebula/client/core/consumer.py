@@ -29,7 +29,7 @@ from nebula.wire import errors
 from nebula.wire.errors import OFFSET_OUT_OF_RANGE
 
 DEFAULT_MAX_RECORDS = 1000
-"""Most records of one poll, by default."""
+"""The default maximum number of records per poll."""
 
 
 def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message]:
@@ -73,7 +73,8 @@ class Consumer:
         self.polled_at = cluster.loop.now
         """When the program last asked for records."""
         self.came_back = False
-        """The program has asked for the next record since the core last looked. Set from any thread; the core then updates `polled_at`."""
+        """Whether the program has requested a record since the core last checked. Set from any thread; the core then updates
+        `polled_at`."""
         self.loop_over = False
         """The program has waited for records in vain, and has asked for nothing since."""
         self.dropped = False
@@ -87,7 +88,7 @@ class Consumer:
     # Assignment.
 
     def assign(self, starts: Mapping[TopicPartition, Start], reset: Start | None = None) -> None:
-        """Read these partitions and no others. Those that are read already keep their position."""
+        """Read exactly these partitions. Partitions that are already assigned keep their position."""
         self._fetcher.reset = reset
         kept = {place: self.positions[place] for place in starts if place in self.positions}
         for place, each in self.positions.items():
@@ -265,12 +266,12 @@ class Consumer:
 
     @property
     def at_end(self) -> bool:
-        """Has the program got all records before the end that `end_at` has set?"""
+        """Whether the program has received all records before the end that `end_at` has set."""
         return self._bounded and all(each.at_stop for each in self.positions.values())
 
     @property
     def endless(self) -> bool:
-        """Does it read until somebody stops it?"""
+        """Whether the consumer reads until it is closed."""
         return not self._bounded
 
     def close(self) -> None:
@@ -313,7 +314,7 @@ class Fetcher:
         self._isolation = 1 if self._settings.isolation == "read_committed" else 0
         self.positions: dict[TopicPartition, ReadPosition] = {}
         self.reset: Start | None = None
-        """Where to go on if a partition does not hold the next offset; None: the program gets the error."""
+        """Where to continue if the next offset is out of range; None: the program gets the error."""
         self.closed = False
 
     def pump_soon(self) -> None:
@@ -456,7 +457,7 @@ class Fetcher:
         self._outage.failed(each.place, error)
 
     async def _out_of_range(self, each: ReadPosition, token: int) -> None:
-        """The partition does not hold the next offset: go on at one of its ends, or report both."""
+        """Handle an offset that is out of range: continue at one end of the partition, or report its bounds."""
         low = high = -1
         deadline = self._loop.now + self._settings.request_timeout
         try:
@@ -536,15 +537,13 @@ class Fetcher:
 
 
 AVOIDED_S = 30.0
-"""After a failure a partition is read from its leader for this long."""
+"""Seconds for which a partition is read from its leader after a nearby replica has failed."""
 NOBODY = -1
 
 
 class NearbyReplicas:
-    """Nodes in the client's rack that serve partitions in the place of their leaders (KIP-392).
-
-    The leaders name them, in answers without records.
-    """
+    """Tracks the replicas in the client's rack that serve fetches instead of the leader (KIP-392). A leader names such a replica in a
+    response without records."""
 
     def __init__(self, loop: Loop, rack: str, lasts_s: float) -> None:
         """`lasts_s`: seconds after which the leader is asked again."""
@@ -552,7 +551,7 @@ class NearbyReplicas:
         self._rack = rack
         self._lasts_s = lasts_s
         self._serving: dict[TopicPartition, tuple[int, float]] = {}
-        """Node, and until when. `NOBODY`: it has to be the leader."""
+        """Each partition's serving node and its expiry time. `NOBODY` means that the leader must serve it."""
 
     def serving(self, place: TopicPartition) -> int:
         """The node to read from; `NOBODY`: the leader."""
@@ -566,7 +565,7 @@ class NearbyReplicas:
         return "" if any(node == NOBODY and now < until for node, until in known) else self._rack
 
     def named(self, place: TopicPartition, node: int) -> None:
-        """A leader wants the partition to be read from `node`. `NOBODY`: that cannot be, and the leader is to serve it."""
+        """Record a leader's preferred read replica. `NOBODY` means that the replica is unusable, so the leader must serve the partition."""
         self._serving[place] = node, self._loop.now + self._lasts_s
 
     def failed(self, place: TopicPartition) -> bool:

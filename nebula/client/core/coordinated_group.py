@@ -60,7 +60,7 @@ class CoordinatedMembership:
         instance: str | None,
         heartbeat: int = GROUP_HEARTBEAT,
     ) -> None:
-        """`heartbeat` is the number of the call. Those of other kinds of groups have fields of the same names."""
+        """`heartbeat` is the API key of the heartbeat request. The heartbeats of all kinds of groups use the same field names."""
         if not coordinator.group:
             raise InvalidGroup("a group's name may not be empty")
         self.topics = sorted({topic for topic in topics if not is_pattern(topic)})
@@ -92,10 +92,10 @@ class CoordinatedMembership:
         self.generation, self._whole, self._heard_of = JOINS, True, False
 
     async def beat(self, owned: Iterable[IdentifiedPartition] | None) -> frozenset[IdentifiedPartition] | None:
-        """Join or stay. Returns what this member shall read; None: the same as before.
+        """Send a heartbeat, which joins the group if necessary. Returns the new assignment, or None if it is unchanged.
 
-        :param owned: what it reads now; None: the same as before.
-        :raises ClientError: it is no member any more, is refused, or the coordinator does not answer.
+        :param owned: the partitions that the member reads now; None if they are unchanged.
+        :raises ClientError: the member was removed or refused, or the coordinator does not respond.
         """
         joins, whole = not self.joined, self._whole
         self._whole = self._heard_of = True
@@ -153,7 +153,7 @@ class CoordinatedMembership:
 
 
 def is_pattern(topic: str) -> bool:
-    """Is it a regular expression, and not a topic's name? These have no ^, so librdkafka tells them apart in the same way."""
+    """Whether `topic` is a regular expression. Topic names cannot contain ^, and librdkafka uses the same convention."""
     return topic.startswith("^")
 
 
@@ -219,7 +219,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
         self._rest: Promise[None] | None = None
         """The pause before the next heartbeat."""
         self._moving: Task[None] | None = None
-        """Goes to what the member shall read."""
+        """The task that reconciles the member's partitions with its assignment."""
         self._refused_since: float | None = None
         """Since when another member has this one's instance id."""
         super().__init__(cluster, name, membership.coordinator, membership, **given)
@@ -251,14 +251,14 @@ class CoordinatedGroupConsumer(GroupConsumer):
             timer.cancel()
 
     def _beat_soon(self) -> None:
-        """The coordinator shall hear something now."""
+        """Send the next heartbeat immediately."""
         self._beat_due = 0.0
         if self._rest is not None:
             self._rest.resolve(None)
 
     async def _beat(self) -> None:
         owned = IdentifiedPartitions(self._reads)
-        self._beat_due = float("inf")  # unless something happens that it does not tell yet
+        self._beat_due = float("inf")  # unless something changes that this heartbeat does not report
         assignment = await self.membership.beat(None if owned == self._confirmed else owned)
         self._confirmed, self._stable, self._refused_since = owned, True, None
         self._beat_at = self._loop.now
@@ -276,7 +276,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
             await super()._handle_error(failed)
 
     def _may_be_over(self) -> bool:
-        """May the member that has this one's instance id be its predecessor, which was killed? Then its session ends soon."""
+        """Whether the member that holds this instance ID may be a killed predecessor, whose session expires soon."""
         now = self._loop.now
         if self._refused_since is None:
             self._refused_since = now
@@ -310,7 +310,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
                 await self._loop.sleep(self._cluster.settings.retry_max)
 
     async def _give_up(self) -> None:
-        """Give up what the member shall not read any more, and tell the coordinator."""
+        """Revoke the partitions that are no longer assigned, and report that to the coordinator."""
         leaving = sorted(self._reads[place] for place in self._reads.keys() - self._goal)
         await self._hand_over([self.positions[place] for place in leaving if place in self.positions])
         gone = sorted(self._reads[place] for place in self._reads.keys() - self._goal)
@@ -319,7 +319,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
         self._beat_soon()
 
     async def _take_new(self) -> bool:
-        """Read what is new, as far as its topics' names are known. Was there any?"""
+        """Start reading newly assigned partitions whose topic names are known. Returns whether there were any."""
         goal = self._goal
         names = await names_of(self._cluster, {place.topic_id for place in goal})
         fresh = {
@@ -345,7 +345,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
         self._beat_soon()
 
     def start_over(self) -> None:
-        """As in `GroupConsumer`. The member keeps its place in the group."""
+        """Like `GroupConsumer.start_over`, but the member stays in the group."""
         super().start_over()
         self._reads, self._stable = {}, True
         self._move_soon()

@@ -28,7 +28,7 @@ OF_THE_RECORD = ValueError, TypeError, LookupError, ArithmeticError, AttributeEr
 """Errors that come again with each try, because something is wrong with the record."""
 HEADER = CLIENT_PREFIX
 MAX_ERROR_LENGTH = 2000
-"""Of an error, in letters: some quote all that they were about."""
+"""The maximum length of an error text, in characters. Some errors quote their whole input."""
 AT_ONCE = 500
 """Dead letters that are sent back together."""
 
@@ -38,7 +38,7 @@ class Rules(NamedTuple):
 
     topic: str | None
     errors: tuple[type[Exception], ...]
-    """Those that count. All others are raised, and so is an outage of the cluster."""
+    """The errors that dead-letter a record. All others are raised, and so is a cluster outage."""
     tries: int | None
     pause: float
     """Seconds before the second try; doubled before each further one."""
@@ -54,7 +54,7 @@ class Rules(NamedTuple):
             return None
         transactions = core.producer.transactions
         if transactions is not None and transactions.phase is not TransactionPhase.OPEN:
-            return None  # the letter would belong to no transaction
+            return None  # the dead letter would be outside any transaction
         position = core.reader_of(record) if transactions is None else None
         pause = None if position is None else self._next_try(position, error)
         letter = self._letter(record, error)
@@ -94,7 +94,7 @@ class Resent(NamedTuple):
     topics: dict[str, int]
     """How many went to each topic."""
     left: int
-    """Records that do not say where they came from, and letters without a copy whose job is deleted. They stay where they are."""
+    """The number of dead letters that were not resent: their origin is unknown, or they have no copy and their job is deleted."""
 
 
 async def resend(core: Core, topic: str, seconds: float, dry: bool) -> Resent:
@@ -130,9 +130,9 @@ async def resend(core: Core, topic: str, seconds: float, dry: bool) -> Resent:
 
 
 async def _way_back(core: Core, letter: Message, seconds: float) -> tuple[str, tuple[Any, ...]] | None:
-    """The topic of a dead letter, and the record as it was. A share group's letter without a copy has its job read from that topic.
+    """The original topic and record of a dead letter. A share group's letter without a copy has its job read from that topic.
 
-    None: it is no dead letter, or the job is gone.
+    None: it is not a dead letter, or the job is gone.
     """
     origin = origin_of(letter.key, letter.value, letter.headers)
     if origin is None:

@@ -13,7 +13,7 @@ C = TypeVar("C", bound=type)
 
 @cache
 def field_texts(cls: type) -> dict[str, str]:
-    """For each field of a class its text; nothing if the source is not there."""
+    """The docstring of each field of a class; empty if the source is unavailable."""
     try:
         (table,) = ast.parse(inspect.getsource(cls)).body
     except (OSError, TypeError, SyntaxError):
@@ -27,7 +27,7 @@ def field_texts(cls: type) -> dict[str, str]:
 
 
 class _FieldsDocstring:
-    """A class's docstring followed by its fields. It is put together when somebody reads it: that takes longer than an import may."""
+    """A class's docstring followed by those of its fields. It is built on first access, because that is too slow for import time."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -38,6 +38,6 @@ class _FieldsDocstring:
 
 
 def fields_in_help(cls: C) -> C:
-    """Have `help(cls)` explain each field."""
+    """Class decorator that makes `help(cls)` describe each field."""
     cls.__doc__ = _FieldsDocstring(cls.__doc__ or "")  # type: ignore[assignment]  # any descriptor may stand there
     return cls

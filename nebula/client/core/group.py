@@ -40,11 +40,11 @@ LOST = frozenset(
 IDLE_COMMIT = 1.0
 """How soon a member that waits for records commits, in seconds, so that a group that has read everything is not shown as behind."""
 LAST_COMMIT = 3.0
-"""Most seconds that a rebalance or a close waits for the last automatic commit."""
+"""The maximum seconds that a rebalance or a close waits for the last automatic commit."""
 DROP_S, REST_S = 0.05, 2.0
 """Seconds after the end of its loop until a member leaves: if the program has let go of it, and if it may still begin another loop."""
 RETURN_S = 10.0
-"""Most seconds that such a loop waits for its partitions, before its own timeout begins."""
+"""The maximum seconds that a loop waits for its partitions after rejoining, before its own timeout starts."""
 RebalanceListener = Callable[[list[TopicPartition], list[TopicPartition]], object]
 
 
@@ -58,7 +58,7 @@ class MemberIdentity(Protocol):
 
     @property
     def joined(self) -> bool:
-        """Does the group know it?"""
+        """Whether the member has joined its group."""
 
     def forget(self) -> None:
         """The group does not know it any more."""
@@ -98,7 +98,7 @@ class GroupConsumer(Consumer):
         """Ends the open transaction of this client's predecessor, which may hold the group's offsets back."""
         self._stable = False
         self._beat_at = 0.0
-        """When the group last answered."""
+        """The time of the coordinator's last response."""
         self._commit_at = 0.0
         self._idle = False
         """A commit is due because the program waits for records."""
@@ -121,7 +121,7 @@ class GroupConsumer(Consumer):
     # The member's life.
 
     async def _live(self) -> None:
-        """Join, send heartbeats, and read what the group says, until the consumer is closed."""
+        """Join, send heartbeats and follow the group's assignment, until the consumer is closed."""
         raise NotImplementedError
 
     def _answers(self) -> None:
@@ -178,7 +178,7 @@ class GroupConsumer(Consumer):
         while self.polled_at == since and self.closed is None:
             await self._loop.sleep(self._cluster.settings.retry_max)
 
-    # The end of the program's loop. Others in the group shall not wait for a member that nobody reads.
+    # The end of the program's loop. Other members must not wait for one that is no longer read.
 
     def _loop_ends(self, polls: bool) -> None:
         super()._loop_ends(polls)
@@ -195,14 +195,14 @@ class GroupConsumer(Consumer):
         return self._leaving
 
     def _may_rest(self) -> bool:
-        """Can it leave until the program reads again, and then go on as if it had stayed?"""
+        """Whether the member can leave until the program reads again, and then continue as if it had stayed."""
         if not self.loop_over or self.dropped:
             return self.loop_over
         stays = self._polls or self.membership.instance is not None or any(p.paused for p in self.positions.values())
         return not stays and (self._auto_commit or not self._todo(done=False))
 
     async def records(self, max_records: int, timeout: float | None, mark: bool = True) -> list[Message]:
-        """As in `Consumer`. A loop with a short timeout must not end while the member comes back to its group."""
+        """Like `Consumer.records`, except that a short timeout does not end the loop while the member rejoins its group."""
         self.loop_over, self.polled_at = False, self._loop.now
         rested, self._rested, until = self._rested, False, self._loop.now + RETURN_S
         while rested and not mark and not self.positions and self.closed is None and self._loop.now < until:
@@ -212,7 +212,7 @@ class GroupConsumer(Consumer):
     # Rebalances.
 
     async def _hand_over(self, reads: Sequence[ReadPosition]) -> None:
-        """Commit what the program has done, before these partitions may go to others."""
+        """Commit the processed records before these partitions can be assigned to other members."""
         if reads and (self._in_transaction or (self._transactional and self._has_uncommitted(reads))):
             await self._end_of_transaction()
         if reads:
@@ -235,7 +235,7 @@ class GroupConsumer(Consumer):
         return {place: known.get(place, self._start) for place in places}
 
     def _take_over(self, places: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
-        """Read exactly these partitions. Those that are read already keep their position; the others begin at `starts`."""
+        """Read exactly these partitions. Those that are already assigned keep their position; the others begin at `starts`."""
         gone = [self.positions[place] for place in self.positions.keys() - set(places)]
         self._taken_away = self._taken_away or self._has_uncommitted(gone)
         self.assign({place: starts.get(place, self._start) for place in places}, self._reset)
@@ -260,7 +260,7 @@ class GroupConsumer(Consumer):
         return todo
 
     def wait(self) -> Promise[None]:
-        """As in `Consumer`. What the program has processed is committed soon, with auto_commit."""
+        """Like `Consumer.wait`. With auto_commit, the processed records are committed soon."""
         if self._auto_commit and not self._idle:
             self._idle = True
             self._loop.at(self._loop.now + IDLE_COMMIT, self._commit_idle)
@@ -330,7 +330,7 @@ class GroupConsumer(Consumer):
     # Transactions.
 
     def enter_transaction(self) -> None:
-        """From now on, transactions commit what the program has got. A rebalance waits for the end of this one."""
+        """Let transactions commit the offsets from now on. A rebalance waits for the end of the current one."""
         self._auto_commit = False
         self._transactional = self._in_transaction = True
 
@@ -342,11 +342,11 @@ class GroupConsumer(Consumer):
 
     @staticmethod
     def _has_uncommitted(positions: Iterable[ReadPosition]) -> bool:
-        """Has the program got records there that are not committed?"""
+        """Whether the program has received records from these positions that are not committed."""
         return any(each.handed > each.base for each in positions)
 
     async def _end_of_transaction(self) -> None:
-        """Wait until the program has committed what it has got, but not so long that the group removes this member."""
+        """Wait until the program has committed its records, but not so long that the group removes this member."""
         settings, over = self._cluster.settings, self._loop.promise()
         self._transaction_over = over
         patience = min(settings.session_timeout, settings.rebalance_timeout) / 2
@@ -371,7 +371,7 @@ class GroupConsumer(Consumer):
                 self.seek(place, each.base)
 
     def start_over(self) -> None:
-        """Read on at the group's offsets: nobody knows whether the last ones were committed."""
+        """Resume at the group's committed offsets, because it is unknown whether the last commit succeeded."""
         self._take_over([], {})
         self._taken_away = self._stable = False
 
@@ -407,5 +407,5 @@ def committed(given: Any) -> CommittedOffset:
 
 
 def is_lost(error: ClientError) -> bool:
-    """Does the error mean that this member's partitions belong to others now?"""
+    """Whether the error means that this member has lost its partitions."""
     return error.kafka_code in LOST

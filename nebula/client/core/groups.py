@@ -43,14 +43,14 @@ class GroupRow(NamedTuple):
     """One group in the list of all groups."""
 
     name: str
-    """Its name."""
+    """The group ID."""
     state: str
     """Empty, PreparingRebalance, CompletingRebalance, Stable; "" from old brokers."""
     kind: str
     """"consumer", "connect" …"""
     protocol: str = "classic"
-    """How its members learn what they read. classic: they decide it themselves. consumer (KIP-848), share (KIP-932) and streams (KIP-1071):
-    the coordinator does. "" from brokers that do not say it."""
+    """The group protocol. With classic, the members assign the partitions. With consumer (KIP-848), share (KIP-932) and streams
+    (KIP-1071), the coordinator does. Empty if the broker does not report it."""
 
 
 @fields_in_help
@@ -59,15 +59,15 @@ class GroupInfo(NamedTuple):
     """One group."""
 
     name: str
-    """Its name."""
+    """The group ID."""
     state: str
     """Empty, PreparingRebalance, CompletingRebalance, Stable."""
     kind: str
     """"consumer", "connect" …"""
     assignor: str
-    """How its partitions are assigned; "" if nobody reads."""
+    """The name of the partition assignor; empty if the group has no members."""
     members: list[MemberInfo]
-    """Its members."""
+    """The group's members."""
     protocol: str = "classic"
     """classic, consumer, share or streams, as in `GroupRow`."""
     epoch: int | None = None
@@ -103,7 +103,7 @@ class GroupCalls:
         self._cluster = cluster
 
     async def all(self, deadline: float) -> list[GroupRow]:
-        """The groups of every node that answers. :raises ClientError: none did."""
+        """The groups of every node that responds. :raises ClientError: no node did."""
         cluster = self._cluster
         await cluster.retried("listing nodes", lambda: cluster.refresh([]), deadline)
         rows: set[GroupRow] = set()
@@ -239,7 +239,7 @@ class GroupCalls:
         return {place: CommittedOffset(first) for place, (first, _lag) in shared.items()}
 
     async def _is_shared(self, name: str, deadline: float) -> bool:
-        """Is there a share group of this name?"""
+        """Whether a share group with this name exists."""
         body = {"group_ids": [name], "include_authorized_operations": False}
         try:
             await self._ask(name, apis.DESCRIBE_SHARE, body, "groups", deadline)
@@ -309,7 +309,7 @@ class GroupCalls:
     ) -> dict[TopicPartition, int]:
         """Commit new offsets for a group without members. Returns what was committed or, with `dry`, would be.
 
-        Where a partition does not reach as far as an offset, the group goes on at its end; below its first record, it goes on there.
+        An offset outside a partition is replaced by the partition's start or end.
 
         :raises GroupNotEmpty: it has members. :raises NoSuchTopic: there is no such topic.
         """
@@ -380,7 +380,7 @@ class GroupCalls:
         deadline: float,
         doubts: list[ClientError] | None = None,
     ) -> dict[str, Any]:
-        """Ask the coordinator, with retries; returns the only row of `rows`, or the whole answer. `doubts` gets the retried errors."""
+        """Query the coordinator, with retries. Returns the only row of `rows`, or the whole response. `doubts` collects retried errors."""
         if not name:
             raise InvalidGroup("a group's name may not be empty")
         coordinator = NonMemberCoordinator(self._cluster, name)
@@ -429,7 +429,7 @@ PROTOCOLS = {
     "share": GroupCallKeys(apis.DESCRIBE_SHARE, apis.SHARE_HEARTBEAT),
     "streams": GroupCallKeys(apis.DESCRIBE_STREAMS, apis.STREAMS_HEARTBEAT),
 }
-"""By the type that ListGroups names."""
+"""The API keys for each group type that ListGroups reports."""
 
 
 @fields_in_help
@@ -444,7 +444,7 @@ class MemberInfo(NamedTuple):
     host: str
     """The address from which it is connected."""
     instance: str | None
-    """Its name as a static member, if it is one."""
+    """The instance ID of a static member; None for other members."""
     assignment: list[TopicPartition]
     """The partitions that it reads."""
     epoch: int | None = None

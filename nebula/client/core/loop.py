@@ -81,7 +81,7 @@ class Loop:
         return Task(self, coroutine)
 
     def background(self, coroutine: Coroutine[Any, None, None]) -> Task[None]:
-        """Run a coroutine whose result nobody awaits."""
+        """Run a coroutine whose result is not awaited."""
         task = Task(self, coroutine)
         task.then(self._finished)
         return task
@@ -206,7 +206,7 @@ class Promise(Generic[T]):
             self.reject(CancelledByCaller())
 
     def abandon(self, unwanted: Callable[[T], object]) -> None:
-        """Nobody waits any more: cancel it or, if its value has just come, give that to `unwanted`."""
+        """Stop waiting: cancel the promise or, if its value has just arrived, pass that to `unwanted`."""
         if self._state == VALUE:
             unwanted(self._outcome)
         self.cancel()

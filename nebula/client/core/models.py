@@ -26,7 +26,7 @@ PARSERS = {
     UUID: UUID,
     Decimal: Decimal,
 }
-"""Types that are stored as text where the format has no such type, and what reads that text."""
+"""The types that are stored as text in formats that lack them, each with its parser."""
 
 
 def has_fields(value: Any) -> bool:
@@ -41,7 +41,7 @@ def _is_pydantic_v1(cls: type) -> bool:
 
 
 def fields_of(value: Any) -> Mapping[Any, Any] | None:
-    """The members of a mapping, dataclass or model, the last by their aliases. None for any other value."""
+    """The fields of a mapping, dataclass or pydantic model (under their aliases). None for any other value."""
     if isinstance(value, Mapping):
         return value
     if not has_fields(value):
@@ -130,7 +130,7 @@ def instance_of(hint: Any, plain: Any, path: str = "value") -> Any:
             return plain
         raise ValueError(f"{path} is {plain!r:.60}, and should be one of {arguments}")
     cls = origin or hint
-    if not isinstance(cls, type):  # a TypeVar or an alias: nothing is known of it
+    if not isinstance(cls, type):  # a TypeVar or an alias, which cannot be checked
         return plain
     if hasattr(cls, "model_validate"):
         return cls.model_validate(_with_enum_members(cls, plain))

@@ -21,7 +21,7 @@ class Address(NamedTuple):
 
 
 DEFAULT_PORT = 7001
-"""Of a node that was started with --port 5001."""
+"""The client port of a node that was started with --port 5001."""
 
 
 def parse_brokers(text: str) -> list[Address]:

@@ -184,15 +184,15 @@ async def _ask(
 PART = 64 << 10
 """The maximum bytes per partition in a response, enough for typical batches. A larger batch is sent whole if it comes first."""
 BUDGET = 16 << 20
-"""Most bytes read from one leader, because a group may read thousands of partitions. The rest stays unknown."""
+"""The maximum bytes read from one leader, because a group may read thousands of partitions. Further timestamps stay unknown."""
 
 
 async def timestamps(
     cluster: Cluster, wanted: Mapping[TopicPartition, int], deadline: float
 ) -> dict[TopicPartition, int]:
-    """The timestamp in ms of the first record at or after each offset. Partitions whose answer is missing or costs too much are left out.
+    """The timestamp in ms of the first record at or after each offset. Partitions whose response is missing or too large are omitted.
 
-    The partitions that come first in `wanted` are asked about first.
+    The partitions that come first in `wanted` are fetched first.
     """
     by_leader: dict[int, dict[TopicPartition, int]] = {}
     for place, offset in wanted.items():
@@ -241,7 +241,7 @@ def _first(data: memoryview, offset: int, place: TopicPartition) -> int:
     return records[0].timestamp if records else header.max_timestamp  # a transaction's marker
 
 
-# Committed batches as a partition stores them, for those who read a range without looking at each record: tables and backups.
+# Committed batches as stored, for callers that read a range without decoding each record: tables and backups.
 
 COMMITTED = 1
 """The isolation level "read_committed"."""

@@ -22,9 +22,9 @@ COORDINATORS = "__transaction_state"
 OPEN = "Ongoing", "PrepareCommit", "PrepareAbort"
 HANGING = "Hanging"
 QUIET_MS = 60_000
-"""Only a transaction without a new record for so long is said to hang: its coordinator may just have moved to another node."""
+"""A transaction counts as hanging only after this long without a record, because its coordinator may just have moved."""
 AT_ONCE = 500
-"""Most partitions in a request, so that the node does not stall while it answers."""
+"""The maximum number of partitions per request, so that the node does not stall while it responds."""
 
 
 @fields_in_help
@@ -34,7 +34,7 @@ class OpenTransaction(NamedTuple):
     name: str
     """The transactional id; "" if it hangs."""
     state: str
-    """Ongoing, PrepareCommit or PrepareAbort; Hanging if no coordinator knows of it, so that nobody will end it."""
+    """Ongoing, PrepareCommit or PrepareAbort; Hanging if no coordinator knows the transaction, so that it never ends by itself."""
     producer_id: int
     """The cluster's number for its producer."""
     producer_epoch: int
@@ -42,9 +42,9 @@ class OpenTransaction(NamedTuple):
     since_ms: int
     """When it began; of one that hangs, the time of its last record. Milliseconds since 1970."""
     timeout_ms: int
-    """After this time the cluster aborts it; -1 if it hangs."""
+    """The transaction timeout, after which the cluster aborts it; -1 for a hanging transaction."""
     partitions: dict[TopicPartition, int]
-    """For each of its partitions the offset behind which readers of committed records wait; -1 if it has no record there yet."""
+    """The transaction's first offset in each partition, at which `read_committed` consumers wait; -1 if it has no record there yet."""
     coordinator_epoch: int = 0
     """The coordinator's epoch, which is needed to abort a hanging transaction."""
 
@@ -73,7 +73,7 @@ async def open_transactions(cluster: Cluster, deadline: float, topic: str | None
         lost = [_hanging(producer, rows) for producer, rows in began.items() if producer not in known]
         now_ms, complete = cluster.environment.wall_ms(), -1 not in _leaders(cluster, COORDINATORS)
         found = [*known.values(), *(each for each in lost if complete and now_ms - each.since_ms >= QUIET_MS)]
-        if topic is not None:  # of a partition without a leader, only the coordinator can tell
+        if topic is not None:  # for a partition without a leader, only the coordinator knows
             found = [
                 each
                 for each in found
@@ -90,7 +90,7 @@ def _leaders(cluster: Cluster, topic: str) -> list[int]:
 
 
 def _led(cluster: Cluster, topics: Iterable[str]) -> dict[int, list[TopicPartition]]:
-    """The partitions of some topics by their leaders. Those without one are left out."""
+    """The partitions of these topics, grouped by leader. Partitions without a leader are omitted."""
     led: dict[int, list[TopicPartition]] = {}
     for name in sorted(topics):
         for number, leader in enumerate(_leaders(cluster, name)):
@@ -100,7 +100,7 @@ def _led(cluster: Cluster, topics: Iterable[str]) -> dict[int, list[TopicPartiti
 
 
 async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadline: float) -> dict[int, list[Beginning]]:
-    """By producer id: the partitions with an open transaction."""
+    """The partitions that have an open transaction, by producer ID."""
     began: dict[int, list[Beginning]] = {}
     for leader, places in led.items():
         groups = [places[first : first + AT_ONCE] for first in range(0, len(places), AT_ONCE)]
@@ -133,7 +133,7 @@ def _beginning(place: TopicPartition, row: dict[str, Any]) -> Beginning:
 async def _coordinated(
     cluster: Cluster, deadline: float, began: dict[int, list[Beginning]]
 ) -> dict[int, OpenTransaction]:
-    """By producer id: the open transactions that coordinators know."""
+    """The open transactions that the coordinators know, by producer ID."""
     found: dict[int, OpenTransaction] = {}
     for node in sorted({*_leaders(cluster, COORDINATORS)} - {-1}):
         connection, filters = cluster.node(node), {"state_filters": list(OPEN), "producer_id_filters": []}
@@ -163,7 +163,7 @@ def _hanging(producer_id: int, rows: list[Beginning]) -> OpenTransaction:
 
 
 async def abort_transaction(cluster: Cluster, given: OpenTransaction, deadline: float) -> None:
-    """Abort a transaction, and fence its producer. If it hangs, tell each of its partitions."""
+    """Abort a transaction and fence its producer. For a hanging transaction, write an abort marker to each of its partitions."""
     if given.state != HANGING:
         coordinator = TransactionalIdCoordinator(cluster, given.name)
         body = {

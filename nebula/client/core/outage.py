@@ -22,7 +22,7 @@ class Outage:
         self._loop = cluster.loop
         self._give_up = give_up
         self._failing: dict[OutagePart, tuple[float, bool]] = {}
-        """Since when each part fails, and whether the cause may last for ever."""
+        """For each failing part, when it began to fail and whether the cause may be permanent."""
         self._began = 0.0
         self._noted = ""
         """The outage that was last logged."""
@@ -50,7 +50,7 @@ class Outage:
             self._cluster.environment.warn(f"cannot read {self._noted}; waiting until it works again. {error}")
 
     def answers(self, part: OutagePart) -> None:
-        """A part answers."""
+        """Record that a part responds."""
         if self._failing and self._failing.pop(part, None) is not None and not self._failing:
             self.error = None
             if self._noted:
@@ -60,7 +60,7 @@ class Outage:
                 self._noted = ""
 
     def keep(self, parts: Iterable[OutagePart]) -> None:
-        """Of the partitions, only these are read now."""
+        """Forget the failures of partitions other than these, which are no longer read."""
         if self._failing:
             kept = set(parts)
             for part in [each for each in self._failing if isinstance(each, TopicPartition) and each not in kept]:

@@ -1,4 +1,4 @@
-"""A consumer's position in one partition: what is fetched, what the program has got, and what it has processed."""
+"""A consumer's position in one partition: the offsets that are fetched, returned to the program, and processed."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
 
 
 class Chunk(NamedTuple):
-    """The whole batches in one fetched answer."""
+    """The complete batches of one fetch response."""
 
     data: memoryview
     end: int
@@ -63,7 +63,7 @@ class ReadPosition:
         self.done = self.fetch_at
         """The offset after the last record that the program has processed. Auto-commit commits it."""
         self.base = self.fetch_at
-        """Where reading has begun or, after a commit, the committed offset. After an aborted transaction it goes on there."""
+        """The offset at which reading began or, after a commit, the committed offset. Reading resumes here after an aborted transaction."""
         self.taken = self.fetch_at
         """The offset after the last record that `take` returned. It is ahead of `handed` while an iterator still goes through them."""
         self.given: Message | None = None
@@ -118,7 +118,7 @@ class ReadPosition:
 
     @property
     def at_stop(self) -> bool:
-        """Has the program got all records before `stop`?"""
+        """Whether the program has received all records before `stop`."""
         return self.stop is not None and self.fetch_at >= 0 and self.handed >= self.stop
 
     @property
@@ -141,7 +141,7 @@ class ReadPosition:
         return taken
 
     def take_back(self) -> None:
-        """The program does not go on with the iterator that has the rest of the records: `take` returns them again."""
+        """Take back the records of an iterator that the program has abandoned, so that `take` returns them again."""
         while self.taken > self.handed and self._at and self._records[self._at - 1].offset >= self.handed:
             self._at -= 1
         self.taken = self.handed

@@ -217,7 +217,7 @@ class Producer:
         """
         known, partition = self._cluster.metadata.topics.get(topic), row[2]
         if known is None or known.error or not known.leaders or topic in self._unrouted or (
-            partition is not None and partition >= len(known.leaders) and not asked  # somebody may have added it
+            partition is not None and partition >= len(known.leaders) and not asked  # the partition may be new
         ):  # fmt: skip
             self._find_home(topic, UnroutedRecord(row, target, index))
             return
@@ -268,7 +268,7 @@ class Producer:
             each.target.failed(each.index, error)
 
     def withdraw(self, topic: str, target: Target) -> list[int]:
-        """Remove the target's records that were not sent yet, and return which of its records they are. Those that were sent go on."""
+        """Remove the target's unsent records, and return their indices. Records that were already sent are not affected."""
         found: list[int] = []
         for queue in self._routes.queues:
             if queue.place.topic == topic:
@@ -285,7 +285,7 @@ class Producer:
         return found
 
     def give_up(self, promise: Publication | Publications, seconds: float) -> None:
-        """The caller's time is over. What was not sent yet is withdrawn, so it is certainly not stored; the rest may be."""
+        """Handle the caller's timeout. Unsent records are withdrawn, and so certainly not stored; the others may be."""
         unsent = self.withdraw(promise.topic, promise)
         error = self._cluster.not_found.get(promise.topic) or self._sender.last_error
         left = sorted(set(range(promise.count)) - set(unsent))
@@ -298,7 +298,7 @@ class Producer:
     # Settling them.
 
     def settle(self, batch: OutgoingBatch, error: ClientError | None, partition: int = -1, base: int = -1) -> None:
-        """Report a batch's outcome to all who wait for its records, and release its bytes."""
+        """Report a batch's outcome to the targets of its records, and release its buffer space."""
         if error is not None:
             self.spoil(error)
             batch.fail(error)
@@ -602,12 +602,12 @@ class Publisher:
             gate.resolve(None)
 
     def withdraw(self, topic: str, target: Target) -> None:
-        """Do not publish the target's records, as far as they were not sent yet."""
+        """Withdraw the target's records that were not sent yet."""
         if self._forget(target) is None:
             self._producer.withdraw(topic, target)
 
     def give_up(self, promise: Any, seconds: float) -> None:
-        """The caller's time is over: reject its promise, and say what is certainly not stored, and what may be."""
+        """Reject the caller's promise after its timeout, stating which records are certainly not stored and which may be."""
         waiting = self._forget(promise)
         if waiting is not None:
             full = BufferFull(f"{waiting.size} bytes had no room within {seconds:g} s", size=waiting.size)

@@ -173,7 +173,7 @@ class Sender:
             queue.node.close(NodeSilent(f"{queue.node.address} was silent, and {address} leads {queue.place} now"))
 
     def _reachable(self, queue: PartitionQueue) -> bool:
-        """Is the leader known, and has it neither hung nor just refused a connection?"""
+        """Whether the leader is known, is not hung, and has not just refused a connection."""
         address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(queue.place))
         if address is None or self._cluster.hangs(address):
             return False
@@ -216,7 +216,7 @@ class Sender:
             self._looking.discard(topic)
             self._owner.pump_soon()
 
-    # Requests and answers.
+    # Requests and responses.
 
     def send(self) -> bool:
         """Send the planned batches. Were there any?"""
@@ -237,7 +237,7 @@ class Sender:
         return bool(plans)
 
     def _take(self, queue: PartitionQueue, batch: OutgoingBatch) -> bytearray | None:
-        """Encode the batch and move it to those sent. None: it cannot be built, and has failed."""
+        """Encode the batch and mark it as sent. Returns None, and fails the batch, if it cannot be encoded."""
         (queue.again if batch in queue.again else queue.waiting).remove(batch)
         queue.sent.append(batch)
         batch.closed = True
@@ -345,7 +345,7 @@ class Sender:
         self._owner.settle(batch, error)
 
     def _out_of_chain(self, queue: PartitionQueue, batch: OutgoingBatch, error: ClientError) -> None:
-        """The broker says that an earlier batch of the chain is missing, so this one is not in the log."""
+        """Handle a sequence gap: the broker lacks an earlier batch of the chain, so this one is not in the log."""
         older = any(other.serial < batch.serial and other.producer[0] >= 0 for other in queue.again)
         queue.sent.remove(batch)
         batch.error = error
@@ -415,7 +415,7 @@ class ProducerIdentity:
         self._asking = False
 
     def ask(self) -> None:
-        """Get a new id, unless somebody has asked already."""
+        """Request a new producer ID, unless a request is already in flight."""
         if not self._asking:
             self._asking = True
             self._cluster.loop.background(self._ask())

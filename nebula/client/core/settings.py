@@ -13,19 +13,19 @@ if TYPE_CHECKING:
     from ssl import SSLContext
 
 Span = float
-"""Seconds, and more than none."""
+"""A positive number of seconds."""
 AtLeastOne = int
 """At least 1."""
 Acks = int
 CodecName = str
 Isolation = str
 Mechanism = str
-"""Words and numbers of which there are few: `nebula.client.checked_calls` lists them."""
+"""Settings with a few valid values, which `nebula.client.checked_calls` lists."""
 RegistryUrls = str
 Tracing = Any
 """A bool, or a TracerProvider of OpenTelemetry."""
 CODECS = {None: 0, "none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
-"""Numbers of the codecs in batches."""
+"""The number that identifies each compression codec in a batch."""
 
 
 @fields_in_help
@@ -33,22 +33,22 @@ CODECS = {None: 0, "none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 @reads_old_pickles(*SETTINGS_LAYOUTS)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """The settings of a client: keyword arguments of all three. Times are in seconds, sizes in bytes."""
+    """The settings of a client, which all three clients take as keyword arguments. Times are in seconds, sizes in bytes."""
 
     client_id: str = "nebula-client"
-    """Shown in the broker's logs and in `nebula group describe`. To the default, members of groups add "@HOST:PID"."""
+    """Shown in the broker's logs and in `nebula group describe`. Group members append "@HOST:PID" to the default."""
 
     user: str = ""
-    """The user's name, where the broker wants to know who asks."""
+    """The user name for SASL authentication."""
 
     password: str = field(default="", repr=False)
     """The user's password."""
 
     mechanism: Mechanism = "SCRAM-SHA-256"
-    """How the password is proved: SCRAM-SHA-256, SCRAM-SHA-512, or PLAIN, which needs TLS."""
+    """The SASL mechanism: SCRAM-SHA-256, SCRAM-SHA-512, or PLAIN, which needs TLS."""
 
     token: str | Callable[[], str] = field(default="", repr=False)
-    """A bearer token instead of user and password (OAUTHBEARER, needs TLS), or a function that returns a new one and does not wait."""
+    """A bearer token to use instead of user and password (OAUTHBEARER, needs TLS), or a non-blocking function that returns one."""
 
     timeout: float = 30.0
     """Default timeout of a call."""
@@ -64,39 +64,39 @@ class Settings:
     """Timeout of one attempt to connect."""
 
     first_contact: float = 4.0
-    """When a client gives up that has never reached any node: its addresses are probably wrong. If a node accepts connections but does not
-    answer, it gives up after twice this time."""
+    """The time after which a client that has never reached a node gives up, because its addresses are probably wrong. It waits twice as
+    long for a node that accepts connections but does not respond."""
 
     retry_first: Span = 0.02
-    """The first pause before a retry; doubled each time, with jitter of up to a half."""
+    """The initial retry backoff. It doubles with each retry, and has up to 50% jitter."""
 
     retry_max: Span = 1.0
-    """The longest pause before a retry."""
+    """The maximum retry backoff."""
 
     metadata_max_age: Span = 300.0
-    """How often the client asks for topics and leaders again, to learn of new partitions."""
+    """The interval at which the client refreshes its metadata, to discover new partitions."""
 
     topic_wait: float = 5.0
-    """How long to wait for a topic that does not exist yet: creation on first use takes a moment."""
+    """How long to wait for a topic that does not exist yet, because automatic creation takes a moment."""
 
     delivery_timeout: Span = 30.0
-    """Longest time from `publish` to the acknowledgement, with all retries."""
+    """The maximum time from `publish` to the acknowledgement, including retries."""
 
     linger: float = 0.005
     """How long records are collected into a batch while an earlier batch of their partition is in flight. If none is, records are sent at
     once."""
 
     batch_bytes: AtLeastOne = 256 << 10
-    """Size at which a batch is full."""
+    """The maximum size of a batch."""
 
     buffer_bytes: AtLeastOne = 32 << 20
-    """Most bytes of unacknowledged records, of all partitions together."""
+    """The maximum size of all unacknowledged records, over all partitions."""
 
     max_in_flight: AtLeastOne = 5
-    """Most unanswered produce requests to one node. Brokers remember the last five batches of a producer (KIP-98)."""
+    """The maximum number of produce requests in flight to one node. Brokers remember a producer's last five batches (KIP-98)."""
 
     max_request_bytes: AtLeastOne = 1 << 20
-    """Size at which a produce request is full. A single larger batch is still sent."""
+    """The maximum size of a produce request. A single larger batch is still sent."""
 
     acks: Acks = -1
     """When a record is acknowledged. -1 or "all": a majority has it on disk. 1: the leader has it (Nebula: the same as -1). 0: never;
@@ -117,26 +117,26 @@ class Settings:
     """The maximum bytes per partition in a fetch response. A single larger batch is still sent."""
 
     fetch_max_wait: float = 0.5
-    """How long a node may wait for new records before it answers a fetch."""
+    """How long a node may wait for new records before it responds to a fetch."""
 
     read_ahead_bytes: AtLeastOne = 16 << 20
-    """Most bytes that a consumer fetches ahead of the program."""
+    """The maximum number of bytes that a consumer fetches ahead of the program."""
 
     rack: str = ""
-    """The rack or zone where the program runs, as nodes name theirs. Consumers read from a node there, if it has the records."""
+    """The program's rack or zone (Kafka's `client.rack`). Consumers read from a replica in that rack, if it has the records."""
 
     isolation: Isolation = "read_committed"
     """read_committed, or read_uncommitted: then consumers also get records of open and aborted transactions."""
 
     transactional_id: str | None = None
-    """Name under which this client publishes in transactions, and only in these: `with client.transaction():`. If another client begins
-    with the same name, this one ends."""
+    """Enables transactions: the client then publishes only inside `with client.transaction():`. Another client that starts with the
+    same ID fences this one."""
 
     transaction_timeout: Span = 60.0
     """The cluster aborts a transaction that is open for longer."""
 
     session_timeout: Span = 45.0
-    """After this time without a heartbeat a member of a group counts as dead. The client itself sends the heartbeats, not your code."""
+    """The time without a heartbeat after which a group member is considered dead. The client sends heartbeats in the background."""
 
     heartbeat_interval: Span = 3.0
     """Time between two heartbeats. A member learns of a rebalance by its next heartbeat."""
@@ -158,7 +158,7 @@ class Settings:
     """A bearer token for the schema registry, or a function that returns the current one."""
 
     registry_ssl_context: SSLContext | None = None
-    """How to verify the schema registry's certificate, and which one to present. None: trust the system's authorities."""
+    """The TLS configuration for the schema registry. None: trust the system's certificate authorities."""
 
     tracing: Tracing = False
     """True: create OpenTelemetry spans with the global tracer provider, and pass their context in record headers. Or a tracer provider

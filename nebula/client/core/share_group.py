@@ -29,7 +29,7 @@ from nebula.errors.words import counted
 from nebula.model import TopicPartition
 
 POLL_INTERVAL_S = 0.1
-"""Seconds after which it is looked again whether the program has finished."""
+"""Seconds between checks of whether the program has finished its records."""
 BACKLOG_TIMEOUT_S = 2.0
 """How long a new member waits for the lag of its group, which it needs only for the log."""
 
@@ -78,16 +78,18 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
                 )
 
     def poll(self, max_records: int = DEFAULT_MAX_RECORDS, mark: bool = True) -> list[Message]:
-        """As in `Consumer`. Unless `max_records` is given, there are as many records as the program can do in about a second."""
+        """Like `Consumer.poll`. Without `max_records`, it returns as many records as the program processes in about a second."""
         self._shares.max_records = min(max_records, MAX_RECORDS_AT_ONCE)
         self._shares.lost = False
         for each in self._shares.positions.values():
-            if each.taken == each.handed:  # whoever asks for more has processed what came, also before the loop began
+            if (
+                each.taken == each.handed
+            ):  # a request for more means that earlier records are processed, even from before the loop
                 each.done = each.handed
         return super().poll(max_records, mark)
 
     def wait(self) -> Promise[None]:
-        """As in `Consumer`. Processed records are acknowledged with the next fetch."""
+        """Like `Consumer.wait`. Processed records are acknowledged with the next fetch."""
         return Consumer.wait(self)
 
     def _loop_stays_over(self) -> None:
@@ -108,7 +110,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         return {}  # the leaders know what is to be read
 
     async def _hand_over(self, reads: Sequence[ReadPosition]) -> None:
-        """Let the program finish what it has got, and what is on its way. Others read on meanwhile, and do not get these records."""
+        """Let the program finish the records that it has or that are in flight. Other members continue, and do not get these records."""
         places = {each.place for each in reads}
         leaving = [each for place, each in self._shares.positions.items() if place in places]
         for each in leaving:
@@ -138,7 +140,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         await self._shares.answer()
 
     def give_back(self, records: list[Message]) -> None:
-        """As in `Consumer`. They stay out to this member."""
+        """Like `Consumer.give_back`. The records stay acquired by this member."""
         for record in reversed(records):
             each = self._shares.positions.get(TopicPartition(record.topic, record.partition))
             if each is not None and each.out and record.offset < each.taken:
@@ -146,7 +148,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
                 each.take_back()
 
     def seek(self, place: TopicPartition, start: Start) -> None:
-        """:raises InvalidArgument: always, for the leaders decide what a member gets."""
+        """:raises InvalidArgument: always, because the partition leaders decide which records a member gets."""
         raise refused("offset", start, "no member's choice in a share group; reset_group sets where the group goes on")
 
     async def release(self, record: Message, delay: float) -> None:
@@ -164,7 +166,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         await self._answer(record, RELEASE, math.ceil(delay * 1000))
 
     async def reject(self, record: Message) -> None:
-        """Give a record up: nobody gets it again. :raises CommitFailed: it is not this member's any more."""
+        """Reject a record, so that it is never redelivered. :raises CommitFailed: this member no longer holds it."""
         await self._answer(record, REJECT, 0)
 
     async def _answer(self, record: Message, kind: int, delay_ms: int) -> None:

@@ -1,7 +1,7 @@
-"""Gets records of share groups (KIP-932), and says what has become of them.
+"""Fetches and acknowledges the records of share groups (KIP-932).
 
-A partition's leader gives each record to one member, for some seconds. The member accepts it, or asks for more time. What it does not
-answer for goes to another member. There is a session with each leader, whose requests follow one another.
+A partition's leader locks each record for one member, for some seconds. The member accepts it, or renews the lock. A record that it
+does not acknowledge goes to another member. There is a session with each leader, with one request in flight at a time.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
 STRICT = 1
 """The mode in which no more records are given than were asked for."""
 WITH_RENEWALS = 2
-"""The first version of both calls that can ask for more time, and for so many records."""
+"""The first version of ShareFetch and ShareAcknowledge that can renew locks and limit the number of records."""
 WITH_OTHERS, ALONE = 1, 2
 """Sent to a leader: whether the member also fetches from other leaders. Only a member that does not can get a record on
 its last attempt, which must not fail because of another record.
@@ -44,20 +44,20 @@ class SharePosition(ReadPosition):
         super().__init__(place, 0)
         self.identity = identity
         self.out: list[tuple[Offset, Offset]] = []
-        """Records that it has not answered for: first offsets, and the offsets after the last ones."""
+        """The unacknowledged records, as ranges of offsets with exclusive ends."""
         self._deliveries: dict[Offset, int] = {}
-        """Of the records that came last, until they are decoded."""
+        """The delivery counts of the latest records, until they are decoded."""
         self.leaving = False
         """No more records are asked for: others read the partition from now on."""
 
     @property
     def finished(self) -> bool:
-        """Has the program processed all that came?"""
+        """Whether the program has processed all fetched records."""
         return not self.has_records and self.done == self.handed == self.taken
 
     @property
     def has_unacknowledged(self) -> bool:
-        """Has the program got records that nobody has answered for?"""
+        """Whether the program has received records that are not acknowledged yet."""
         return bool(self.out) and self.handed > self.out[0][0]
 
     def give(self, data: memoryview, rows: Sequence[dict[str, Any]]) -> None:
@@ -83,7 +83,7 @@ class SharePosition(ReadPosition):
         return False
 
     def settle(self) -> None:
-        """Nothing lies between the records that others have."""
+        """Skip the offsets between this member's records, which other members hold."""
 
     def drop(self) -> None:
         """Others may have them now. The program gets no more of them."""
@@ -106,7 +106,7 @@ class LeaderSession:
         self.known: set[IdentifiedPartition] = set()
         """The partitions that the leader knows to be read."""
         self.fetching = False
-        """Records are asked for, or will be when the request before is answered."""
+        """Whether a fetch is in flight, or is waiting for the previous request."""
         self.running: Promise[None] | None = None
         """The in-flight request."""
         self.last_try = False
@@ -118,7 +118,7 @@ class LeaderSession:
 
 
 class ShareFetcher:
-    """Has the place of a `Fetcher`, and asks for records only when the program has none left."""
+    """The `Fetcher` of a share group. It fetches only when the program has no records left."""
 
     def __init__(
         self,
@@ -167,7 +167,7 @@ class ShareFetcher:
         self.end_sessions()
 
     def end_sessions(self) -> None:
-        """With their connections, the sessions end. Others get what the program has not processed."""
+        """End the sessions by closing their connections. Unprocessed records go to other members."""
         for session in self._sessions.values():
             session.reset()
         self._cluster.drop([self._purpose])
@@ -221,7 +221,7 @@ class ShareFetcher:
     ) -> None:
         settings = self._cluster.settings
         try:
-            if alone:  # what is done must not count as failed, if the next record is deadly
+            if alone:  # finished records must not count as failed if the next one crashes the program
                 await self.answer(but=leader)
             here = {each.identity: each for each in positions}
             accepted = {each.identity: _batches(each.processed(), ACCEPT) for each in positions if session.epoch}
@@ -296,7 +296,7 @@ class ShareFetcher:
         except ClientError:
             session.reset()
             if connection is not None:
-                connection.close()  # that ends the session, and others get at once what was out
+                connection.close()  # that ends the session, so other members get its records at once
             for each in self.positions.values():
                 if self._cluster.metadata.leader(each.place) == leader:
                     self.lost = self.lost or each.has_unacknowledged
@@ -307,9 +307,9 @@ class ShareFetcher:
             running.resolve(None)
 
     async def answer(self, renew: bool = False, but: int = -1) -> list[ClientError]:
-        """Say what the program has processed and, with `renew`, that it still works on the rest. Returns what was refused.
+        """Acknowledge the processed records and, with `renew`, renew the locks of the rest. Returns the errors.
 
-        :param but: a leader that hears it with the next question for records.
+        :param but: a leader to skip, because the next fetch carries its acknowledgements.
         """
         refused: list[ClientError] = []
         for leader, session in list(self._sessions.items()):
@@ -325,7 +325,7 @@ class ShareFetcher:
         return refused
 
     async def answer_one(self, each: SharePosition, offset: Offset, kind: int, delay_ms: int) -> list[ClientError]:
-        """Say something of one record, which is put aside. Returns what was refused."""
+        """Acknowledge one record that was removed with `put_aside`. Returns the errors."""
         leader = self._cluster.metadata.leader(each.place)
         session = self._sessions.get(leader)
         if session is None or not session.epoch:

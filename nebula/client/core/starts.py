@@ -1,4 +1,4 @@
-"""Where reading begins or ends, in all forms in which people say it: an offset, a moment, an age."""
+"""Parses the position at which reading begins or ends: an offset, a time or an age."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from nebula.errors.words import counted
 from nebula.model import TopicPartition
 
 Start = int | str
-"""As the core knows it: an offset; "earliest" or "latest"; "@MILLISECONDS" for the first record not older than that; below 0 the number
-of records before the end; or "0:12,1:40", which `starts_by_partition` splits into offsets."""
+"""A normalized position: an offset; "earliest" or "latest"; "@MILLISECONDS" for the first record at or after that time; a negative
+number of records before the end; or "0:12,1:40", which `starts_by_partition` splits into offsets."""
 Where = int | str | datetime | date | timedelta
-"""As callers say it: an offset, -10 for the last ten records, "earliest", "latest", a moment as datetime, as ISO text or as
+"""A position as callers give it: an offset, -10 for the last ten records, "earliest", "latest", a time as datetime, as ISO text or as
 "@MILLISECONDS", or an age as timedelta or text: "30s", "10m", "2h", "3d", "1w". "0:12,1:40" is an offset for each partition."""
 WANTED = "an offset, 'earliest', 'latest', a moment (a datetime or '2026-11-25T10:00:00') or an age ('10m')"
 TEXT_FORMS = "earliest, latest, an offset, -10, 10m (or s, h, d, w), @SECONDS, @MILLISECONDS, a date, or 0:12,1:40 for each partition"

@@ -51,7 +51,7 @@ if TYPE_CHECKING:
 
 FENCED = frozenset((errors.INVALID_PRODUCER_EPOCH, errors.INVALID_PRODUCER_ID_MAPPING, errors.PRODUCER_FENCED))
 OVER = FENCED | {errors.INVALID_TXN_STATE, errors.TRANSACTION_ABORTABLE}
-"""Errors after which the producer's transaction cannot go on: it took too long, was aborted, or another producer has the id now."""
+"""Errors after which a transaction cannot continue: it timed out, was aborted, or another producer has taken over the ID."""
 LOST_GENERATION = frozenset((
     errors.UNKNOWN_MEMBER_ID, errors.ILLEGAL_GENERATION, errors.FENCED_INSTANCE_ID, errors.REBALANCE_IN_PROGRESS,
 ))  # fmt: skip
@@ -59,7 +59,7 @@ LOST_GENERATION = frozenset((
 PASSING = DeliveryError, OutOfOrderSequence
 """Errors of a record that need not come again in the next transaction."""
 ABORT_S = 5.0
-"""Most seconds for which a failed transaction is aborted. If that fails, the next one does it, or the cluster after the timeout."""
+"""The maximum seconds spent aborting a failed transaction. Otherwise the next transaction aborts it, or the cluster's timeout."""
 SEQUENCES = 1 << 31
 """Sequence numbers wrap here (KIP-98)."""
 NOBODY = -1, -1
@@ -117,7 +117,7 @@ class ClientTransactions:
         self._places: set[TopicPartition] = set()
         """The partitions of the open transaction."""
         self._wanted: set[TopicPartition] = set()
-        """Those that have records, and are to be added."""
+        """The partitions that have records and still need to be added to the transaction."""
         self._adding = False
         self._asking: Promise[None] | None = None
         """Finds out why the transaction is over."""
@@ -138,12 +138,12 @@ class ClientTransactions:
 
     @property
     def sends(self) -> bool:
-        """May batches be sent?"""
+        """Whether batches may be sent."""
         return self.phase is TransactionPhase.OPEN and self._error is None and self._asking is None
 
     @property
     def aborts(self) -> bool:
-        """Is it useless to send a batch again?"""
+        """Whether the transaction is going to abort, which makes retrying a batch pointless."""
         return self.phase is not TransactionPhase.OPEN or self._error is not None
 
     def number(self, queue: PartitionQueue, batch: OutgoingBatch) -> bool:
@@ -191,13 +191,13 @@ class ClientTransactions:
             self._owner.pump_soon()
 
     def fail(self, error: ClientError) -> None:
-        """A record was not stored, so the open transaction cannot be committed. Those that wait need not be sent."""
+        """Mark the open transaction as failed, because a record was not stored. Queued records need not be sent."""
         if self.phase is TransactionPhase.OPEN and self._error is None:
             self._error = error
             self._loop.soon(self._owner.drop, self._reason(error))
 
     def lost(self) -> bool:
-        """A broker says that the transaction cannot go on. Find out why; its records fail with that. False: they have failed already."""
+        """Find out why a broker has rejected the transaction, and fail its records with that error. False if they have already failed."""
         if self.aborts:
             return False
         if self._asking is None:
@@ -213,7 +213,7 @@ class ClientTransactions:
     # Its life.
 
     async def begin(self, deadline: float) -> None:
-        """Open a transaction. The first one takes the id over, and fences who had it before.
+        """Open a transaction. The first one takes over the ID, and fences its previous owner.
 
         :raises TransactionMisuse: one is open. :raises ProducerFenced: another producer has the id.
         """
@@ -232,7 +232,7 @@ class ClientTransactions:
             self._error = None
 
     async def end_earlier(self, deadline: float) -> None:
-        """End what this id may have left open, so that nobody has to wait for its timeout. If that fails, `begin` tells the program."""
+        """End any transaction that this ID left open, so that consumers need not wait for its timeout. `begin` reports a failure."""
         if self.phase is TransactionPhase.NONE and self.over is None:
             try:
                 await self._next_epoch(deadline)
@@ -242,7 +242,7 @@ class ClientTransactions:
                 pass
 
     async def commit(self, publisher: Flushes, reader: GroupConsumer | None, deadline: float) -> None:
-        """Commit the open transaction, with the offsets of what the program has got of `reader`.
+        """Commit the open transaction, with the offsets of the records that the program has received from `reader`.
 
         :raises TransactionUnknown: it may be committed. :raises ClientError: it is aborted.
         """
@@ -330,7 +330,7 @@ class ClientTransactions:
             done.resolve(None)
 
     async def _renew(self, deadline: float) -> None:
-        """Get the next epoch. What was open under the last one is aborted. :raises ProducerFenced: another producer has the id."""
+        """Get the next epoch, which aborts any open transaction. :raises ProducerFenced: another producer has the ID."""
 
         async def once() -> None:
             timeout_ms = int(self._cluster.settings.transaction_timeout * 1000)
@@ -352,7 +352,7 @@ class ClientTransactions:
         self._places = set()
 
     async def _why_over(self) -> ClientError:
-        """Why the cluster has ended the transaction. If the next epoch is to be had, nobody else has the id."""
+        """The reason why the cluster ended the transaction. If the next epoch is available, no other producer has the ID."""
         self._renew_first = True
         try:
             await self._renew(self._loop.now + self._cluster.settings.request_timeout)
@@ -399,7 +399,7 @@ class ClientTransactions:
             raise self._reason(failed) from failed
 
     async def _decide(self, deadline: float) -> None:
-        """Have the coordinator commit. :raises TransactionUnknown: it may have. :raises ClientError: it has not."""
+        """Commit at the coordinator. :raises TransactionUnknown: the outcome is unknown. :raises ClientError: it did not commit."""
         doubt = False
 
         async def once() -> None:
@@ -415,7 +415,7 @@ class ClientTransactions:
         except ClientError as failed:
             if failed.kafka_code in OVER:
                 reason = await self._why_over()
-                if doubt and self._renew_first:  # whoever has the id now may have got it after the commit
+                if doubt and self._renew_first:  # the ID's new owner may have taken it over after the commit
                     raise TransactionUnknown(f"a try had no clear answer, and now {brief(reason)}") from failed
                 raise reason from failed
             if doubt:
@@ -427,7 +427,7 @@ class ClientTransactions:
 
 
 def _unclear(error: ClientError) -> bool:
-    """May a request that failed like this have been carried out?"""
+    """Whether a request that failed with this error may have been executed."""
     if error.kafka_code is not None:
         return error.retriable
     return isinstance(error, ConnectionLost) or not isinstance(error, ConnectError)

@@ -63,12 +63,12 @@ def _whole(name: str, value: Any, wanted: str) -> int:
 
 
 def _is_real(value: Any) -> bool:
-    """Is it a number, also of numpy's? Truth values are none."""
+    """Whether `value` is a real number, including numpy's. Booleans do not count."""
     return isinstance(value, Real) and not isinstance(value, bool)
 
 
 def seconds(name: str, value: Any) -> float:
-    """A time span in seconds, from a number or a timedelta; what is over already counts as 0."""
+    """Convert a number or a timedelta to seconds. A negative span counts as 0."""
     if value.__class__ is not float:
         if isinstance(value, timedelta):
             value = value.total_seconds()
@@ -81,7 +81,7 @@ def seconds(name: str, value: Any) -> float:
 
 
 def text(name: str, value: Any, wanted: str = "a str") -> str:
-    """A text that can be sent. What is derived from str, such as a member of an Enum, becomes a plain str."""
+    """Validate a string that is to be sent. An instance of a subclass of str, such as an Enum member, becomes a plain str."""
     if not isinstance(value, str):
         raise refused(name, value, wanted)
     try:

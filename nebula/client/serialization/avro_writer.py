@@ -37,7 +37,7 @@ class AvroWriter:
         self._named: dict[str, Any] = {}
         """Records, enums and fixed types by full name."""
         self._full_names: dict[int, str] = {}
-        """The full name of each of those, by the identity of its definition."""
+        """The full name of each named type, by the identity of its definition."""
         self._index(self._root, "")
 
     def _index(self, schema: Any, namespace: str) -> None:

@@ -145,7 +145,7 @@ def _kind_of(text: str) -> str:
     try:
         found = json.loads(text)
     except ValueError:
-        return "avro"  # its parser says what is wrong
+        return "avro"  # the Avro parser reports what is wrong
     is_json_schema = isinstance(found, dict) and (
         "$schema" in found or "properties" in found or found.get("type") == "object"
     )
@@ -177,7 +177,7 @@ def decode(record: Message, part: str, schema: Any, payload: bytes, into: Any) -
         if hasattr(into, "DESCRIPTOR"):
             return _protobuf_message(schema, payload, into)
         plain = json.loads(payload) if schema is None else schema.decode(payload)
-    except Exception as error:  # each library has errors of its own, and lets those of Python through
+    except Exception as error:  # each library raises its own errors as well as Python's
         reason = "names no schema and is not JSON" if schema is None else "does not fit its schema"
         raise undecodable(record, f"the {part} {reason}: {error}") from None
     try:
