@@ -5,17 +5,17 @@ BIN = $(VENV)/bin
 
 .PHONY: help check static lint format types imports native tests longtests lowest wine release manual reference pictures
 
-help:  ## say what there is
+help:  ## list the targets
 	@sed -nE 's/^([a-z]+):.*## (.*)/make \1\t\2/p' Makefile | expand -t 18
 
-check: static tests  ## do what CI does with a change, but for the long suite
+check: static tests  ## run the static checks and the quick suite
 
-static: lint format types imports  ## look at the source without running it
+static: lint format types imports  ## run all static checks
 
-lint: $(VENV)/complete  ## find mistakes and unsorted imports
+lint: $(VENV)/complete  ## run the linter
 	$(BIN)/ruff check -q .
 
-format: $(VENV)/complete  ## say which files `ruff format .` or clang-format would change
+format: $(VENV)/complete  ## list the files that `ruff format .` or clang-format would change
 	$(BIN)/ruff format -q --check .
 	$(BIN)/clang-format --dry-run -Werror nebula/native/src/*.[ch]
 
@@ -40,19 +40,19 @@ lowest: $(VENV)/complete  ## run the quick suite, or TESTS, with the lowest allo
 wine: $(VENV)/complete  ## run the client and the CLI with Python for Windows, under Wine
 	$(BIN)/python -m longtests.platforms.wine
 
-release: $(VENV)/complete  ## build the packages of a release in dist, and try them
+release: $(VENV)/complete  ## build the packages of a release in dist, and test them
 	$(BIN)/python -m longtests.packaging.release
 
-manual: $(VENV)/complete  ## make the manual in build/docs
+manual: $(VENV)/complete  ## build the manual in build/docs
 	$(BIN)/sphinx-build -W docs build/docs
 
-reference: $(VENV)/complete  ## write the tables of settings, configs, calls and rights from the code
+reference: $(VENV)/complete  ## regenerate the pages of settings, configs, APIs, ACLs and differences
 	$(BIN)/python -m nebula.cli.settings_reference > docs/settings.md
 	$(BIN)/python -m nebula.cluster.config_reference > docs/configs.md
 	$(BIN)/python -m nebula.wire.differences docs/differences.md
 	$(BIN)/python -m nebula.broker.kafka.reference docs
 
-pictures: $(VENV)/complete  ## make the manual's pictures again
+pictures: $(VENV)/complete  ## regenerate the manual's images
 	$(BIN)/python docs/images/draw.py
 	$(BIN)/python docs/images/recording.py
 

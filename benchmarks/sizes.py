@@ -84,7 +84,9 @@ def long_turns(cluster: ProcessCluster) -> None:
         "memory:",
         *(f"{cluster.rss_bytes(name) >> 20} MB" for name, each in cluster.processes.items() if each.poll() is None),
     )
-    found = re.findall(r"a long turn: (\d+) ms .*? in ([^\"]+)", "".join(map(cluster.log, cluster.names)))
+    found = re.findall(
+        r"(?:event-loop stall|a long turn): (\d+) ms .*? in ([^\"]+)", "".join(map(cluster.log, cluster.names))
+    )
     for doing, ms in {doing: ms for ms, doing in sorted(found, key=lambda row: int(row[0]))}.items():
         print(f"    a long turn of {ms} ms: {doing}")
 

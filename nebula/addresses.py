@@ -29,9 +29,9 @@ def bare_host(text: str) -> str:
 def address_hint(text: str) -> str:
     """A hint to append to the error for `text`, which is not a valid host:port. Empty if the mistake is unclear."""
     if "://" in text:
-        return f"; leave out {text[: text.index('://') + 3]}"
+        return f"; omit {text[: text.index('://') + 3]}"
     if any(mark in text.strip() for mark in "; "):
-        return "; several addresses are separated by commas"
+        return "; separate several addresses with commas"
     return "; an IPv6 address needs brackets, as in [::1]:7001" if text.count(":") > 1 and "[" not in text else ""
 
 

@@ -27,28 +27,38 @@ class Options(usage.Options):  # type: ignore[misc]
         "Start one Nebula node: gossip on UDP port P, Raft on TCP P+1000, Kafka clients on TCP P+2000, HTTP on P+3000."
     )
     optParameters = [
-        ["id", "i", None, "This node's name in the cluster."],
-        ["port", "p", None, "Port P (default 5001)."],
+        ["id", "i", None, "This node's id, which is its name in the cluster."],
+        ["port", "p", None, "Base port P (default 5001)."],
         ["host", None, None, "Address to bind (default 127.0.0.1)."],
-        ["rack", None, None, "Where the node stands: replicas of a partition go to different racks."],
-        ["workers", None, None, "How many nodes this machine runs as one, on ports P, P+1, ... (default 1)."],
-        ["worker", None, None, "Run only this one of the machine's workers: for supervisors of your own."],
-        ["peers", None, None, "The other nodes: name:host:port,... Without it the node is a cluster of one."],
+        ["rack", None, None, "The node's rack or zone. A partition's replicas are placed in different racks."],
+        ["workers", None, None, "Number of worker nodes to run on this machine, on ports P, P+1, ... (default 1)."],
+        ["worker", None, None, "Run only the worker with this number, for use with your own process supervisor."],
+        [
+            "peers",
+            None,
+            None,
+            "The other nodes, as name:host:port,... Without peers, the node forms a single-node cluster.",
+        ],
         ["listen-raft", None, None, "Endpoint string for Raft (default TCP P+1000 on --host)."],
         ["listen-gossip", None, None, "udp:PORT[:interface=ADDRESS] (default UDP P on --host)."],
         [
             "listen-http",
             None,
             None,
-            "Endpoint string for console and metrics, or off (default TCP P+3000 on 127.0.0.1).",
+            "Endpoint string for the console and metrics, or off (default TCP P+3000 on 127.0.0.1).",
         ],
-        ["console", None, None, "The console on the HTTP port: read (default), write or off."],
-        ["http-data", None, None, "Records and the schema registry on the HTTP port: auto (default), on or off."],
+        ["console", None, None, "Mode of the web console: read (default), write or off."],
+        [
+            "http-data",
+            None,
+            None,
+            "Whether to serve records and the schema registry over HTTP: auto (default), on or off.",
+        ],
         [
             "log-format",
             None,
             None,
-            "auto, json or text: the log on standard error (default text on a terminal, else json).",
+            "Format of the log on standard error: auto, json or text (default: text on a terminal, otherwise json).",
         ],
         ["auth", None, None, "Whether clients must authenticate: on, off or auto (default)."],
         ["login", None, None, "Deprecated name of --auth."],
@@ -57,13 +67,18 @@ class Options(usage.Options):  # type: ignore[misc]
             "secret-file",
             None,
             None,
-            "A file with the secret that all nodes of the cluster share; it secures the cluster.",
+            "File with the cluster secret, which all nodes share. Setting it secures the cluster.",
         ],
-        ["join", None, None, "A token of `nebula token create`: the node gets the secret from its peers."],
+        [
+            "join",
+            None,
+            None,
+            "A join token from `nebula token create`, with which the node obtains the secret from its peers.",
+        ],
         ["tier", None, None, "The bucket for tiered storage: s3://BUCKET/PREFIX, the same on all nodes."],
         ["tier-keys-file", None, None, "A file with the bucket's keys, endpoint and region, as AWS_* lines."],
         ["sources-file", None, None, "A TOML file of the clusters that `nebula mirror` may follow."],
-        ["config", "c", None, "A TOML file of settings; flags and NEBULA_* variables override it."],
+        ["config", "c", None, "TOML configuration file. Flags and NEBULA_* variables override it."],
     ]
 
     def opt_insecure(self) -> None:
@@ -101,13 +116,13 @@ class Options(usage.Options):  # type: ignore[misc]
         found = re.match(r"option --?(\S+) not recognized", message)
         parent: Any = self.parent
         if found and parent is not None and found[1] in [each.rstrip("=") for each in parent.longOpt]:
-            return f". It is a flag of twistd, and belongs before the word nebula: twistd --{found[1]} … nebula …"
+            return f". It is a twistd flag, so it must come before the word nebula: twistd --{found[1]} … nebula …"
         near = difflib.get_close_matches(found[1], [each.rstrip("=") for each in self.longOpt], 1, 0.5) if found else ()
         return f". Did you mean --{near[0]}?" if near else ""
 
     def parseArgs(self, *words: str) -> None:
         if words:
-            raise usage.UsageError(f"{words[0]!r} belongs to no flag")
+            raise usage.UsageError(f"unexpected argument {words[0]!r}")
 
     def postOptions(self) -> None:
         flags = {k.replace("-", "_"): v for k, v in self.items()}

@@ -52,10 +52,12 @@ def decoded(data: bytes) -> str:
     except UnicodeDecodeError as wrong:
         line = data.count(b"\n", 0, len(mark) + wrong.start) + 1
         if mark:
-            raise UnclearText(f"its byte-order mark says {encoding.upper()}, but line {line} is not. {SAVE}") from wrong
+            raise UnclearText(
+                f"its byte-order mark indicates {encoding.upper()}, but line {line} is not valid in that encoding. {SAVE}"
+            ) from wrong
         raise UnclearText(f"line {line} is not UTF-8: it may be in a legacy code page. {SAVE}") from wrong
     if "\0" in text:
-        raise UnclearText(f"it has zero bytes, as UTF-16 without a byte-order mark does. {SAVE}")
+        raise UnclearText(f"it contains zero bytes, so it may be UTF-16 without a byte-order mark. {SAVE}")
     return text
 
 
@@ -99,6 +101,8 @@ def lines_as_utf8(lines: Iterable[bytes]) -> Iterator[bytes]:
                 number += 1
         rest += decoder.decode(b"", True)
     except UnicodeDecodeError as wrong:
-        raise UnclearText(f"line {number} is not {encoding.upper()}, as the file's byte-order mark says") from wrong
+        raise UnclearText(
+            f"line {number} is not valid {encoding.upper()}, the encoding that the file's byte-order mark indicates"
+        ) from wrong
     if rest:
         yield rest.encode()

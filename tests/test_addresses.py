@@ -45,8 +45,8 @@ class AddressTests(SynchronousTestCase):
     def test_other_slips(self) -> None:
         """If this failed, whoever types a URL, or a list with other marks than commas, would not learn what is wrong."""
         for text, said in (
-            ("http://a:7001", "leave out http://."), ("kafka://a", "leave out kafka://."),
-            ("a:7001;b:7001", "separated by commas"), ("a:7001 b:7001", "separated by commas"),
+            ("http://a:7001", "omit http://."), ("kafka://a", "omit kafka://."),
+            ("a:7001;b:7001", "separate several addresses with commas"), ("a:7001 b:7001", "separate several addresses with commas"),
         ):  # fmt: skip
             self.assertIn(said, str(self.assertRaises(InvalidArgument, addresses_of, text)))
 

@@ -217,8 +217,9 @@ class AlertTests(SynchronousTestCase):
         self.assertEqual(code, 10, said)
         for sentence in (
             "The clock of n2 is 10 days ahead of the others.", "The certificate of n3 for nebula.example.org ends in 3 days",
-            "The disk of n1 (95%) fills up.", "The topic copy takes no records", "The group billing stands still, and nobody reads",
-            "readers of committed records wait in bills-0 at offset 0", "n3 answered nobody for 0.", "observer.Observer.alive",
+            "The disk of n1 (95%) is filling up.", "The topic copy accepts no records",
+            "The group billing is stalled, with no active consumers", "read_committed consumers are blocked in bills-0 at offset 0",
+            "The event loop of n3 recently stalled for 0.", "observer.Observer.alive",
             "Create or reconfigure the topic dlq.missing", "The object store has failed for", "so nothing is uploaded",
             "Mirror old: topic orders is not mirrored",
         ):  # fmt: skip
@@ -227,7 +228,7 @@ class AlertTests(SynchronousTestCase):
         cluster.kill("n3", signal.SIGKILL)  # a running node would keep its valid certificate
         self.certify(days=-1)
         cluster.restart("n3")
-        eventually("n3 is not ready", lambda: "has ended: clients refuse it" in cluster.page("n3", "/readyz"))
+        eventually("n3 is not ready", lambda: "has expired, so clients reject it" in cluster.page("n3", "/readyz"))
         eventually("n3 knows its topics", lambda: 'topic="orders"' in cluster.page("n3", "/metrics"))
         for name in ("n1", "n2"):
             cluster.kill(name, signal.SIGKILL)

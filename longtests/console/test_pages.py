@@ -192,7 +192,7 @@ class PageTests(BrowserTestCase):
     def test_where_one_is(self) -> None:
         """Broken: tabs and members look alike, a wrong address looks right, or a key is looked for among names only."""
         looked = self.look("dying", "#/nowhere")
-        for text in ("There is no page “nowhere”", "nobody reads for it"):
+        for text in ("There is no page “nowhere”", "no active consumers"):
             self.see(looked, text)
         self.assertEqual(looked.violations(), [])
         looked.go("#/groups/billing")

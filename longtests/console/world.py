@@ -17,7 +17,7 @@ NODES_DOWN = {"chaos": {"n1": "away"}, "dying": {"n1": "silent"}, "broken": {"n1
 """Scenes in which nodes are not heard from the beginning."""
 UNREAD = {
     "kind": "group", "about": "search-index", "status": "warn", "todo": "Start its consumers.",
-    "text": "The group search-index stands still, and nobody reads for it: 220,400 records unread, the oldest 3 hours old.",
+    "text": "The group search-index is stalled, with no active consumers: lag of 220,400 records, the oldest 3 hours old.",
 }  # fmt: skip
 OPEN = {
     "transaction": "bills-1", "producer": 7, "state": "Ongoing", "open_s": 41.0, "timeout_s": 60.0, "holds_up": ["orders-3"],
@@ -494,7 +494,7 @@ class World:
                 "seconds": 0.2,
                 "cause": "silent",
                 "notes": [],
-                "text": "member cli-e8 silent for 45.0 s",
+                "text": "member cli-e8 sent no heartbeat for 45.0 s",
                 "members": 3,
                 "members_after": 2,
             },

@@ -204,7 +204,7 @@ class WorkerTests(RunbookCase):
         log = self.terminal.folder / "servers.log"
         eventually(
             "the log names the voters",
-            lambda: "voters missing: n1.w2 (not reached), n1.w3 (not reached)" in log.read_text(),
+            lambda: "voters missing: n1.w2 (unreachable), n1.w3 (unreachable)" in log.read_text(),
         )
         self.start(more, 3)
 
@@ -241,12 +241,12 @@ class RotationTests(RunbookCase):
 
         self.terminal.play(by_hand)
         for step in ("step1", "step2", "step3"):
-            seen = {name: cluster.log(name).count("this node uses the secret") for name in cluster.names}
+            seen = {name: cluster.log(name).count("this node now uses the secret") for name in cluster.names}
             shutil.copyfile(self.terminal.folder / step, secret)
             eventually(
                 step,
                 lambda seen=seen: all(
-                    cluster.log(name).count("this node uses the secret") > seen[name] for name in seen
+                    cluster.log(name).count("this node now uses the secret") > seen[name] for name in seen
                 ),
             )
             if step == "step1":

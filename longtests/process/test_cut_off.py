@@ -151,4 +151,4 @@ class CutOffTests(SynchronousTestCase):
             if is_answer:
                 highest = max(highest, offset)
             else:
-                self.assertGreaterEqual(offset, highest, "the end of the log went back")
+                self.assertGreaterEqual(offset, highest, "the log end offset went back")

@@ -74,7 +74,7 @@ class ExpellingTests(SynchronousTestCase):
         self.assertNotEqual(third, second)
         self.assertEqual(self.secrets("n3"), {second})
         for name in ("n1", "n2"):
-            eventually("n3 is cut off", partial(lambda name: "n3 has no secret that counts" in cluster.log(name), name))
+            eventually("n3 is cut off", partial(lambda name: "n3 has no accepted secret" in cluster.log(name), name))
         sent = publishing.sent
         eventually("it publishes on", lambda: len(publishing.errors) > sent + 100)
         self.assertEqual(set(publishing.end()), {None})
@@ -82,5 +82,5 @@ class ExpellingTests(SynchronousTestCase):
         cluster.kill("n3")
         self.good("members")
         cluster.spawn("n3")  # with the secret that it had
-        eventually("n3 serves nobody", lambda: "this node serves no clients" in cluster.log("n3"), 90)
+        eventually("n3 serves nobody", lambda: "this node is not serving clients" in cluster.log("n3"), 90)
         self.assertRaises(OSError, cluster.client, "n3")

@@ -40,7 +40,7 @@ class Publisher(threading.Thread):
             while not self.ended:
                 row = self._client.produce(self._topic, 0, [(None, value)])
                 if row["error_code"]:
-                    raise AssertionError(f"refused with Kafka's error {row['error_code']}")
+                    raise AssertionError(f"rejected with Kafka error code {row['error_code']}")
                 self.offsets.append(row["base_offset"])
                 time.sleep(0.005)
         except Exception as error:

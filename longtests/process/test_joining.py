@@ -48,7 +48,7 @@ class JoiningTests(SynchronousTestCase):
         cluster.names = ["n1", "n2", "n3"]
         cluster.flags["n3"] = ["--join", token]
         cluster.spawn("n3")
-        self.said("n3", "the token is over, was revoked, or is not known here")
+        self.said("n3", "the token has expired, was revoked, or is unknown to this node")
         self.assertEqual(cluster.processes["n3"].wait(90), 1)
         other = token.split(".")
         other[1] = other[1][:10] + ("A" if other[1][10] != "A" else "B") + other[1][11:]

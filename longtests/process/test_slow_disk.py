@@ -57,7 +57,7 @@ class SlowDiskTests(ThreeNodes):
 
     def stood_still(self, name: str) -> int:
         """How often a node has noticed that its process did not run."""
-        return self.cluster.log(name).count("this process did not run")
+        return self.cluster.log(name).count("this process was paused")
 
     def led(self) -> int:
         """How many partitions n1 leads."""

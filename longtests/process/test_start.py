@@ -50,7 +50,7 @@ class StartTests(SynchronousTestCase):
         for more, said in (
             (["--prot", "5001"], "option --prot not recognized. Did you mean --port?"),
             (["--port", "x"], "NEB-1206 --port: 'x' is not a port"),
-            (["n2"], "'n2' belongs to no flag"),
+            (["n2"], "unexpected argument 'n2'"),
         ):
             first, second = self.refused(*more).splitlines()
             self.assertTrue(first.startswith(f"nebula: {said}"), first)
@@ -102,7 +102,7 @@ class StartTests(SynchronousTestCase):
         other.spawn("n1")
         self.assertEqual(other.processes["n1"].wait(START_S), 1)
         self.assertIn("NEB-1205", other.log("n1"))
-        self.assertIn("every one of --peers (home)", other.log("n1"))
+        self.assertIn("all of --peers (home)", other.log("n1"))
         self.assertNotIn("Traceback", other.log("n1"))
         eventually("word of it where it came to", lambda: "NEB-1205" in self.cluster.log("n1"))
         self.assertEqual(self.cluster.log("n1").count('"NEB-1205"'), 1)
@@ -117,7 +117,9 @@ class StartTests(SynchronousTestCase):
         base = self.cluster.port("n1")
         self.cluster.flags["n1"] = ["--peers", f"n2:127.0.0.1:{base + 1},n3:127.0.0.1:{base + 2}"]
         self.cluster.spawn("n1")
-        told = "n1 belongs to no cluster yet: its first start needs all of --peers, and n2, n3 cannot be reached yet"
+        told = (
+            "n1 has not joined a cluster yet: its first start requires all of --peers, and n2, n3 cannot be reached yet"
+        )
         eventually("word of what it waits for", lambda: told in self.cluster.log("n1"))
 
     def test_stop_and_start_again(self) -> None:

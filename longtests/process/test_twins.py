@@ -37,7 +37,7 @@ class TwinTests(ThreeNodes):
         for twin in twins:
             eventually(f"the end of {twin}", lambda: cluster.processes[twin].poll() is not None, 120)
             self.assertEqual(cluster.processes[twin].returncode, 1)
-            self.assertIn("NEB-1210 another process runs as n2", cluster.log(twin))
+            self.assertIn("NEB-1210 another process is running as n2", cluster.log(twin))
             del cluster.processes[twin]
         cluster.names[:] = names
         load.send(50)

@@ -389,8 +389,7 @@ class NebulaNode(MultiService):
         gossip, raft, clients = map(text_of, [*at, ("no address", 0)][:3])
         pages = self.settings.listen_http or f"127.0.0.1:{Ports.of(self.settings.port).http}"
         self.log.info(
-            "{node} starts: gossip on {gossip}, other nodes on {raft}, clients on {clients}, console on {pages}; "
-            "the fast path is {status}",
+            "{node} is starting: gossip on {gossip}, Raft on {raft}, clients on {clients}, console on {pages}; the fast path is {status}",
             node=self.identity.node, gossip=gossip, raft=raft, clients=clients, pages=pages,
             status=self.fast_path_status,
         )  # fmt: skip
@@ -473,8 +472,9 @@ class NebulaNode(MultiService):
     def _dead(self, error: BaseException) -> None:
         """A failed write or fsync: this log directory is dead until a restart (durability rule 3). Nothing more is acknowledged."""
         self.log.critical(
-            "NEB-1301 {node}: a write or fsync in {dir} failed ({error}). Nothing was acknowledged after it; the node"
-            " stops. Check the disk, then start it again: it recovers from its log and its peers.",
+            "NEB-1301 {node}: a write or fsync in {dir} failed ({error}). "
+            "Nothing was acknowledged after the failure, and the node is stopping. "
+            "Check the disk, then restart the node: it recovers from its log and its peers.",
             node=self.identity.node, dir=self.settings.data_dir, error=error,
         )  # fmt: skip
         self.exit_code = 5
@@ -544,7 +544,7 @@ def _why_no_fast_path(settings: NodeSettings, reactor: Any) -> str:
     if native.EXTENSION is None:
         return native.REASON
     if not getattr(reactor, "supports_fast_path", False):
-        return "it needs Nebula's own reactor on 64-bit Linux, and serves one node per process"
+        return "it requires Nebula's own reactor on 64-bit Linux, and supports one node per process"
     return ""
 
 

@@ -109,34 +109,34 @@ class NodeSettings:
     """
 
     node: NodeName
-    """The node's name in its cluster; it cannot be changed later. Up to 64 letters, digits, '-', '_' and '.'. Kafka's tools know a node by
-    the number that its name ends in: n2 is 2."""
+    """The node's name, which cannot be changed later: up to 64 letters, digits, '-', '_' and '.'. Its trailing number is the Kafka broker
+    id, so n2 is broker 2."""
     port: int = 5001
-    """The port P: gossip uses UDP P, Raft TCP P+1000, clients TCP P+2000, console and metrics TCP P+3000."""
+    """The base port P. Gossip uses UDP P, Raft TCP P+1000, clients TCP P+2000, and the console and metrics TCP P+3000."""
     host: str = "127.0.0.1"
-    """The address on which the node listens; 0.0.0.0 for all IPv4 addresses of the machine, and :: for those of IPv6 too."""
+    """The address to listen on. Use 0.0.0.0 for all IPv4 addresses of the machine, or :: for all IPv4 and IPv6 addresses."""
     rack: str = ""
-    """Where the node stands: a rack, a zone or a machine (Kafka's broker.rack). Replicas of a partition go to different racks, and
-    consumers that name the same one (client.rack) read from this node."""
+    """The node's rack, zone or machine (Kafka's broker.rack). A partition's replicas are placed in different racks, and consumers with the
+    same client.rack fetch from this node."""
     workers: int = 1
-    """How many nodes run on this machine as one, to use that many cores. Worker 2 of n1 is the node n1.w2, with port P+1 and so on; each
-    partition has its replicas on different machines."""
+    """Number of worker nodes on this machine, each of which uses one core. Worker 2 of n1 is the node n1.w2, with base port P+1. A
+    partition's replicas are placed on different machines."""
     worker: int = 0
-    """Which of the machine's workers this process is, for those who start each by themselves. 0: it starts all `workers`."""
+    """The number of the worker that this process runs, if you start each worker separately. 0 starts all `workers`."""
     peers: Mapping[NodeName, tuple[str, int]] = field(default_factory=dict)
-    """The other nodes, as n2:127.0.0.1:5002,n3:[2001:db8::3]:5003. Without them a new node forms a cluster of its own. Of a machine with
-    workers name the first one."""
+    """The other nodes, such as n2:127.0.0.1:5002,n3:[2001:db8::3]:5003. Without peers, a new node forms its own cluster. For a machine with
+    workers, list its first worker."""
     listen_clients: tuple[str, ...] = ()
-    """Where clients connect: endpoint strings, such as tcp:7001:interface=0.0.0.0. Empty: TCP P+2000 on `host`."""
+    """Endpoint strings of the client listeners, such as tcp:7001:interface=0.0.0.0. If empty, TCP P+2000 on `host`."""
     listen_raft: str = ""
-    """Where other nodes connect to replicate: an endpoint string. Empty: TCP P+1000 on `host`."""
+    """Endpoint string of the listener for replication between nodes. If empty, TCP P+1000 on `host`."""
     listen_gossip: str = ""
-    """Where gossip listens: udp:PORT[:interface=ADDRESS]. Empty: UDP P on `host`."""
+    """The gossip listener, as udp:PORT[:interface=ADDRESS]. If empty, UDP P on `host`."""
     listen_http: str = ""
-    """Where console, health and metrics are served: an endpoint string, or off. Empty: TCP P+3000 on 127.0.0.1, whatever `host` is.
-    In a secured cluster the port takes https too, and from other machines only that."""
+    """Endpoint string of the listener for the console, health checks and metrics, or off. If empty, TCP P+3000 on 127.0.0.1, regardless of
+    `host`. In a secured cluster, the port also accepts HTTPS, and requires it from other machines."""
     console: str = "read"
-    """What the console on the HTTP port may do: read, write (it may change the cluster), or off (there is none)."""
+    """Mode of the web console: read (read-only), write (can change the cluster) or off."""
     console_values: bool = True
     """Whether the console shows the keys and values of records."""
     http_data: str = "auto"
@@ -146,15 +146,18 @@ class NodeSettings:
     """Origins of web pages that may use records and the schema registry over HTTP (CORS), separated by commas or spaces, such as
     https://app.example.org. Empty: none."""
     http_connections: int = 256
-    """Maximum number of connections to the HTTP port. Idle ones are closed to admit new ones; if all are busy, requests get 503."""
+    """Maximum number of connections to the HTTP port. Idle connections are closed to admit new ones; if all are busy, requests get status
+    503."""
     metrics_by: str = "partition"
-    """Whether metrics have a value for each partition, or only one for each topic: with thousands of partitions a scrape is a megabyte."""
+    """Whether metrics have one series per partition or per topic: partition or topic. With thousands of partitions, a per-partition scrape
+    is about a megabyte."""
     log_format: str = "auto"
     """Format of the log on standard error: json, text or auto. auto is text on a terminal and JSON elsewhere."""
     advertise: tuple[str, ...] = ()
-    """The addresses that clients connect to, as host:port, if they differ from where the node listens: one for each client listener."""
+    """The addresses that clients should connect to, as host:port, one for each client listener. Needed only if they differ from the
+    listeners' addresses."""
     data_dir: str = ""
-    """The directory for all data of the node. Empty: ./data_ and the node's name."""
+    """The directory for all of the node's data. If empty, ./data_ followed by the node's name."""
     tier: str = ""
     """The bucket for tiered storage, as s3://BUCKET/PREFIX. It must be the same on all nodes. Empty: no tiered storage."""
     tier_keys_file: str = ""
@@ -166,76 +169,82 @@ class NodeSettings:
     auth: str = "auto"
     """Whether clients must authenticate, and ACLs are enforced: on, off or auto. auto is on in a secured cluster and off in an open one."""
     audit_log: str = "log"
-    """Where logins, refusals and changes are written: a file, log (the node's own log) or off."""
+    """Destination of the audit log of authentications, denied requests and changes: a file, log (the node's own log) or off."""
     secret_file: str = ""
-    """A file with the secret that all nodes of a secured cluster share. Empty: `secret` in the data directory, if the node has made one."""
+    """File with the secret that all nodes of a secured cluster share. If empty, `secret` in the data directory, if that file exists."""
     join: str = ""
-    """A token of `nebula token create`, or a file with one: with it a new node gets the secret from its `peers`. It is used once."""
+    """A join token from `nebula token create`, or a file that contains one. A new node uses it once, to obtain the secret from its
+    `peers`."""
     super_users: str = "User:admin"
-    """Who may do everything, whatever the ACLs say: User:admin;User:root, say (Kafka's super.users). All nodes should have the same."""
+    """Users who are authorized for everything regardless of ACLs, such as User:admin;User:root (Kafka's super.users). Set the same value on
+    all nodes."""
     insecure: bool = False
-    """Whether the cluster may be open beyond this machine: then whoever reaches the ports can read, change and erase everything."""
+    """Allow other machines to reach a cluster that is not secured. Anyone who reaches its ports can then read, change and delete all
+    data."""
     client_tls: str = "auto"
-    """Whether listeners without a certificate of their own show one of the cluster: auto (yes in a secured cluster) or off."""
+    """Whether listeners without their own certificate use one issued by the cluster: auto (yes in a secured cluster) or off."""
     fast_path: bool = True
     """Whether the C extension handles common produce requests and their replication. Without it they take more CPU time."""
     auto_create: bool = True
-    """Whether publishing to a topic that does not exist creates it (Kafka's auto.create.topics.enable). Where clients must log in, it
-    does so only if this is set to true."""
+    """Whether producing to a topic that does not exist creates it (Kafka's auto.create.topics.enable). With authentication enabled, topics
+    are created only if this is explicitly set to true."""
     partitions: int = 3
-    """Partitions of a new topic, if its creator gives no number (Kafka's num.partitions)."""
+    """Default number of partitions of a new topic (Kafka's num.partitions)."""
     max_partitions: int = 20_000
-    """Maximum number of partitions in the cluster. Each takes some 20 kB of memory on every node that has a replica."""
+    """Maximum number of partitions in the cluster. Each partition takes about 20 kB of memory on every node that has a replica."""
     offsets_partitions: int = 16
-    """Partitions of the topic that stores consumer groups (Kafka's offsets.topic.num.partitions, there 50), and of that for
-    transactions."""
+    """Number of partitions of the internal topics for consumer groups and for transactions (Kafka's offsets.topic.num.partitions, which
+    defaults to 50)."""
     group_initial_delay: float = 3.0
     """Seconds that a new group waits for more members before it assigns partitions (Kafka's group.initial.rebalance.delay.ms)."""
     group_session_min: float = 6.0
-    """The shortest session timeout, in seconds, that a member of a group may have (Kafka's group.min.session.timeout.ms)."""
+    """Minimum session timeout of a group member, in seconds (Kafka's group.min.session.timeout.ms)."""
     group_session_max: float = 1800.0
-    """The longest session timeout, in seconds, that a member of a group may have (Kafka's group.max.session.timeout.ms)."""
+    """Maximum session timeout of a group member, in seconds (Kafka's group.max.session.timeout.ms)."""
     group_max_size: int = 2000
-    """Most members of a group (Kafka's group.max.size, there unlimited). The group's leader gets a list of all members."""
+    """Maximum number of members in a group (Kafka's group.max.size, which is unlimited by default). The limit bounds the member list that
+    the group's leader receives."""
     group_consumer_session: float = 45.0
-    """Seconds of silence after which a member with `group.protocol=consumer` is given up (Kafka's group.consumer.session.timeout.ms)."""
+    """Session timeout of members with `group.protocol=consumer`, in seconds (Kafka's group.consumer.session.timeout.ms)."""
     group_consumer_heartbeat: float = 5.0
-    """Seconds between two heartbeats of such a member (Kafka's group.consumer.heartbeat.interval.ms)."""
+    """Heartbeat interval of members with `group.protocol=consumer`, in seconds (Kafka's group.consumer.heartbeat.interval.ms)."""
     offset_metadata_max: int = 4096
-    """Most characters that a client may store with a committed offset (Kafka's offset.metadata.max.bytes)."""
+    """Maximum length of the metadata committed with an offset, in characters (Kafka's offset.metadata.max.bytes)."""
     offsets_retention: float = 604_800.0
-    """Seconds after which a group's offsets are deleted if it has no members and commits nothing (Kafka's offsets.retention.minutes)."""
+    """Seconds after which a group's offsets expire if it has no members and commits nothing (Kafka's offsets.retention.minutes)."""
     offsets_retention_check: float = 600.0
-    """Seconds between two checks for offsets to delete (Kafka's offsets.retention.check.interval.ms)."""
+    """Seconds between checks for expired offsets (Kafka's offsets.retention.check.interval.ms)."""
     leader_return: float = 11.0
-    """Seconds that a restarted node waits before it leads again. Clients may avoid a node for up to 10 s after it was down.
-    `kafka-leader-election` does not wait."""
+    """Seconds that a restarted node waits before it takes back its leaderships, because clients may avoid a node for up to 10 s after it
+    was down. `kafka-leader-election` does not wait."""
     retention_check: float = 300.0
-    """Seconds between two rounds of retention (Kafka's log.retention.check.interval.ms)."""
+    """Seconds between retention checks (Kafka's log.retention.check.interval.ms)."""
     client_idle: float = 600.0
     """Seconds without a request after which a client's connection is closed (Kafka's connections.max.idle.ms)."""
     max_connections: int = 0
-    """Maximum number of client connections (Kafka's max.connections). 0: a fifth of the files that the process may open."""
+    """Maximum number of client connections (Kafka's max.connections). 0 means a fifth of the process's limit of open files."""
     max_connections_per_ip: int = 0
-    """Maximum number of client connections per IP address (Kafka's max.connections.per.ip). 0: half of `max_connections`."""
+    """Maximum number of client connections per IP address (Kafka's max.connections.per.ip). 0 means half of `max_connections`."""
     open_files: int = 0
-    """Most log files that are open at the same time. 0: half of the process's limit."""
+    """Maximum number of log files that are open at once. 0 means half of the process's limit of open files."""
     election_timeout: float = 1.0
-    """Seconds without a leader after which a node begins an election. Each wait is random, between one and two times this."""
+    """Seconds without contact from a leader before a replica starts an election. Each timeout is random, between one and two times this
+    value."""
     heartbeat: float = 0.1
-    """Seconds between two heartbeats of a leader; at most half of `election_timeout`. Some are left out while all is well."""
+    """Seconds between a leader's heartbeats; at most half of `election_timeout`. A healthy leader skips some of them."""
     admin_password_file: str = ""
-    """A file with the password of the first user, `admin`. It counts only while the cluster has no users."""
+    """File with the password of the first user, `admin`. It is used only while the cluster has no users."""
     client_ca: str = ""
-    """A file with the certificates that sign those of clients. Who shows one need not log in. It does not hold for `ssl:` listeners."""
+    """File with the CA certificates for client certificates (mTLS). A client that presents a valid certificate needs no SASL
+    authentication. It does not apply to `ssl:` listeners."""
     certificate_users: tuple[str, ...] = ("CN={user}",)
-    """Where a client's certificate names the user: rules such as CN={user},OU=services or DNS={user}.example.org."""
+    """Rules that extract the user name from a client certificate, such as CN={user},OU=services or DNS={user}.example.org."""
     oauth_keys: str = ""
-    """The keys of an identity provider whose tokens are taken (OAUTHBEARER): a file or an https address with a JSON Web Key Set."""
+    """The JSON Web Key Set of the identity provider whose OAUTHBEARER tokens are accepted: a file or an HTTPS URL."""
     oauth_issuer: str = ""
-    """The issuer that a token must name (`iss`)."""
+    """The required issuer (`iss`) of OAuth tokens."""
     oauth_audience: str = ""
-    """The audience that a token must name (`aud`)."""
+    """The required audience (`aud`) of OAuth tokens."""
     sources_file: str = ""
     """A TOML file with the addresses and credentials of the clusters that `nebula mirror` may follow. Every node needs it."""
     given: frozenset[str] = frozenset()
@@ -274,7 +283,7 @@ def parse_peers(text: str) -> dict[NodeName, tuple[str, int]]:
                 f"NEB-1206 --peers: {part!r} is not name:host:port, as in n2:127.0.0.1:5002 or n2:[2001:db8::2]:5002"
             )
         if name in peers:
-            raise StartRefused(f"NEB-1206 --peers: {name} is named twice")
+            raise StartRefused(f"NEB-1206 --peers: {name} is listed twice")
         peers[name] = (host, _port(port, "--peers"))
     return peers
 
@@ -329,7 +338,9 @@ def principals(text: str) -> tuple[str, ...]:
     for principal in filter(None, (part.strip() for part in text.split(";"))):
         kind, colon, name = principal.partition(":")
         if not (kind and colon and name):
-            raise StartRefused(f"NEB-1206 super_users: {principal!r} has no kind; write User:{principal.strip(':')}")
+            raise StartRefused(
+                f"NEB-1206 super_users: {principal!r} has no principal type; write User:{principal.strip(':')}"
+            )
         found.append(f"User:{name.strip()}" if kind.lower() == "user" else principal)
     return tuple(found)
 
@@ -376,7 +387,7 @@ def _read_toml(path: str, known: set[str]) -> dict[str, Any]:
         if key not in known:
             names = {*known, "id"} - {"node", *ALIASES}
             near = difflib.get_close_matches(key, names, 1, 0.5)
-            hint = f"Did you mean {near[0]!r}?" if near else f"Known are {', '.join(sorted(names))}."
+            hint = f"Did you mean {near[0]!r}?" if near else f"Valid keys: {', '.join(sorted(names))}."
             raise StartRefused(f"NEB-1206 {path}: unknown key {key!r}. {hint}")
     return table
 
@@ -398,7 +409,7 @@ def _settings(merged: dict[str, Any], spellings: set[str]) -> NodeSettings:
     for name in ("host", *(setting.name for setting in SETTABLE if setting.default == "")):
         merged[name] = _text(merged.get(name) or "", name)
     if len(merged["rack"]) > RACK_LETTERS or not merged["rack"].isprintable():
-        raise StartRefused(f"NEB-1206 rack: {merged['rack'][:80]!r} is not a name of up to {RACK_LETTERS} letters")
+        raise StartRefused(f"NEB-1206 rack: {merged['rack'][:80]!r} is not a name of up to {RACK_LETTERS} characters")
     audit_log = _text(merged.get("audit_log") or "log", "audit_log")
     merged["audit_log"] = audit_log.lower() if audit_log.lower() in ("log", "off") else audit_log
     merged["host"] = plain_if_address(merged["host"].removeprefix("[").removesuffix("]")) or "127.0.0.1"
@@ -429,25 +440,25 @@ def _settings(merged: dict[str, Any], spellings: set[str]) -> NodeSettings:
     settings = NodeSettings(**merged, given=given)
     if settings.group_session_min > settings.group_session_max:
         raise StartRefused(
-            f"NEB-1206 group_session_min: {settings.group_session_min:g} s is more than group_session_max"
-            f" ({settings.group_session_max:g} s): no member could join"
+            f"NEB-1206 group_session_min: {settings.group_session_min:g} s is more than group_session_max "
+            f"({settings.group_session_max:g} s), so no member could join"
         )
     if settings.group_consumer_heartbeat >= settings.group_consumer_session:
         raise StartRefused(
-            f"NEB-1206 group_consumer_heartbeat: {settings.group_consumer_heartbeat:g} s is not less than group_consumer_session"
-            f" ({settings.group_consumer_session:g} s): members would be given up between two heartbeats"
+            f"NEB-1206 group_consumer_heartbeat: {settings.group_consumer_heartbeat:g} s is not less than group_consumer_session "
+            f"({settings.group_consumer_session:g} s), so sessions would expire between heartbeats"
         )
     if settings.heartbeat * 2 > settings.election_timeout:
         raise StartRefused(
-            f"NEB-1206 heartbeat: {settings.heartbeat:g} s is more than half of election_timeout"
-            f" ({settings.election_timeout:g} s): leaders would be deposed all the time"
+            f"NEB-1206 heartbeat: {settings.heartbeat:g} s is more than half of election_timeout ({settings.election_timeout:g} s), "
+            "which would cause constant elections"
         )
     return settings
 
 
 def _text(value: Any, name: str) -> str:
     if not isinstance(value, str):
-        raise StartRefused(f"NEB-1206 {name}: {value!r} is not text; put it in quotes")
+        raise StartRefused(f"NEB-1206 {name}: {value!r} is not a string; put it in quotes")
     return value
 
 
@@ -462,7 +473,7 @@ def _number(value: Any, name: str) -> int | float:
     except (TypeError, ValueError):
         number = math.nan
     if math.isnan(number) or (kind is int and (number % 1 or "." in str(value))):
-        what = "a whole number, written without a point" if kind is int else "a number of seconds, such as 90 or 0.5"
+        what = "an integer" if kind is int else "a number of seconds, such as 90 or 0.5"
         raise StartRefused(f"NEB-1206 {name}: {value!r} is not {what}")
     if not low <= number <= high:
         raise StartRefused(f"NEB-1206 {name}: must be from {low:,.10g} to {high:,.10g}, not {value}")

@@ -8,18 +8,18 @@ from typing import Any
 
 from nebula.broker.settings import NUMBERS, SETTABLE, meanings
 
-HEAD = """# Settings of a node
+HEAD = """# Node settings
 
-You can set each of these as a flag of `twistd nebula`, as an environment variable, or in a TOML file that `--config` or
-`NEBULA_CONFIG` names. A flag overrides a variable, and a variable overrides the file. Separate the parts of a list by spaces,
-or write a TOML list; `peers` may also be a TOML table with lines such as `n2 = "127.0.0.1:5002"`.
+Each setting can be given as an environment variable, or in a TOML file that `--config` or `NEBULA_CONFIG` names. Many are also flags of
+`twistd nebula`. A flag overrides a variable, and a variable overrides the file. Separate the items of a list with spaces, or write a TOML
+list. `peers` may also be a TOML table with lines such as `n2 = "127.0.0.1:5002"`.
 
-If a value is not valid, the node does not start (NEB-1206), and changes nothing. `nebula config check FILE` checks a file.
+If a value is invalid, the node does not start (NEB-1206), and changes nothing. `nebula config check FILE` validates a file.
 [Deprecated names](glossary.md#deprecated-names) still work. This page is generated from the code
 (`python -m nebula.cli.settings_reference`).
 
-| TOML key | flag | variable | default | meaning |
-|---|---|---|---|---|
+| TOML key | Flag | Variable | Default | Range | Description |
+|---|---|---|---|---|---|
 """
 
 
@@ -45,10 +45,15 @@ def page() -> str:
 
 def _row(row: dict[str, Any]) -> str:
     default = row["default"]
-    text = str(default).lower() if isinstance(default, bool) else str(default)
-    meaning = row["meaning"] + (f" From {row['from']:,.10g} to {row['to']:,.10g}." if row["to"] else "")
-    flag = f"`{row['flag']}`" if row["flag"] else ""
-    return f"| `{row['key']}` | {flag} | `{row['variable']}` | {f'`{text}`' if default not in (None, '', ()) else ''} | {meaning} |\n"
+    if isinstance(default, tuple):
+        default = " ".join(default)
+    elif isinstance(default, bool):
+        default = str(default).lower()
+    names = (
+        f"`{each}`" if each not in (None, "") else "" for each in (row["key"], row["flag"], row["variable"], default)
+    )
+    bounds = f"{row['from']:,.10g} to {row['to']:,.10g}" if row["to"] else ""
+    return f"| {' | '.join((*names, bounds, row['meaning']))} |\n"
 
 
 if __name__ == "__main__":

@@ -201,7 +201,7 @@ def validated(rules: Admission, place: str, batch: memoryview, header: Header, n
     """
     if rules.append_time:
         if header.attributes & LOG_APPEND_TIME:
-            problem = "the producer says that the time is the log's, which is the broker's to say"
+            problem = "the batch has the timestamp type LogAppendTime, which only the broker may set"
             _refuse(place, [(number, problem) for number in range(min(header.count, NAMED))], header.count, True)
         if rules.compacted:
             _check(place, batch, header, now_ms, None)
@@ -226,8 +226,8 @@ def _check(
         elif bounds is not None and time != NO_TIME and not bounds[0] <= time <= bounds[1]:
             early = time < bounds[0]
             limit = f"{'before' if early else 'after'} {_moment(bounds[not early])}"
-            problem, late = f"timestamp {time} ({_moment(time)}) is {limit}, which {place} does not take", True
-            problem += f": the node's clock says {_moment(now_ms)}"
+            problem, late = f"timestamp {time} ({_moment(time)}) is {limit}, which is out of range for {place}", True
+            problem += f": the node's clock reads {_moment(now_ms)}"
         else:
             continue
         count += 1
@@ -243,12 +243,12 @@ def _moment(time_ms: int) -> str:
     try:
         return f"{datetime.fromtimestamp(time_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
     except (ValueError, OverflowError, OSError):
-        return "in no calendar: is it in milliseconds?"
+        return "not a valid date; timestamps must be in milliseconds"
 
 
 def _refuse(place: str, problems: list[tuple[int, str]], count: int, late: bool) -> None:
     number, problem = problems[0]
-    text = f"{count} of the batch's records are not what {place} takes; record {number}: {problem}"
+    text = f"{count} of the batch's records are invalid for {place}; record {number}: {problem}"
     raise (
         TimestampRefused("invalid_timestamp", text, problems)
         if late

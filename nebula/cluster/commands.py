@@ -186,7 +186,9 @@ def decode(encoded: bytes) -> Command:
         command = from_json(_KINDS[fields["kind"]], fields)
         level = command.level if isinstance(command, FinalizeLevel) else getattr(command, "founded", 0)
         if level > NEWEST:
-            raise ValueError(f"the cluster uses level {level}, and this release of Nebula knows level {NEWEST} at most")
+            raise ValueError(
+                f"the cluster uses level {level}, but this release of Nebula supports at most level {NEWEST}"
+            )
         return command
     except (ValueError, KeyError, TypeError, AttributeError) as bad:
         raise DecodeError(f"not a controller command: {shown(encoded)} ({bad!r})") from bad
@@ -200,4 +202,4 @@ def shown(encoded: bytes) -> str:
         public = {each.name for each in dataclasses.fields(kind) if each.repr} | {"kind"}
         return json.dumps({name: value if name in public else "***" for name, value in fields.items()})
     except (ValueError, KeyError, TypeError, AttributeError):
-        return f"{len(encoded)} bytes of no known kind"
+        return f"{len(encoded)} bytes of an unknown kind"

@@ -71,21 +71,23 @@ a line in Kafka's server.properties, the value becomes the topic's own."""
 
 PRODUCER_EXPIRATION = Definition(
     name="producer.id.expiration.ms", type="int", default="86400000", low=1, high=INT32_MAX,
-    doc="How long a partition remembers an idempotent producer that sends nothing. If a node would need more than 64 MiB for"
-    " all producers, it forgets the longest silent ones earlier.",
+    doc="How long a partition keeps the state of an idle idempotent producer. "
+    "If producer state would exceed 64 MiB on a node, the longest-idle producers expire earlier.",
 )  # fmt: skip
 LETTER_TOPICS = Definition(
     name="errors.deadletterqueue.auto.create.topics.enable", type="boolean", default="false", choices=("true", "false"),
-    doc="Whether the topic is made to which a share group wants to write its dead letters.",
+    doc="Whether a share group's dead-letter topic is created automatically.",
 )  # fmt: skip
 CLUSTER_ALONE: dict[str, Definition] = {each.name: each for each in (PRODUCER_EXPIRATION, LETTER_TOPICS)}
 """Configs that can be set for the whole cluster only and are not defaults of topic configs."""
-_NO_THROTTLE = "Accepted because kafka-reassign-partitions sets and removes it. Without effect: a replica that catches up is" \
-    " sent at most 4 MiB ahead of its acknowledgements, on a connection that votes and heartbeats do not use."  # fmt: skip
+_NO_THROTTLE = (
+    "No effect; accepted because kafka-reassign-partitions sets it. "
+    "A replica that is catching up has at most 4 MiB in flight, on a connection separate from votes and heartbeats."
+)
 CLEANER_BACKOFF = Definition(
     name="log.cleaner.backoff.ms", type="long", default="15000",
-    doc="How long a node waits before it looks for logs to compact again: at least about a second, and never longer than it"
-    " waits between two checks of retention.",
+    doc="Interval between checks for logs to compact. The effective value is at least about one second, and at most the interval "
+    "between retention checks.",
 )  # fmt: skip
 BROKER: dict[str, Definition] = {
     CLEANER_BACKOFF.name: CLEANER_BACKOFF,

@@ -8,57 +8,59 @@ from nebula.cluster.config_edits import BROKER, CLUSTER_ALONE, TOPIC_NAMES
 from nebula.cluster.configs import DEFINITIONS, INT32_MAX, INT64_MAX, Definition
 from nebula.cluster.group_configs import GROUPS, SHARE_DEFAULTS
 
-HEAD = """# Configs
+HEAD = """# Topic, broker and group configs
 
-You can set a topic's configs when you create it, and later with `nebula topic alter TOPIC -c NAME=VALUE`, `kafka-configs` or
-any admin client. The `nebula` command takes units, as in `retention.ms=3d`. A change takes effect at once, without a restart.
-If a topic does not set a config, the cluster's default
-applies (`kafka-configs --entity-type brokers --entity-default --alter`), otherwise the default below. DescribeConfigs says
-where a value comes from.
+Set a topic's configs when you create it, or later with `nebula topic alter TOPIC -c NAME=VALUE`, `kafka-configs` or any admin client. The
+`nebula` command accepts units, as in `retention.ms=3d`. Changes take effect immediately, without a restart.
 
-An unknown name is refused, and the error suggests the nearest known one. Some of Kafka's configs are accepted but have no
-effect; then the table says so. This page is generated from the code (`python -m nebula.cluster.config_reference`).
+If a topic does not set a config, the cluster default applies (`kafka-configs --entity-type brokers --entity-default --alter`). Without a
+cluster default, the default in the table applies. DescribeConfigs reports the source of each value.
 
-## Topics
+An unknown name is rejected, and the error suggests the closest known name. Some of Kafka's configs are accepted but have no effect, as
+noted in the tables. This page is generated from the code (`python -m nebula.cluster.config_reference`).
+
+## Topic configs
 
 """
 CLUSTER = """
-## The whole cluster
+## Cluster-wide configs
 
-These are the defaults of topic configs, under Kafka's names for them. They cannot be set for one broker alone, because a
-partition has replicas on several nodes, and these must agree.
+These configs set the cluster defaults of topic configs, under Kafka's broker config names. They cannot be set for a single broker, because
+all replicas of a partition must use the same value.
 
-| name | default of |
+| Name | Topic config |
 |---|---|
 """
 ALONE = """
-These hold for the whole cluster too, but are not defaults of a topic config:
+These configs are also cluster-wide, but have no corresponding topic config:
 
 """
 ONE_BROKER = """
-## One broker
+## Per-broker configs
 
-These can be set for one broker (`--entity-name 1`), or for all brokers that have no value of their own (`--entity-default`).
+These configs can be set for one broker (`--entity-name 1`), or as the default for all brokers (`--entity-default`).
 
 """
 ONE_GROUP = """
-## One consumer group
+## Group configs
 
-The names say for which groups they are: those whose members set `group.protocol=consumer`, or share groups. You can set them before the
-group exists (`nebula group alter GROUP -c NAME=VALUE`, or `kafka-configs`). The defaults of the first are [settings](settings.md).
+A config's prefix says which type of group it applies to: `consumer.` to groups with `group.protocol=consumer`, `streams.` to Kafka Streams
+groups, and `share.` to share groups. You can set them before the group exists, with `nebula group alter GROUP -c NAME=VALUE` or
+`kafka-configs`. The default session timeout and heartbeat interval of consumer groups are [node settings](settings.md).
 
 """
 ALL_GROUPS = """
-The cluster has a default for each config that begins with `share.`, and bounds for some. `nebula group alter --defaults` sets them, by
-these names without `group.`: """
+Each `share.` config has a cluster default, and some have cluster-wide limits. Set them with `nebula group alter --defaults`, using these
+names without the prefix `group.`: """
 STATIC = """
-DescribeConfigs for a broker also lists the [node's own settings](settings.md). They are read-only: only a restart with other
-flags, `NEBULA_` variables or another TOML file changes them. They have Kafka's name if there is one (`num.partitions`,
-`auto.create.topics.enable`, `log.dirs` …), otherwise `nebula.` and the setting's name. If a flag, a variable or the file has
-set one, its source is STATIC_BROKER_CONFIG.
+## Read-only broker configs
 
-Kafka has more configs that can be changed while a broker runs: numbers of threads, buffers of the cleaner, TLS, tiered storage.
-Nebula has nothing that they could change, so it refuses them and says why.
+DescribeConfigs for a broker also lists the [node settings](settings.md). To change them, restart the node with different flags, `NEBULA_`
+variables or TOML file. A setting appears under Kafka's name if it has one (`num.partitions`, `auto.create.topics.enable`, `log.dirs` …),
+and otherwise under its own name with the prefix `nebula.`. If it was set explicitly, its source is STATIC_BROKER_CONFIG.
+
+Kafka has further dynamic broker configs, for thread counts, log cleaner buffers, TLS and tiered storage. They have no equivalent in
+Nebula, which rejects them with an explanation.
 """
 
 
@@ -83,7 +85,7 @@ def page() -> str:
 
 
 def _table(definitions: Mapping[str, Definition]) -> str:
-    head = "| name | type | default | values | what it does |\n|---|---|---|---|---|\n"
+    head = "| Name | Type | Default | Valid values | Description |\n|---|---|---|---|---|\n"
     return head + "".join(_row(definition) for _name, definition in sorted(definitions.items()))
 
 
@@ -100,8 +102,8 @@ def _values(definition: Definition) -> str:
         return _words(f"`{choice}`" for choice in definition.choices)
     if definition.type in ("string", "list"):
         return "any"
-    most = "" if definition.high in (INT32_MAX, INT64_MAX) else f" to {definition.high}"
-    return f"from {definition.low}{most}"
+    most = " or more" if definition.high in (INT32_MAX, INT64_MAX) else f" to {definition.high}"
+    return f"{definition.low}{most}"
 
 
 def _words(words: Iterable[str]) -> str:

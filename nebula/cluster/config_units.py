@@ -10,8 +10,8 @@ from nebula.errors.words import counted
 
 TIMES = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 SIZES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30}
-TIME_UNITS_HELP = "ms, s, m (minutes), h, d or w, as in 90m or 3d. Without a unit it is in milliseconds"
-SIZE_UNITS_HELP = "k, m, g or t, as in 10m (1k is 1024 bytes). Without a unit it is in bytes"
+TIME_UNITS_HELP = "ms, s, m (minutes), h, d or w, as in 90m or 3d. The default unit is milliseconds"
+SIZE_UNITS_HELP = "k, m, g or t, as in 10m (1k is 1024 bytes). The default unit is bytes"
 WORDS = {
     ".ms": {"day": TIMES["d"], "hour": TIMES["h"], "minute": TIMES["m"], "second": TIMES["s"]},
     ".bytes": {"GiB": SIZES["g"], "MiB": SIZES["m"], "KiB": SIZES["k"]},

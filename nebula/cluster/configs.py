@@ -127,55 +127,57 @@ _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {
 # a boolean may be false or true, and `max` is the largest long.
 _TABLE = f"""
 segment.bytes int default=8388608 low=1024
-  Size at which a log begins a new segment file; retention deletes whole segments.
+  Size at which the log rolls to a new segment file. Retention deletes whole segments.
 segment.ms long default=604800000 low=1
-  Age at which a log begins a new segment file even if it is not full.
+  Age at which the log rolls to a new segment file, even if the current one is not full.
 retention.ms long default=604800000 low=-1
-  How long records are kept; -1 for ever. Records that a live consumer group has not read yet are kept longer.
+  How long records are retained; -1 means forever. Records that an active consumer group has not consumed are retained longer.
 retention.bytes long default=-1 low=-1
-  About how many bytes each partition keeps; -1 for no limit. Only whole segments are deleted.
+  Approximate maximum size of each partition; -1 means no limit. Only whole segments are deleted.
 nebula.retention.segments long default=-1 low=-1
-  How many segment files each partition keeps, the one in use included; -1 or 0 for no limit.
+  Maximum number of segment files per partition, including the active one; -1 or 0 means no limit.
 nebula.retention.groups boolean default=true
-  Keep records that a live consumer group has not read yet, whatever their age. A group counts in each partition where it has committed an
-  offset.
+  Whether to retain records that an active consumer group has not consumed, regardless of their age. This applies to each partition in which
+  the group has committed an offset.
 nebula.retention.group.bytes long default=1073741824 low=-1
-  How many bytes each partition keeps only because a group has not read them; -1 for no limit. The oldest are deleted first.
+  Maximum number of bytes per partition that are retained only because a group has not consumed them; -1 means no limit. The oldest are
+  deleted first.
 nebula.retention.group.idle.ms long default=604800000
-  How long after its last commit a group without members counts as live.
+  How long after its last commit a group without members still counts as active.
 nebula.retention.consumed boolean default=false
-  Delete records once every group that commits offsets here has read them, without waiting for retention.ms or retention.bytes.
+  Whether to delete records once every group that commits offsets for the partition has consumed them, without waiting for retention.ms or
+  retention.bytes.
 max.message.bytes int default=1048588 high={MAX_BATCH}
-  Largest record batch that is accepted, after compression.
+  Maximum size of a record batch, after compression.
 min.insync.replicas int default=1 low=1
-  How many replicas must have a publish on disk before it is answered, whatever its acks. A majority always must, and never more than the
-  partition has. If too few replicas can be reached, the publish is refused.
+  Minimum number of replicas that must have a write on disk before it is acknowledged, regardless of acks. The effective value is at least a
+  quorum, and at most the replication factor. If too few replicas are reachable, the write is rejected.
 message.timestamp.type string default=CreateTime choices=CreateTime,LogAppendTime
-  Whether a record carries the producer's time or the time of its append.
+  Whether a record's timestamp is set by the producer (CreateTime) or by the broker (LogAppendTime).
 message.timestamp.before.max.ms long default=max
-  How far in the past a producer's timestamp may lie.
+  How far a producer's timestamp may be behind the broker's clock.
 message.timestamp.after.max.ms long default=3600000
-  How far in the future a producer's timestamp may lie.
+  How far a producer's timestamp may be ahead of the broker's clock.
 compression.type string default=producer choices=producer,uncompressed,gzip,snappy,lz4,zstd
-  How batches are stored: as the producer sent them, or in the format named here. The leader then compresses those that come in another
-  one.
+  The codec in which batches are stored. `producer` keeps the producer's codec; with any other value, the leader recompresses batches that
+  use a different codec.
 cleanup.policy list default=delete choices=compact,delete
-  delete: old records are deleted. compact: of each key the newest record is kept, so every record needs a key. Both can be set together;
-  with neither, records are kept for ever.
+  `delete` deletes old records. `compact` keeps the latest record of each key, so every record needs a key. Both can be combined; with
+  neither, records are kept forever.
 delete.retention.ms long default=86400000
   How long compaction keeps a tombstone (a record without a value, which deletes its key) after its first pass.
 min.cleanable.dirty.ratio double default=0.5 high=1
-  Which part of a log must be uncompacted before it is compacted again.
+  The fraction of a log that must be uncompacted before the log is compacted again.
 min.compaction.lag.ms long default=0
-  How long compaction leaves a new record alone.
+  Minimum time for which a record stays uncompacted.
 max.compaction.lag.ms long default=max low=1
-  How long a record may stay uncompacted. A log with an older one is compacted whatever min.cleanable.dirty.ratio says, and a segment that
-  has this age ends. It cannot be less than min.compaction.lag.ms.
+  Maximum time for which a record stays uncompacted. When a record reaches this age, its segment is rolled and the log is compacted
+  regardless of min.cleanable.dirty.ratio. It cannot be less than min.compaction.lag.ms.
 unclean.leader.election.enable boolean default=false choices=false
-  Only false: a leader that lacks committed records cannot be elected here.
+  Must be false: a replica that lacks committed records can never be elected.
 write.caching boolean default=false
-  true: a publish is answered when a majority has it in the page cache, about a second before it is on disk. If a majority loses power at
-  once, acknowledged records may be lost, and the high watermark then goes back. Never used for internal topics.
+  If true, a write is acknowledged once a quorum has it in the page cache, about a second before it is on disk. If a quorum loses power at
+  once, acknowledged records may be lost, and the high watermark moves back. It is never used for internal topics.
 remote.storage.enable boolean default=false
   Whether committed records are uploaded to the bucket that the nodes name with --tier. Not for compacted topics, or with write.caching.
 local.retention.ms long default=-2 low=-2 since={FOURTH}
@@ -190,43 +192,43 @@ remote.log.copy.disable boolean default=false since={FOURTH}
 remote.log.delete.on.disable boolean default=false since={FOURTH}
   Must be true to set remote.storage.enable back to false, which deletes the records that are only in the bucket.
 nebula.restoring boolean default=false since={THIRD}
-  Set by `nebula backup restore` while it fills the topic: only batches of a backup are taken, each at the offset that it had. Producers
-  try again until that is over.
+  Set by `nebula backup restore` while it fills the topic. The topic then accepts only batches from a backup, at their original offsets.
+  Producers retry until the restore is finished.
 nebula.mirror string default= since={FIFTH}
   Set by `nebula mirror create` and removed by `nebula mirror promote`: the mirror that fills the topic, and the id of the source's topic.
   Producers get a retriable error meanwhile.
 errors.deadletterqueue.group.enable boolean default=false choices=true,false since={THIRD}
   Whether share groups may write their dead letters to the topic.
 confluent.key.schema.validation boolean default=false choices=true,false since={FOURTH}
-  Whether each key that is not null must name a schema of the subject TOPIC-key in the registry.
+  Whether each non-null key must refer to a schema of the subject TOPIC-key in the registry.
 confluent.value.schema.validation boolean default=false choices=true,false since={FOURTH}
-  Whether each value that is not null must name a schema of the subject TOPIC-value in the registry.
+  Whether each non-null value must refer to a schema of the subject TOPIC-value in the registry.
 """
 _FOR_TOOLS = """
 compression.gzip.level int default=-1 low=-1 high=9
-  gzip's level where the leader compresses; -1 for the library's choice.
+  The gzip level used when the leader compresses; -1 means the library's default.
 compression.lz4.level int default=9 low=1 high=17
-  lz4's level where the leader compresses.
+  The lz4 level used when the leader compresses.
 compression.zstd.level int default=3 low=-131072 high=22
-  zstd's level where the leader compresses.
+  The zstd level used when the leader compresses.
 file.delete.delay.ms long default=60000
-  Kafka's wait before a deleted file is removed. Without effect: files are removed at once, readers keep theirs open.
+  No effect: files are removed immediately, and readers keep them open. In Kafka, the delay before a deleted file is removed.
 flush.messages long default=max low=1
-  Kafka's messages between fsyncs. Without effect: nothing is acknowledged before a majority has synced it.
+  No effect: a write is acknowledged only after a quorum has fsynced it. In Kafka, the number of messages between fsyncs.
 flush.ms long default=max
-  Kafka's time between fsyncs. Without effect: nothing is acknowledged before a majority has synced it.
+  No effect: a write is acknowledged only after a quorum has fsynced it. In Kafka, the time between fsyncs.
 follower.replication.throttled.replicas list default=
-  Set and removed by kafka-reassign-partitions. Without effect: replicas that catch up are bounded by a window.
+  No effect: a window limits the data in flight to a replica that is catching up. Accepted because kafka-reassign-partitions sets it.
 leader.replication.throttled.replicas list default=
-  Set and removed by kafka-reassign-partitions. Without effect: replicas that catch up are bounded by a window.
+  No effect: a window limits the data in flight to a replica that is catching up. Accepted because kafka-reassign-partitions sets it.
 index.interval.bytes int default=4096
-  Bytes between entries of an offset index. Without effect: the log's index has its own spacing.
+  No effect: the log's index has its own spacing. In Kafka, the number of bytes between index entries.
 preallocate boolean default=false
-  Reserve a segment's space in advance. Without effect: Nebula always does, from a partition's second segment on.
+  No effect: Nebula always preallocates a partition's segments, except the first.
 segment.index.bytes int default=10485760 low=4
-  Size of an index file. Without effect: indexes are as large as they need to be.
+  No effect: indexes grow as needed. In Kafka, the size of an index file.
 segment.jitter.ms long default=0
-  Spread of the times at which segments begin. Without effect: segments begin when a batch comes, not all at once.
+  No effect: a segment rolls when a batch arrives, so partitions do not all roll at once. In Kafka, a random variation of segment.ms.
 """
 """Configs that tools and frameworks set or copy by themselves."""
 
@@ -281,7 +283,7 @@ def check_level(configs: Iterable[str], level: Level) -> None:
         definition = DEFINITIONS.get(name)
         if definition is not None and definition.since > level:
             raise BadConfig(
-                f"NEB-1111 The cluster's level is too low for the config {name}. When all nodes run the new release, run `nebula upgrade`."
+                f"NEB-1111 The cluster's level is too low for the config {name}. Upgrade all nodes, then run `nebula upgrade`."
             )
 
 

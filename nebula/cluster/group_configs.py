@@ -12,75 +12,76 @@ from nebula.levels import CONSUMER_PROTOCOL, FOURTH, SHARE_GROUPS
 
 GROUP_SESSION = Definition(
     name="consumer.session.timeout.ms", type="int", default="45000", low=1_000, high=3_600_000, since=CONSUMER_PROTOCOL,
-    doc="How long a member with `group.protocol=consumer` may be silent before it is given up.",
+    doc="Session timeout for members with `group.protocol=consumer`. A member that sends no heartbeat for this long is removed.",
 )  # fmt: skip
 GROUP_HEARTBEAT = Definition(
     name="consumer.heartbeat.interval.ms", type="int", default="5000", low=100, high=600_000, since=CONSUMER_PROTOCOL,
-    doc="How often such a member says that it is there, and hears what is new.",
+    doc="Heartbeat interval for members with `group.protocol=consumer`.",
 )  # fmt: skip
 GROUP_INTERVAL = Definition(
     name="consumer.assignment.interval.ms", type="int", default="1000", low=0, high=15_000, since=FOURTH,
-    doc="How long after an assignment of partitions to such members the next one may follow.",
+    doc="Minimum interval between two partition assignments for members with `group.protocol=consumer`.",
 )  # fmt: skip
 STREAMS_GROUPS = (
     Definition(
         name="streams.session.timeout.ms", type="int", default="45000", low=1_000, high=3_600_000, since=CONSUMER_PROTOCOL,
-        doc="How long an instance of Kafka Streams with `group.protocol=streams` may be silent before its tasks are given to others.",
+        doc="Session timeout for Kafka Streams instances with `group.protocol=streams`. "
+        "When it expires, the instance's tasks are reassigned.",
     ),
     Definition(
         name="streams.heartbeat.interval.ms", type="int", default="5000", low=100, high=600_000, since=CONSUMER_PROTOCOL,
-        doc="How often an instance of Kafka Streams says that it is there, and hears what is new.",
+        doc="Heartbeat interval for Kafka Streams instances.",
     ),
     Definition(
         name="streams.num.standby.replicas", type="int", default="0", low=0, high=2, since=CONSUMER_PROTOCOL,
-        doc="How many other instances keep a copy of a task's state.",
+        doc="Number of standby replicas of each task's state.",
     ),
     Definition(
         name="streams.initial.rebalance.delay.ms", type="int", default="3000", low=0, high=300_000, since=CONSUMER_PROTOCOL,
-        doc="How long the first instance waits for others before tasks are assigned.",
+        doc="How long the first instance waits for other instances before tasks are assigned.",
     ),
     Definition(
         name="streams.assignment.interval.ms", type="int", default="1000", low=0, high=15_000, since=CONSUMER_PROTOCOL,
-        doc="How long after an assignment of tasks the next one may follow.",
+        doc="Minimum interval between two task assignments.",
     ),
 )  # fmt: skip
 SESSION = Definition(
     name="share.session.timeout.ms", type="int", default="45000", low=1_000, high=3_600_000, since=SHARE_GROUPS,
-    doc="How long a member of a share group may be silent before it is given up.",
+    doc="Session timeout for share group members. A member that sends no heartbeat for this long is removed.",
 )  # fmt: skip
 HEARTBEAT = Definition(
     name="share.heartbeat.interval.ms", type="int", default="5000", low=100, high=600_000, since=SHARE_GROUPS,
-    doc="How often such a member says that it is there, and hears what is new.",
+    doc="Heartbeat interval for members with `group.protocol=consumer`.",
 )  # fmt: skip
 INTERVAL = Definition(
     name="share.assignment.interval.ms", type="int", default="0", low=0, high=15_000, since=FOURTH,
-    doc="How long after an assignment of partitions to such members the next one may follow.",
+    doc="Minimum interval between two partition assignments for members with `group.protocol=consumer`.",
 )  # fmt: skip
 LOCK = Definition(
     name="share.record.lock.duration.ms", type="int", default="30000", low=1_000, high=3_600_000, since=SHARE_GROUPS,
-    doc="How long a member may work on a record before another one gets it.",
+    doc="How long a member holds the lock on a record before the record is redelivered.",
 )  # fmt: skip
 DELIVERIES = Definition(
     name="share.delivery.count.limit", type="int", default="5", low=2, high=25, since=SHARE_GROUPS,
-    doc="How often a record is given out at most. Then it is given up.",
+    doc="Maximum number of delivery attempts for a record. After the last one, the record is archived.",
 )  # fmt: skip
 RECORDS_OUT = Definition(
     name="share.partition.max.record.locks", type="int", default="2000", low=100, high=10_000, since=SHARE_GROUPS,
-    doc="How many records of one partition may be given out, counted from the first one that is not settled.",
+    doc="Maximum number of in-flight records per partition, counted from the first record that is not settled.",
 )  # fmt: skip
 RESET = Definition(
     name="share.auto.offset.reset", type="string", default=LATEST, choices=(LATEST, EARLIEST), since=SHARE_GROUPS,
     check=lambda text: text.startswith(BY_DURATION) and duration_ms(text.removeprefix(BY_DURATION)) >= 0,
-    doc="Where a share group begins to read a topic: at its end, at its start, or, with `by_duration:P7D`, seven days ago."
-    " Where this is not set, Nebula's own client begins at the start.",
+    doc="Where a share group starts to consume a topic: `latest`, `earliest`, or a duration such as `by_duration:P7D` (seven days ago). "
+    "If this is not set, the Python client starts at the earliest offset.",
 )  # fmt: skip
 ISOLATION = Definition(
     name="share.isolation.level", type="string", default="read_uncommitted", choices=("read_uncommitted", READ_COMMITTED),
-    since=SHARE_GROUPS, doc="Whether a share group gets records of transactions that are open or were aborted.",
+    since=SHARE_GROUPS, doc="Whether a share group receives the records of open and aborted transactions.",
 )  # fmt: skip
 RENEWS = Definition(
     name="share.renew.acknowledge.enable", type="boolean", default="true", choices=("true", "false"), since=SHARE_GROUPS,
-    doc="Whether members may ask for more time for a record.",
+    doc="Whether members may renew the lock on a record.",
 )  # fmt: skip
 LETTERS_ALLOWED = "errors.deadletterqueue.group.enable"
 """The config of a topic that takes dead letters."""
@@ -90,19 +91,19 @@ LETTER_PREFIX = "dlq."
 def _takes_letters(name: str) -> bool:
     """:raises ValueError: no topic of this name may take dead letters."""
     if not name.startswith(LETTER_PREFIX):
-        raise ValueError(f"the name of such a topic begins with {LETTER_PREFIX}")
+        raise ValueError(f"the name of a dead-letter topic must begin with {LETTER_PREFIX}")
     validate_name(name)
     return True
 
 
 LETTERS_TO = Definition(
     name="errors.deadletterqueue.topic.name", type="string", default="", choices=("",), check=_takes_letters, since=SHARE_GROUPS,
-    doc="The topic for the dead letters of a share group: what it gives up. Its name begins with `dlq.`, and its config"
-    f" `{LETTERS_ALLOWED}` must be `true`.",
+    doc="The dead-letter topic for records that the share group rejects or cannot deliver. "
+    f"Its name must begin with `dlq.`, and its config `{LETTERS_ALLOWED}` must be `true`.",
 )  # fmt: skip
 LETTERS_COPY = Definition(
     name="errors.deadletterqueue.copy.record.enable", type="boolean", default="false", choices=("true", "false"),
-    since=SHARE_GROUPS, doc="Whether a dead letter has the record's key, value and headers, and not only says where it was.",
+    since=SHARE_GROUPS, doc="Whether a dead letter includes the record's key, value and headers, in addition to its original position.",
 )  # fmt: skip
 BOUNDED = (SESSION, HEARTBEAT, LOCK, DELIVERIES, RECORDS_OUT)
 INHERITED = (*BOUNDED, INTERVAL, RESET, ISOLATION, RENEWS)
@@ -127,7 +128,7 @@ SHARE_DEFAULTS: dict[str, Definition] = {
         *(
             replace(
                 each, name=cluster_name(each.name, bound), default=str(value), since=FOURTH,
-                doc=f"The {word} `{each.name}` that a group may have.",
+                doc=f"The {word} allowed value of `{each.name}` for a group.",
             )
             for each in BOUNDED
             for bound, word, value in (("min", "lowest", each.low), ("max", "highest", each.high))
@@ -173,7 +174,7 @@ def validate_group(
         session, beat = (int(values.get(name, GROUPS[name].default)) for name in pair)
         if session <= beat and not changed.isdisjoint(pair):
             text = f"{pair[0]} ({session}) must be greater than {pair[1]} ({beat})"
-            raise BadConfig(f"{text}, or members are given up between two heartbeats: set both at once")
+            raise BadConfig(f"{text}, or sessions would expire between heartbeats. Set both configs at once")
 
 
 def validate_defaults(cluster: Mapping[str, str]) -> None:

@@ -94,7 +94,7 @@ def place(
     :raises ValueError: `rf` is not between 1 and the number of nodes.
     """
     if not 1 <= rf <= len(nodes):
-        raise ValueError(f"replication factor {rf} does not fit {len(nodes)} nodes")
+        raise ValueError(f"replication factor {rf} is invalid for {len(nodes)} nodes")
     leads = {name: load.get(name, 0) for name in nodes}
     holds = dict.fromkeys(nodes, 0)
     placed = []

@@ -126,17 +126,19 @@ class ProducerState:
         epoch = PRODUCER.unpack_from(known)[1]
         if header.producer_epoch < epoch:
             raise InvalidProducerEpoch(
-                f"producer {header.producer_id} has epoch {header.producer_epoch}; epoch {epoch} has fenced it"
+                f"producer {header.producer_id} with epoch {header.producer_epoch} was fenced by epoch {epoch}"
             )
         expected = (BATCH.unpack_from(known, len(known) - BATCH.size)[1] + 1) % SEQUENCES
         if header.producer_epoch > epoch:
             if first != 0:
-                raise SequenceGap(f"epoch {header.producer_epoch} of producer {header.producer_id} starts at {first}")
+                raise SequenceGap(
+                    f"epoch {header.producer_epoch} of producer {header.producer_id} starts at sequence {first}"
+                )
         elif first != expected:
             return self._find(known, header, expected)
         if header.producer_id in self.transactions.open and not header.is_transactional:
             raise TransactionMismatch(
-                f"producer {header.producer_id} has a transaction open, and the batch is not in it"
+                f"producer {header.producer_id} has an open transaction, but the batch is not transactional"
             )
         return None
 
@@ -302,7 +304,7 @@ class ProducerState:
         if data[:1] == b"[":
             data = _from_json(data)
         if data[:1] != FORMAT and data:
-            raise DecodeError(f"producers' state of format {data[0]}; this version knows {FORMAT[0]}")
+            raise DecodeError(f"producer state has format {data[0]}, but this release supports only format {FORMAT[0]}")
         at = 1
         while at < len(data):
             number, _epoch, _time, count = PRODUCER.unpack_from(data, at)

@@ -243,9 +243,9 @@ class ClusterState:
         if other is not None:
             return refused("InvalidTopic", f"Topic '{name}' collides with existing topic: {other}")
         if command.topic_id in self.topics.by_id:
-            return refused("TopicExists", f"Topic id {command.topic_id} is taken.")
+            return refused("TopicExists", f"Topic id {command.topic_id} is already in use.")
         if not command.partitions:
-            return refused("InvalidPlacement", "a topic has at least one partition")
+            return refused("InvalidPlacement", "a topic must have at least one partition")
         return self.mirrors.refusal(command.configs) or self._refuse_placement(command.partitions)
 
     def departed(self, name: NodeName, groups: list[GroupID]) -> list[GroupID]:
@@ -264,11 +264,13 @@ class ClusterState:
         fits = cache(lambda names: 0 < len(names) == len(self.nodes.keys() & names))
         for index, (_group, names) in enumerate(assignments):
             if not fits(names):
-                text = f"partition {index} cannot have replicas {list(names)}: they must be different nodes of this cluster"
+                text = (
+                    f"partition {index} cannot have replicas {list(names)}: they must be distinct nodes of this cluster"
+                )
                 return refused("InvalidPlacement", text)
             if closed and not closed.isdisjoint(names):
                 name = min(closed.intersection(names))
-                text = f"{name} is drained and takes no replicas. To put it back: nebula members undrain {name}"
+                text = f"{name} is drained and accepts no replicas. To return it to service, run: nebula members undrain {name}"
                 return refused("InvalidPlacement", text)
         return None
 
@@ -305,7 +307,8 @@ class ClusterState:
             return refused("NodeInUse", text)
         if self.drained and self.active_nodes == [name]:
             return refused(
-                "NodeInUse", f"All nodes but {name} are drained. First put one back: nebula members undrain NODE"
+                "NodeInUse",
+                f"All nodes except {name} are drained. First return one to service: nebula members undrain NODE",
             )
         self.former[name] = self.nodes.pop(name).node_id
         self.drained.discard(name)
@@ -318,7 +321,7 @@ class ClusterState:
             self.drained.discard(name)
         elif self.active_nodes == [name]:
             return refused(
-                "NodeInUse", f"{name} is the only node that is not drained. Start or put back another node first."
+                "NodeInUse", f"{name} is the only node that is not drained. Start or undrain another node first."
             )
         else:
             self.drained.add(name)
@@ -326,11 +329,11 @@ class ClusterState:
 
     def _recreate(self, command: RecreatePartition) -> Result:
         if command.group not in self.topics.by_group:
-            return refused("UnknownTopic", "The partition was deleted or recreated meanwhile.")
+            return refused("UnknownTopic", "The partition was deleted or recreated in the meantime.")
         name, index = self.topics.by_group[command.group]
         lost = self.topics.topics[name].partitions[index]
         if set(lost.hosts) != set(command.hosts):
-            return refused("InvalidPlacement", f"{name}-{index} was reassigned meanwhile. Try again.")
+            return refused("InvalidPlacement", f"{name}-{index} was reassigned in the meantime. Try again.")
         self.former_term = max(self.former_term, command.term)
         (new,) = self._numbered(((0, lost.goal),))
         self.topics.set_partition(name, index, new)
@@ -397,7 +400,7 @@ class ClusterState:
         if len(topic.partitions) != command.before or not command.partitions:
             return refused(
                 "PartitionsChanged",
-                f"Topic '{topic.name}' has changed to {len(topic.partitions)} partitions meanwhile.",
+                f"Topic '{topic.name}' has changed to {len(topic.partitions)} partitions in the meantime.",
             )
         refusal = self._refuse_placement(command.partitions)
         if refusal is not None:
@@ -488,8 +491,8 @@ class ClusterState:
             fields = from_first_form(json.loads(encoded))
             if fields["version"] not in SNAPSHOT_VERSIONS or fields.get("level", 0) > NEWEST:
                 raise DecodeError(
-                    f"a cluster snapshot of version {fields['version']} and level {fields.get('level')}; this release of Nebula"
-                    f" knows version {SNAPSHOT_VERSIONS[-1]} and level {NEWEST} at most"
+                    f"a cluster snapshot of version {fields['version']} and level {fields.get('level')}; this release of Nebula supports "
+                    f"at most version {SNAPSHOT_VERSIONS[-1]} and level {NEWEST}"
                 )
             state = cls(fields["cluster_id"])
             state.level = fields.get("level") or (SECOND if "former_term" in fields else FIRST)

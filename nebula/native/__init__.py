@@ -40,7 +40,7 @@ def _choose() -> tuple[Any, str]:
     """
     variable, value = builder.choice()
     if value not in ("", "c", "py"):
-        raise StartRefused(f"{variable}={value}: this can be c or py")
+        raise StartRefused(f"{variable}={value}: the value must be c or py")
     if value == "py":
         return None, f"{variable}=py"
     extension, reason = _load()

@@ -238,7 +238,7 @@ def build_wheel(directory: str, config: BuildConfig = None, metadata: str | None
 def compile_for(target: str, folder: Path) -> tuple[Path, str]:
     """The extension for one of `TARGETS`, and the tag of its wheels."""
     if target not in TARGETS:
-        raise SystemExit(f"target={target}: there are {', '.join(TARGETS)}")
+        raise SystemExit(f"target={target}: the valid targets are {', '.join(TARGETS)}")
     machine, tag = TARGETS[target]
     complaint = compile_with(zig(machine), folder / COMPILED, mac="macos" in machine)
     if complaint:

@@ -1,4 +1,4 @@
-"""Where Nebula means to differ from Apache Kafka, and why. Any other difference is a fault, and `longtests.judge` looks for those.
+"""The intentional differences from Apache Kafka. `longtests.judge` treats any other difference as a bug.
 
 ``python -m nebula.wire.differences docs/differences.md`` writes the table into that page.
 """
@@ -11,107 +11,153 @@ from pathlib import Path
 from typing import NamedTuple
 
 
-class Difference(NamedTuple):
-    """One row of the table. Its texts are Markdown."""
+class Row(NamedTuple):
+    """One difference in behavior, in Markdown."""
 
-    name: str
-    calls: str
-    """The calls that show it, by Kafka's names, with spaces between them."""
     kafka: str
     nebula: str
     reason: str
 
 
+class Difference(NamedTuple):
+    """The differences in one area."""
+
+    name: str
+    """The key by which the differential tests refer to the area."""
+    title: str
+    calls: str
+    """The affected APIs, by Kafka's names, separated by spaces."""
+    rows: tuple[Row, ...]
+
+
 _CONFIGS = "CreateTopics DescribeConfigs AlterConfigs IncrementalAlterConfigs"
+_HEARTBEATS = "ShareGroupHeartbeat StreamsGroupHeartbeat"
 _TOKENS = "CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken"
 
 DIFFERENCES = (
-    Difference(
-        "acknowledgements", "Produce DeleteRecords",
-        "in the page cache of the in-sync replicas, or with `acks=1` of the leader",
-        "on disk on a majority, also with `acks=1`; `min.insync.replicas` can only ask for more",
-        "nothing acknowledged is lost",
-    ),
-    Difference(
-        "replication", "Fetch ListOffsets ElectLeaders DescribeQuorum AlterPartitionReassignments",
-        "followers fetch; elections may be unclean",
-        "never unclean; a few partitions move at a time, and a move takes offsets: librdkafka may seem one or two behind",
-        "each partition is a Raft group",
-    ),
-    Difference(
-        "nodes", "Metadata DescribeCluster UnregisterBroker AlterReplicaLogDirs",
-        "are listed while they are up", "are listed until removed, which needs them down and empty; one directory each",
-        "their replicas still vote",
-    ),
-    Difference(
-        "defaults", "CreateTopics DescribeConfigs",
-        "1 replica, 1 partition, segments of 1 GiB, port 9092; a new group begins at `latest`",
-        "up to 3, 3, 8 MiB, 7001; with our client at `earliest`",
-        "a topic survives a node, old records go sooner, and none is skipped",
-    ),
-    Difference(
-        "configs", f"{_CONFIGS} ListConfigResources AlterClientQuotas",
-        "also for threads, loggers, clients' metrics; many for one broker", "[these](configs.md), some with other bounds",
-        "what cannot work is refused, and replicas must agree",
-    ),
-    Difference(
-        "retention", "",
-        "by age and size", "also keeps [what a live group has not read](retention.md)", "a slow reader loses nothing",
-    ),
-    Difference(
-        "security", f"SaslHandshake {_TOKENS}",
-        "off until configured; others' tokens are told with their HMAC",
-        "[on](security.md) if other machines reach the node; then use creates no topic, and tokens need TLS; no HMAC of others",
-        "no cluster is open by mistake",
-    ),
-    Difference(
-        "guards", "Produce DeleteTopics CreatePartitions UpdateFeatures",
-        "internal topics can be deleted or grown, and features switched off", "refused",
-        "groups would lose their offsets; only `nebula.level` guards an upgrade",
-    ),
-    Difference(
-        "mistakes", "",
-        "often UNKNOWN_SERVER_ERROR, or no answer", "the error names the mistake, or one of two", "the client can mend it",
-    ),
-    Difference(
-        "waiting", "Metadata ShareGroupHeartbeat StreamsGroupHeartbeat ShareAcknowledge DescribeShareGroupOffsets",
-        "new topics, groups and assignments, and a queue's deletions and lag, come with a later answer", "with the first",
-        "clients begin sooner, and a lag of 0 means done",
-    ),
-    Difference(
-        "queues", "ShareGroupHeartbeat ShareGroupDescribe ShareFetch",
-        "a partition has as few readers as can be; failing records are halved by batches; a topic's further partitions begin at the end",
-        "in a small group all read every partition; also across batches, and a last delivery is always alone; at their start",
-        "no worker is idle, and no record is skipped or given up for another",
-    ),
-    Difference("offsets out of range", "Fetch", "the bounds are -1", "both bounds are told", "the client can say what there is"),
-    Difference(
-        "times", "ListOffsets ListTransactions",
-        "also a transaction's end, a deleted record and an idle id have one", "only records and open transactions",
-        "the others mislead",
-    ),
-    Difference(
-        "producers", "Produce InitProducerId EndTxn",
-        "a new one's batch can pass a refused one; a fenced one, or a tiny `max.message.bytes`, can stop a transaction",
-        "it is refused too; the transaction goes on", "the order holds, and who did nothing wrong goes on",
-    ),
-    Difference(
-        "restarts", "JoinGroup DescribeProducers ListGroups",
-        "a static member keeps its old subscription; a broker may forget producers and a queue's start, and revive configs and groups",
-        "none of these", "no record is doubled or skipped, and nothing stale comes back",
-    ),
+    Difference("acknowledgements", "Acknowledgements", "Produce DeleteRecords", (
+        Row("A record is acknowledged when it is in the page cache of the in-sync replicas.",
+            "It is acknowledged when a quorum has it on disk.", "No acknowledged record is lost."),
+        Row("`acks=1` waits only for the leader.",
+            "`acks=1` waits for the quorum too.", "No acknowledged record is lost."),
+        Row("`min.insync.replicas` can be below a majority.",
+            "Values below the quorum have no effect.", "A commit needs a quorum."),
+    )),
+    Difference("replication", "Replication", "Fetch ListOffsets ElectLeaders DescribeQuorum AlterPartitionReassignments", (
+        Row("Followers fetch from the leader, and unclean elections can be enabled.",
+            "There are no unclean elections.", "Each partition is a Raft group."),
+        Row("All requested reassignments run at once.",
+            "A few partitions move at a time.", "Each move is a Raft membership change."),
+        Row("A reassignment uses no offsets.",
+            "It uses offsets, so librdkafka may report a lag of one or two.", "Raft writes membership changes into the log."),
+    )),
+    Difference("nodes", "Brokers", "Metadata DescribeCluster UnregisterBroker AlterReplicaLogDirs", (
+        Row("A broker is listed while it is up.",
+            "A node is listed until it is removed, for which it must be down and empty.", "Its replicas still count as voters."),
+        Row("A broker can have several log directories.",
+            "A node has one data directory.", "The directory is part of the voter's identity."),
+    )),
+    Difference("defaults", "Defaults", "CreateTopics DescribeConfigs", (
+        Row("The replication factor is 1.",
+            "It is 3, or the number of machines if that is lower.", "A topic survives the loss of a node."),
+        Row("A topic has 1 partition.",
+            "It has 3.", "A three-node cluster has a leader on each node."),
+        Row("The segment size is 1 GiB.",
+            "It is 8 MiB.", "Old records are deleted sooner."),
+        Row("The client port is 9092.",
+            "It is 7001.", "All ports are derived from one base port."),
+        Row("A new group starts at `latest`.",
+            "With the Python client, it starts at `earliest`.", "No record is skipped silently."),
+    )),
+    Difference("configs", "Configs", f"{_CONFIGS} ListConfigResources AlterClientQuotas", (
+        Row("There are configs for threads, loggers and client metrics.",
+            "Only [these configs](configs.md) exist, some with other bounds.", "A config that cannot work is rejected."),
+        Row("Many configs can be set for a single broker.",
+            "Few can.", "Replicas must agree."),
+    )),
+    Difference("retention", "Retention", "", (
+        Row("Records are deleted by age and size.",
+            "[Records that an active group has not consumed](retention.md) are also kept.", "A slow consumer loses nothing."),
+    )),
+    Difference("security", "Security", f"SaslHandshake {_TOKENS}", (
+        Row("TLS and authentication are off until configured.",
+            "They are [required](security.md) if other machines can reach the node.", "A cluster is secure by default."),
+        Row("Topics are created automatically by default.",
+            "With authentication, automatic creation is off by default.", "A cluster is secure by default."),
+        Row("Delegation tokens work without TLS.",
+            "They require TLS.", "The response contains the token's HMAC."),
+        Row("A user who may describe a token sees its HMAC.",
+            "Only its owner and renewers do.", "The HMAC is enough to authenticate."),
+    )),
+    Difference("guards", "Protected operations", "Produce DeleteTopics CreatePartitions UpdateFeatures", (
+        Row("Internal topics can be deleted or given more partitions.",
+            "This is rejected.", "Groups would lose their offsets."),
+        Row("Feature levels can be lowered.",
+            "This is rejected.", "Upgrades are controlled only by `nebula.level`."),
+    )),
+    Difference("mistakes", "Invalid requests", "", (
+        Row("An invalid request often gets UNKNOWN_SERVER_ERROR, or no response.",
+            "The error code identifies the problem.", "The client can correct the request."),
+        Row("A request with two problems gets the error of the first check.",
+            "It may get the error for the other problem.", "Both errors are correct."),
+    )),
+    Difference("waiting", "Visibility of changes", f"Metadata {_HEARTBEATS} ShareAcknowledge DescribeShareGroupOffsets", (
+        Row("New topics, groups and assignments appear in a later response.",
+            "They appear in the first response.", "Clients start sooner."),
+        Row("A share group's lag and deleted records are updated with a delay.",
+            "They are always current.", "A lag of 0 means that the work is done."),
+    )),
+    Difference("queues", "Share groups", "ShareGroupHeartbeat ShareGroupDescribe ShareFetch", (
+        Row("Each partition is assigned to as few members as possible.",
+            "In a small group, every member reads every partition.", "No worker is idle."),
+        Row("Records that fail repeatedly are redelivered in smaller portions of their own batch.",
+            "The portions also shrink across batches.", "One bad record does not use up the delivery attempts of others."),
+        Row("A record's last delivery attempt can share a response with other records.",
+            "The record is always delivered alone.", "One bad record does not use up the delivery attempts of others."),
+        Row("After an offset reset for some partitions of a topic, the others start at the end.",
+            "They start at the beginning.", "No record is skipped."),
+    )),
+    Difference("offsets out of range", "Offsets out of range", "Fetch", (
+        Row("The error response has -1 for the log's start and end.",
+            "It has both offsets.", "The client can report the valid range."),
+    )),
+    Difference("times", "Timestamps", "ListOffsets ListTransactions", (
+        Row("ListOffsets by timestamp can return a transaction marker or a deleted record.",
+            "It returns only existing records.", "A consumer can read neither."),
+        Row("ListTransactions by duration also returns idle transactional IDs.",
+            "It returns only open transactions.", "An idle ID has no duration."),
+    )),
+    Difference("producers", "Producers", "Produce InitProducerId EndTxn", (
+        Row("A new producer's batch can be stored after its previous batch was rejected.",
+            "The later batch is rejected too.", "Order is preserved."),
+        Row("A fenced producer can abort its successor's transaction.",
+            "The transaction continues.", "The successor did nothing wrong."),
+        Row("A tiny `max.message.bytes` can block a transaction's marker.",
+            "The marker is always written.", "The transaction would hang."),
+    )),
+    Difference("restarts", "Restarts", "JoinGroup DescribeProducers ListGroups", (
+        Row("A restarted static member keeps its old subscription.",
+            "The new subscription applies.", "The new topics would never be read."),
+        Row("A restarted broker can forget a producer, or a share group's start offset.",
+            "Both are kept.", "No record is duplicated or skipped."),
+        Row("A restarted broker can bring back a deleted topic's configs, or an empty group.",
+            "Neither comes back.", "The state would be stale."),
+    )),
 )  # fmt: skip
 
 
 def remarks(call: str) -> list[str]:
-    """The names of the rows that concern a call."""
-    return [row.name for row in DIFFERENCES if call in row.calls.split()]
+    """Return the titles of the areas that affect an API."""
+    return [area.title for area in DIFFERENCES if call in area.calls.split()]
 
 
 def with_table(page: str) -> str:
-    """The page with the table between its two marks."""
-    rows = "".join(f"| {row.name} | {row.kafka} | {row.nebula} | {row.reason} |\n" for row in DIFFERENCES)
-    table = f"<!-- differences -->\n| | Kafka | Nebula | why |\n|---|---|---|---|\n{rows}<!-- end -->"
+    """Return the page with a table for each area between its two marks."""
+    sections = []
+    for area in DIFFERENCES:
+        rows = "".join(f"| {' | '.join(row)} |\n" for row in area.rows)
+        sections.append(f"### {area.title}\n\n| Kafka | Nebula | Reason |\n|---|---|---|\n{rows}\n")
+    table = f"<!-- differences -->\n{''.join(sections)}<!-- end -->"
     return re.sub(r"<!-- differences -->.*?<!-- end -->", lambda _: table, page, flags=re.DOTALL)
 
 

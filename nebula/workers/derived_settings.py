@@ -32,12 +32,10 @@ def worker_settings(machine: NodeSettings, number: int) -> NodeSettings:
     s, step = machine, number - 1
     name = worker_name(s.node, number)
     if not NAME.fullmatch(name):
-        raise StartRefused(
-            f"NEB-1206 --id: {s.node} is too long for a machine with workers: one would be called {name}"
-        )
+        raise StartRefused(f"NEB-1206 --id: {s.node} is too long for a machine with workers: one would be named {name}")
     if s.port + step > HIGHEST:
         raise StartRefused(
-            f"NEB-1206 --port: worker {number} would have port {s.port + step}, and {HIGHEST} is the last"
+            f"NEB-1206 --port: worker {number} would have port {s.port + step}, but the maximum is {HIGHEST}"
         )
     first = number == 1
     return replace(
@@ -61,8 +59,8 @@ def _moved(text: str, step: int, name: str, which: int = 0) -> str:
     found = next(iter([*PORT.finditer(text)][which:]), None)
     if found is None or int(found[2]) + step > 65535:
         raise StartRefused(
-            f"NEB-1206 {name}: workers count on from a port, and {text!r} has none, or one that is too high. Start each by itself"
-            " (--worker), with a setting of its own"
+            f"NEB-1206 {name}: workers use consecutive ports, but {text!r} has no port, or one that is too high. "
+            "Start each worker separately (--worker), with its own setting"
         )
     port = int(found[2])
     return f"{text[: found.start(2)]}{port + step if port else 0}{text[found.end(2) :]}"

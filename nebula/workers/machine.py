@@ -63,8 +63,8 @@ class Machine(Service):
         self._restart: Deferred[None] | None = None
         for name in unstarted(settings):
             text = (
-                "{name} has data here and is not started, for there are {count} workers. Let it run until `nebula members drain {name}`"
-                " is done, and then take it off with `nebula members remove {name} --yes`"
+                "{name} has data on this machine but is not started, because there are only {count} workers. "
+                "Run it until `nebula members drain {name}` has finished, then remove it with `nebula members remove {name} --yes`"
             )
             self.log.warn(text, name=name, count=settings.workers)
 
@@ -117,7 +117,7 @@ class Machine(Service):
         ]
         pages = self._settings[0].listen_http or f"http://127.0.0.1:{Ports.of(self._settings[0].port).http}"
         self.log.info(
-            "{name} is ready with {count} workers: clients on {clients}; the console of all is on {pages}",
+            "{name} is ready with {count} workers: clients on {clients}; shared console on {pages}",
             name=self._name, count=len(self.workers), clients=", ".join(clients), pages=pages,
         )  # fmt: skip
         if self._systemd is not None:
@@ -139,14 +139,14 @@ class Machine(Service):
         if self._stopping:
             return
         if code == REFUSED and name not in self._been_ready:
-            self.log.critical("worker {name} refuses to start, so the machine stops", name=name)
+            self.log.critical("worker {name} refused to start, so all workers are stopping", name=name)
             self.exit_code = REFUSED
             return stop(self._reactor)
         (worker,) = (each for each in self.workers if each.name == name)
         ends = self._ends[name] = self._ends.get(name, -1) + 1
         pause = min(PAUSE_S * 2**ends, MAX_PAUSE_S)
-        how = f"by signal {-code}" if code < 0 else f"with exit code {code}"
-        self.log.error("{name} has ended {how}; it starts again in {pause:.1f} s", name=name, how=how, pause=pause)
+        how = f"on signal {-code}" if code < 0 else f"with status {code}"
+        self.log.error("{name} exited {how}; restarting it in {pause:.1f} s", name=name, how=how, pause=pause)
         self._reactor.callLater(pause, self._start_again, worker)
         worker.wait(WorkerStage.READY).addCallback(lambda _ready: self._ends.pop(name, None))
 
@@ -167,7 +167,7 @@ class Machine(Service):
 
     async def _one_by_one(self) -> None:
         for worker in self.workers:
-            self.log.info("{name} is restarted", name=worker.name)
+            self.log.info("restarting {name}", name=worker.name)
             await worker.stop()
             worker.start()
             await worker.wait(WorkerStage.CAUGHT_UP)
@@ -310,10 +310,10 @@ class WorkerProcess:
         """Restart the worker's watchdog timer."""
         if self._watch is not None and self._watch.active():
             self._watch.cancel()
-        self._watch = self._reactor.callLater(WATCHDOG_S, self._kill, f"has hung for {WATCHDOG_S} s")
+        self._watch = self._reactor.callLater(WATCHDOG_S, self._kill, f"has been unresponsive for {WATCHDOG_S} s")
 
     def _kill(self, why: str) -> None:
-        self.log.error("{name} {why}: it is killed", name=self.name, why=why)
+        self.log.error("{name} {why}: killing it", name=self.name, why=why)
         self._signal("KILL")
 
     def _signal(self, name: str) -> None:

@@ -48,11 +48,11 @@ class SettingsTests(SynchronousTestCase):
         """Broken: a value that cannot be is taken for another, or ends in a traceback."""
         for text, said in (
             ("peers = 5", "peers"),
-            ('peers = "n2:a:5002,n2:b:5003"', "named twice"),
-            ("partitions = inf", "not a whole number"),
-            ("partitions = 2.5", "not a whole number"),
-            ("partitions = true", "not a whole number"),
-            ("partitions = 1.000", "without a point"),
+            ('peers = "n2:a:5002,n2:b:5003"', "listed twice"),
+            ("partitions = inf", "not an integer"),
+            ("partitions = 2.5", "not an integer"),
+            ("partitions = true", "not an integer"),
+            ("partitions = 1.000", "is not an integer"),
             ('offsets_retention = "7d"', "a number of seconds"),
             ('port = "²"', "not a port"),
             ("partitions = 0", "from 1 to 10,000"),

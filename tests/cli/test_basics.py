@@ -121,7 +121,7 @@ class ConfigTests(SynchronousTestCase):
         with open(keys, "w") as file:
             file.write("no certificate")
         ran = nebula("config", "check", path)
-        self.assertEqual((ran.code, "neither certificates nor keys" in ran.err), (1, True))
+        self.assertEqual((ran.code, "no certificates or keys" in ran.err), (1, True))
         os.remove(keys)
         with open(path, "a") as file:
             file.write("prot = 6100\n")

@@ -151,10 +151,10 @@ class DoctorTests(Live):
     async def test_a_topic_that_waits_for_its_restore(self) -> None:
         """Broken: a topic refuses all publishes, and `doctor` and `explain` say that all is well; or their way out does not work."""
         await self.good("topic", "create", "copy", "-c", "nebula.restoring=true")
-        ran = await self.until("The topic copy takes no records until its restore is finished.", "doctor")
+        ran = await self.until("The topic copy accepts no records until its restore is finished.", "doctor")
         self.assertEqual(ran.code, 10)
         for name in ("copy", "copy-0"):
             said = (await self.ran("explain", name)).out
-            self.assertEqual(("restore" in said, "well" in said), (True, False), said)
-        await self.good(*ran.out.partition("delete the topic: `nebula ")[2].partition("`")[0].split())
+            self.assertEqual(("restore" in said, "healthy" in said), (True, False), said)
+        await self.good(*ran.out.partition("abandon the restore, run `nebula ")[2].partition("`")[0].split())
         await self.until("Everything works.", "doctor")

@@ -37,7 +37,7 @@ class GroupLifeTests(SynchronousTestCase):
             "rebalances": [
                 {"at": 0.0, "seconds": None, "text": "new member cli-03", "members_after": None},
                 {"at": 0.0, "seconds": None, "text": "new member cli-02", "members_after": None},
-                {"at": 0.0, "seconds": 0.2, "text": "member cli-84 silent for 45.0 s", "members_after": 2},
+                {"at": 0.0, "seconds": 0.2, "text": "member cli-84 sent no heartbeat for 45.0 s", "members_after": 2},
             ],
         }  # fmt: skip
         self.assertEqual(
@@ -49,6 +49,6 @@ class GroupLifeTests(SynchronousTestCase):
             [
                 "new member cli-03 (in progress)",
                 "new member cli-02 (superseded by another rebalance)",
-                "member cli-84 silent for 45.0 s (0.2 s, then 2 members)",
+                "member cli-84 sent no heartbeat for 45.0 s (0.2 s, then 2 members)",
             ],
         )

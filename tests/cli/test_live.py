@@ -109,7 +109,7 @@ class FirstStartTests(Live):
         for brokers in (self.cluster.bootstrap.partition(",")[0], self.cluster.bootstrap):
             ran = await deferToThread(nebula, "topic", "list", "-b", brokers)
             self.assertEqual(ran.code, 3)
-            self.assertIn("its first start needs all of --peers, and n2 cannot be reached yet", ran.err)
+            self.assertIn("its first start requires all of --peers, and n2 cannot be reached yet", ran.err)
             self.assertNotIn("NoNodeAvailable", ran.err)
 
 

@@ -108,7 +108,7 @@ class LogTests(SynchronousTestCase):
             self.assertEqual(ran.code, 10, ran)
             self.assertIn("DAMAGED", ran.out)
             self.assertIn(victim, ran.out)
-            self.assertEqual("by the node's notes of what it synced" in ran.out, ends)
+            self.assertEqual("according to the node's record of synced offsets" in ran.out, ends)
             with open(path, "r+b") as file:
                 file.seek(300)
                 file.write(byte)
@@ -144,7 +144,7 @@ class LogTests(SynchronousTestCase):
             file.write(b"garbage")
         ran = nebula("log", "dump", self.directory)
         self.assertEqual(ran.code, 1)
-        self.assertIn("is damaged", ran.err)
+        self.assertIn("is corrupt", ran.err)
 
 
 class JournalTests(SynchronousTestCase):

@@ -51,7 +51,7 @@ class EpochHistoryTests(ConsumerStory):
         """Broken: a member that died is said to have left."""
         self.join("a", client_id="one")
         self.later(46)
-        self.assertEqual(self.told()[1], ("member one was silent for 46 s", 1, 0))
+        self.assertEqual(self.told()[1], ("member one sent no heartbeat for 46 s", 1, 0))
 
     def test_the_next_coordinator(self) -> None:
         """Broken: after a node's death all members are told of as new."""
@@ -59,7 +59,7 @@ class EpochHistoryTests(ConsumerStory):
         self.restart()
         self.history.remember(self.group)
         self.later(46)
-        self.assertEqual(self.told()[1:], [("member one was silent for 46 s", 1, 0)])
+        self.assertEqual(self.told()[1:], [("member one sent no heartbeat for 46 s", 1, 0)])
 
     def test_topics_grow(self) -> None:
         """Broken: a rebalance for new partitions has no reason."""
@@ -67,4 +67,4 @@ class EpochHistoryTests(ConsumerStory):
         self.later(2)
         self.host.set_topic("t", 6)
         self.beat("a", self.group.members["a"].epoch)
-        self.assertEqual(self.told()[1][0], "other topics, or topics with more partitions")
+        self.assertEqual(self.told()[1][0], "the subscribed topics or their partition counts changed")

@@ -92,7 +92,7 @@ class BadMemberTests(Story):
         self.assertEqual(self.join(first.member_id), [])
         self.later(10.1)
         self.assertEqual((code(third[0]), set(self.group.members)), (0, {first.member_id, third[0].member_id}))
-        self.assertIn(f"member {second.member_id} silent for 10.1 s", self.rebalances.newest()[0].notes)
+        self.assertIn(f"member {second.member_id} sent no heartbeat for 10.1 s", self.rebalances.newest()[0].notes)
 
     def test_an_id_that_nobody_uses(self) -> None:
         """Broken: a client that dies after it was given an id holds everybody's rebalance up for its whole session."""
@@ -184,7 +184,7 @@ class StaticTests(Story):
         (back,) = self.join(instance="i1", metadata=subscription("t", "u"))
         self.assertEqual((back.generation, self.group.state), (2, "CompletingRebalance"))
         cause, text = self.causes()[-1]
-        self.assertEqual((cause, text[:26]), (Cause.RETURNED, "static member i1 came back"))
+        self.assertEqual((cause, text[:25]), (Cause.RETURNED, "static member i1 rejoined"))
 
     def test_a_leader_of_an_old_client(self) -> None:
         """Broken: a leader that comes back with JoinGroup below version 9 assigns alone what all agreed on (KIP-814)."""
@@ -249,10 +249,10 @@ class MemoryTests(SynchronousTestCase):
     def test_a_noisy_group_leaves_room(self) -> None:
         """Broken: one group that rebalances all the time hides why another one did."""
         log = RebalanceLog()
-        log.begin("quiet", 1, 1, Cause.SESSION, "member c-7 silent for 10.2 s", 0.0)
+        log.begin("quiet", 1, 1, Cause.SESSION, "member c-7 sent no heartbeat for 10.2 s", 0.0)
         for count in range(MAX_REBALANCES + 10):
             log.begin("noisy", count, 1, Cause.OTHER, "c", float(count))
-        self.assertEqual(log.newest("quiet")[0].text, "member c-7 silent for 10.2 s")
+        self.assertEqual(log.newest("quiet")[0].text, "member c-7 sent no heartbeat for 10.2 s")
         self.assertEqual(len(log.newest("noisy", 1000)), OF_ONE_GROUP)
 
     def test_begin_and_end_are_heard(self) -> None:

@@ -79,7 +79,7 @@ class LifeTests(Story):
         self.beat(first)
         self.later(6)
         self.assertNotIn(second.member_id, self.group.members)
-        self.assertEqual(self.causes()[-1], (Cause.SESSION, f"member {second.member_id} silent for 12.0 s"))
+        self.assertEqual(self.causes()[-1], (Cause.SESSION, f"member {second.member_id} sent no heartbeat for 12.0 s"))
 
     def test_names_in_messages(self) -> None:
         """Broken: 32 random digits fill the line that says why a group was rebalanced, or two members of one program look the same."""
@@ -93,8 +93,8 @@ class LifeTests(Story):
         (first,) = self.stable(1)
         topics = {name: b"\0\1\0\0\0\1\0\1" + name + b"\0\0\0\0" for name in (b"a", b"b")}
         for metadata, what in (
-            (topics[b"a"], "joined again with another subscription"), (topics[b"a"] + b"\0\0\0\7", "joined again"),
-            (topics[b"b"], "joined again with another subscription"),
+            (topics[b"a"], "rejoined with a different subscription"), (topics[b"a"] + b"\0\0\0\7", "rejoined"),
+            (topics[b"b"], "rejoined with a different subscription"),
         ):  # fmt: skip
             (again,) = self.join(first.member_id, metadata=metadata)
             self.sync(again, {again.member_id: b"mine"})
@@ -126,7 +126,7 @@ class LifeTests(Story):
         self.assertEqual((len(self.group.members), self.beat(second[0])), (2, 0))
         self.later(2)
         self.assertEqual(list(self.group.members), [second[0].member_id])
-        self.assertIn("silent for 45.0 s", self.causes()[-1][1])
+        self.assertIn("sent no heartbeat for 45.0 s", self.causes()[-1][1])
 
     def test_killed_while_a_rebalance_waits(self) -> None:
         """Broken: a member that has gone is waited for until the rebalance ends, and is then given its partitions."""

@@ -63,11 +63,11 @@ class FinalizedLevelTests(SynchronousTestCase):
         """If this failed, a node that went back too far would misread what the others have written since."""
         state = state_of(replace(NODE, founded=NEWEST))
         with self.assertRaisesRegex(
-            DecodeError, f"uses level {NEWEST + 1}, and this release of Nebula knows level {NEWEST}"
+            DecodeError, f"uses level {NEWEST + 1}, but this release of Nebula supports at most level {NEWEST}"
         ):
             state.apply(encode(FinalizeLevel(NEWEST + 1)))
         state.level = NEWEST + 1
-        with self.assertRaisesRegex(DecodeError, f"knows version 2 and level {NEWEST} at most"):
+        with self.assertRaisesRegex(DecodeError, f"supports at most version 2 and level {NEWEST}"):
             ClusterState.decode(state.encode())
 
 

@@ -256,7 +256,7 @@ class TopologyTests(StreamsStory):
         for wrong in (loop, outside, fixed, part("0"), part("0", "t", repartitions=(BETWEEN,))):
             self.assertEqual(code(self.join("a", StreamsTopology(0, (wrong,)))), errors.STREAMS_INVALID_TOPOLOGY, wrong)
         many = tuple(part(str(number), "t", sinks=(f"between-{number}",)) for number in range(501))
-        self.assertIn("it may have 500", str(self.join("a", StreamsTopology(0, many))))
+        self.assertIn("the maximum is 500", str(self.join("a", StreamsTopology(0, many))))
         twice = StreamsTopology(0, COUNTS.subtopologies * 2)
         self.assertEqual(code(self.join("a", twice)), errors.STREAMS_INVALID_TOPOLOGY)
         self.assertTrue(self.group.blank)

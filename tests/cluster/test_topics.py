@@ -52,7 +52,7 @@ class ConfigTests(SynchronousTestCase):
         validated({"unclean.leader.election.enable": "false"})
         with self.assertRaises(BadConfig) as caught:
             validated({"unclean.leader.election.enable": "true"})
-        self.assertIn("a leader that lacks committed records cannot be elected here", str(caught.exception))
+        self.assertIn("a replica that lacks committed records can never be elected", str(caught.exception))
 
     def test_unknown_name_says_the_nearest(self) -> None:
         """If this failed, the error for a misspelt config would not suggest the right name."""

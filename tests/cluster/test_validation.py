@@ -90,7 +90,7 @@ class RefusalTests(SynchronousTestCase):
         """If this failed, a producer would have to convert milliseconds to see that its clock is wrong, or that it gave nanoseconds."""
         for ahead, said in (
             (2 * HOUR, rf"timestamp {NOW + 2 * HOUR} \(\d+-\d+-\d+ \d+:\d+:\d+ UTC\) is after \d+-\d+-\d+ "),
-            (NOW * 1_000_000, "is it in milliseconds"),
+            (NOW * 1_000_000, "must be in milliseconds"),
         ):
             with self.assertRaisesRegex(TimestampRefused, said):
                 check(batch((b"k", ahead)))

@@ -143,7 +143,9 @@ class ProtocolTests(SynchronousTestCase):
         from twisted.internet import reactor
 
         protocol = GossipProtocol(self.make("n1", 1, []).cluster, reactor, lambda *_: None)
-        self.assertIn("'localhost' is a name", str(self.assertRaises(StartRefused, protocol.listen, "localhost", 5001)))
+        self.assertIn(
+            "'localhost' is a host name", str(self.assertRaises(StartRefused, protocol.listen, "localhost", 5001))
+        )
 
     def test_resolver_down(self) -> None:
         """Broken: a failed lookup is an unhandled error, or is never tried again."""

@@ -109,7 +109,7 @@ class SecuredTests(SynchronousTestCase):
             written = "accepts " + Secret(lines[1]).name if len(lines) > 1 else "no other"
             replace(path, b"\n".join(lines))
 
-            def taken_up(said: str = f"uses the secret {Secret(lines[0]).name} now, and {written}") -> bool:
+            def taken_up(said: str = f"now uses the secret {Secret(lines[0]).name}, and {written}") -> bool:
                 producer.produce("rotated", b"x", on_delivery=lambda error, _: errors.append(error))
                 producer.poll(0.01)
                 return all(said in cluster.log(name) for name in cluster.names)

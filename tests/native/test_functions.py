@@ -109,4 +109,4 @@ class ChoiceTests(SynchronousTestCase):
         """If this failed, nobody could test without the kernel in C, or a misspelt choice would choose something."""
         self.assertEqual(self.said("py"), "Python; NEBULA_NATIVE=py; (0, 5, -1, -1, 0, 0, [])")
         self.assertEqual(self.said("py", "NEBULA_KERNEL"), "Python; NEBULA_KERNEL=py; (0, 5, -1, -1, 0, 0, [])")
-        self.assertEqual(self.said("C"), "nebula.model.StartRefused: NEBULA_NATIVE=C: this can be c or py")
+        self.assertEqual(self.said("C"), "nebula.model.StartRefused: NEBULA_NATIVE=C: the value must be c or py")

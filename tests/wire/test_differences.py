@@ -25,4 +25,4 @@ class TableTests(SynchronousTestCase):
         """If this failed, the manual would tell of other differences than the judge lets pass. `make reference` writes it."""
         page = PAGE.read_text()
         self.assertEqual(page, with_table(page))
-        self.assertIn(DIFFERENCES[-1].reason, page)
+        self.assertIn(DIFFERENCES[-1].rows[-1].reason, page)

@@ -75,7 +75,7 @@ class WorkerSettingsTests(SynchronousTestCase):
     def test_refusals(self) -> None:
         """If this failed, a worker would fail long after its machine was started, or take another's socket."""
         for given, said in (
-            ({"listen_clients": ["unix:/run/nebula.sock"]}, "listen_clients: .*'unix:/run/nebula.sock' has none"),
+            ({"listen_clients": ["unix:/run/nebula.sock"]}, "listen_clients: .*'unix:/run/nebula.sock' has no port"),
             ({"port": "62534"}, "--port: worker 3 would have port 62536"),
             ({"node": "n" * 62}, "--id: .* too long"),
         ):

@@ -124,7 +124,7 @@ class Rotation:
         if self.new is None:
             return
         if self.new not in self._secrets():
-            self.log.warn("somebody replaces the secret by hand: the nodes do it no more by themselves")
+            self.log.warn("a manual secret rotation was detected, so the automatic rotation is cancelled")
             self._end()
             return
         for name in self._awaited():
@@ -286,7 +286,9 @@ class RotationOrder:
         if self._leaves:
             return  # a duplicate notification
         self._leaves = True
-        text = "{me} was expelled from its cluster, and stops. To come back it needs an empty --data-dir and a token"
+        text = (
+            "{me} was expelled from its cluster, and is stopping. To rejoin, it needs an empty --data-dir and a token"
+        )
         self.log.critical(text, me=self._me)
         self._clock.callLater(0, self._stop)
 
@@ -298,12 +300,12 @@ class RotationOrder:
         expelled = sorted(self._rotation.expelled.union(expelled))  # an earlier order may not be done yet
         stay = [name for name in others if name not in expelled]
         if expelled and 2 * len(expelled) >= len(others) + 1:
-            raise ConfigRefused("the other nodes would be no majority, and could decide nothing")
+            raise ConfigRefused("the remaining nodes would not form a quorum")
         obstacles = [self._rotation.obstacle(), *await self._all([name for name in stay if self._up(name)])]
         for obstacle in filter(None, obstacles):
             raise ConfigRefused(
-                f"{obstacle}. Replace the secret where the file comes from, as docs/security.md says, or keep it in the node's"
-                " data directory"
+                f"{obstacle}. Rotate the secret at the file's source, as docs/security.md describes, or keep the file in the node's data "
+                "directory"
             )
         for name in expelled:
             await self._send_off(name)

@@ -64,7 +64,7 @@ class FormationStep(Enum):
     """The next action of an empty node."""
 
     CREATE = "created"
-    TAKE_UP = "took up"
+    TAKE_UP = "adopted"
     JOIN = "joins"
     WAIT = "waits"
 
@@ -99,17 +99,17 @@ def decide_formation(me: Voter, members: frozenset[NodeName], hellos: Hellos) ->
     if missing:
         names = ", ".join(sorted(missing))
         return FormationDecision(
-            FormationStep.WAIT, why=f"its first start needs all of --peers, and {names} cannot be reached yet"
+            FormationStep.WAIT, why=f"its first start requires all of --peers, and {names} cannot be reached yet"
         )
     for name, there in sorted(hellos.items()):
         if name in members and frozenset(there["members"]) != members:
             return FormationDecision(
                 FormationStep.WAIT,
-                why=f"{name} was told that the nodes are {', '.join(there['members'])}, and this one that they are"
-                f" {', '.join(sorted(members))}: correct --peers",
+                why=f"{name} is configured with the nodes {', '.join(there['members'])}, but this node with "
+                f"{', '.join(sorted(members))}: correct --peers",
             )
     if me.node != min(members):
-        return FormationDecision(FormationStep.WAIT, why=f"{min(members)} creates the cluster")
+        return FormationDecision(FormationStep.WAIT, why=f"waiting for {min(members)} to create the cluster")
     others = (Voter(there["node"], there["incarnation"]) for there in hellos.values())
     founded = min([NEWEST, *map(level_of, hellos.values())])
     return FormationDecision(FormationStep.CREATE, voters=tuple(sorted([me, *others])), founded=founded)
@@ -139,7 +139,7 @@ class ClusterFormation:
         if step is FormationStep.WAIT:
             if why != self.awaited:
                 self.awaited = why
-                self.log.info("{node} belongs to no cluster yet: {why}", node=identity.node, why=why)
+                self.log.info("{node} has not joined a cluster yet: {why}", node=identity.node, why=why)
             return False
         identity.adopt(cluster or "%032x" % self._rng.getrandbits(128), voters, founded)
         self.log.info("{node} {step} cluster {cluster}", node=identity.node, step=step.value, cluster=identity.cluster)

@@ -66,7 +66,7 @@ class ClusterLevel:
         now, known = self._view.state.level, self.known
         if not now <= level <= NEWEST:
             return fail(
-                ClusterChangeRefused(f"the cluster is at level {now} and can go up to {NEWEST}, not to {level}")
+                ClusterChangeRefused(f"the cluster is at level {now} and can be raised to {NEWEST}, not to {level}")
             )
         away = [name for name, knows in known.items() if knows is None]
         behind = [name for name, knows in known.items() if knows is not None and knows < level]

@@ -62,7 +62,7 @@ SNAPSHOT_PARTS_AT_ONCE = 2
 
 OLDER_NODES = refused(
     "OlderNodes",
-    "NEB-1111 The cluster's level is too low for this change. When all nodes run the new release, run `nebula upgrade`.",
+    "NEB-1111 The cluster's level is too low for this change. Upgrade all nodes, then run `nebula upgrade`.",
 )
 
 
@@ -171,7 +171,7 @@ class Controller:
                 self._late.add(response)
             else:
                 del self._asked[response]
-                response.errback(ControllerUnreachable(f"{name} was the controller and did not answer; try again"))
+                response.errback(ControllerUnreachable(f"the controller {name} did not respond; try again"))
 
     def submit_here(self, encoded: bytes) -> Deferred[Result]:
         """As the leader, append a command. The result fires when it is applied.
@@ -188,10 +188,10 @@ class Controller:
             result.errback(unreadable)
             return result
         except NotLeading:
-            result.errback(ControllerUnreachable("the controller moved; try again"))
+            result.errback(ControllerUnreachable("the controller changed; try again"))
             return result
         except NebulaError as error:  # a full disk, or no majority that writes: nothing was appended
-            result.errback(ControllerUnreachable(f"the controller takes no commands now: {error}"))
+            result.errback(ControllerUnreachable(f"the controller is not accepting commands: {error}"))
             return result
         # The batch is already placed; register before anything can be applied.
         offset = self.replica.end.offset - 1
@@ -200,7 +200,7 @@ class Controller:
         def lost(_failure: object) -> None:
             waiting = self._results.pop(offset, None)
             if waiting is not None:
-                waiting.errback(ControllerUnreachable("the controller moved before the command was committed"))
+                waiting.errback(ControllerUnreachable("the controller changed before the command was committed"))
 
         done.addErrback(lost)
         return result
@@ -216,7 +216,7 @@ class Controller:
     def _departed(self, name: NodeName, groups: list[GroupID]) -> list[GroupID]:
         """As the leader, whose state knows all that was decided: those of `groups` that `name` need not hold any more."""
         if not self.knows_all:
-            raise ControllerUnreachable("the controller moved; try again")
+            raise ControllerUnreachable("the controller changed; try again")
         return self.state.departed(name, groups)
 
     # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -313,7 +313,7 @@ class Controller:
         try:
             command = commands.decode(encoded)
         except DecodeError as newer:
-            raise InvariantBroken(f"this release of Nebula cannot follow the cluster any more: {newer}") from newer
+            raise InvariantBroken(f"this release of Nebula is too old for the cluster: {newer}") from newer
         outcome = self.state.carry_out(command)
         self._on_applied(command, outcome)
         waiting = self._results.pop(offset, None)

@@ -111,7 +111,7 @@ class TopicCreation:
     ) -> tuple[ReplicaNodes, ...]:
         count = self._settings.partitions if partitions == -1 else partitions
         if not 1 <= count <= MAX_PARTITIONS:
-            raise PartitionCountRefused(f"Number of partitions must be 1 to {MAX_PARTITIONS}, not {count}.")
+            raise PartitionCountRefused(f"Number of partitions must be between 1 and {MAX_PARTITIONS}, not {count}.")
         return spread(state, count, replication, leaders(state) if load is None else load)
 
     def create(self, command: CreateTopic | AddPartitions | Reassign) -> Deferred[Any]:
@@ -126,7 +126,7 @@ class TopicCreation:
         have, limit = len(self._view.state.topics.by_group) + self._coming, self._settings.max_partitions
         if new and have + new > limit:
             text = (
-                f"The cluster has {have} partitions, and {new} more are too many: it may have {limit} (max_partitions)."
+                f"The cluster has {have} partitions, and {new} more would exceed its limit of {limit} (max_partitions)."
             )
             return fail(TooManyPartitions(text))
         self._coming += new
@@ -187,7 +187,7 @@ def spread(state: ClusterState, count: int, replication: int, load: dict[NodeNam
     names = state.active_nodes
     factor = min(3, len({*map(machine_of, names)})) if replication == -1 else replication
     if not 1 <= factor <= len(names):
-        drained = f" Drained nodes take no replicas: {', '.join(sorted(state.drained))}." if state.drained else ""
+        drained = f" Drained nodes accept no replicas: {', '.join(sorted(state.drained))}." if state.drained else ""
         raise ReplicaCountRefused(f"Replication factor: {factor} larger than available brokers: {len(names)}.{drained}")
     placed = place(names, count, factor, load, state.racks)
     for replicas in placed:
@@ -217,7 +217,10 @@ def assigned(state: ClusterState, ids: Sequence[int], factor: int | None = None)
         unknown = next(i for i in ids if i not in names)
         problem = f"The manual partition assignment includes broker {unknown}, but no such broker is registered."
     elif factor is not None and len(ids) != factor:
-        problem = f"The manual partition assignment has {len(ids)} replica(s), others {factor}: they must be as many."
+        problem = (
+            f"The manual partition assignment has {len(ids)} replica(s) for one partition, but {factor} for others. "
+            "The counts must be equal."
+        )
     if problem:
         raise PlacementRefused(problem)
     return tuple(names[i] for i in ids)

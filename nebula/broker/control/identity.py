@@ -63,8 +63,8 @@ class Identity:
         if not disk.exists(path):
             if disk.exists(layout.partitions):
                 raise StartRefused(
-                    f"NEB-1204 {directory} holds partitions but no identity.json: restore that file, or name an empty"
-                    " --data-dir. Nothing was changed."
+                    f"NEB-1204 {directory} contains partitions but no identity.json. Restore that file, or use an empty --data-dir. "
+                    "Nothing was changed."
                 )
             identity = cls(disk, path, node, "%032x" % rng.getrandbits(128))
             identity.save()
@@ -72,14 +72,14 @@ class Identity:
         stored = json.loads(disk.read_file(path))
         if stored.get("level", FIRST) > NEWEST:
             raise StartRefused(
-                f"NEB-1211 data directory {directory} was used by a newer release of Nebula, in a cluster whose upgrade is finished: start"
-                " it with that release. Nothing was changed."
+                f"NEB-1211 data directory {directory} was used by a newer release of Nebula, in a cluster whose upgrade is finalized. "
+                "Start the node with that release. Nothing was changed."
             )
         if stored["node"].removesuffix(NEWER) != node:
             raise StartRefused(
-                f"NEB-1203 data directory {directory} belongs to node {stored['node'].removesuffix(NEWER)} of cluster"
-                f" {stored['cluster'] or '(none yet)'}: start it with --id {stored['node'].removesuffix(NEWER)}, or name another"
-                " --data-dir. Nothing was changed."
+                f"NEB-1203 data directory {directory} belongs to node {stored['node'].removesuffix(NEWER)} of cluster "
+                f"{stored['cluster'] or '(none yet)'}. Start the node with --id {stored['node'].removesuffix(NEWER)}, or use another "
+                "--data-dir. Nothing was changed."
             )
         identity = cls(disk, path, node, stored["incarnation"])
         identity.cluster = stored["cluster"]

@@ -493,7 +493,7 @@ class LoneReplicas:
     def _go_on(self, replica: Replica, lost: Voter, in_marker: bool) -> None:
         if replica.stopped or replica.leads:
             return  # it took a while to ask
-        self.log.warn("{name}: the disk of {other}, its only other replica, is gone: this one goes on alone",
+        self.log.warn("{name}: the only other replica, on {other}, has lost its disk; this replica continues alone",
                       name=replica.name, other=lost.node)  # fmt: skip
         replica.members.continue_without(lost, in_marker)
 

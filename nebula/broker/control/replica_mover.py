@@ -171,7 +171,7 @@ class ReplicaMover:
             return False
         if members.silence(other) < SILENT:
             return False
-        self.log.warn("{name}: {new} was to take it over and fell silent: it votes again when it is back",
+        self.log.warn("{name}: {new} was taking over this replica and stopped responding; it becomes a voter again when it returns",
                       name=replica.name, new=other.node)  # fmt: skip
         members.keep_leadership()  # a node that does not answer does not take over
         self._change(replica, {me}, {*members.learners, other})
@@ -209,7 +209,7 @@ class ReplicaMover:
         try:
             self._changed[replica.group] = replica.members.change(voters, learners, self._in_marker(replica.group))
         except NebulaError as refused:  # one change at a time: the next tick retries
-            self.log.debug("{name}: membership change refused: {why}", name=replica.name, why=refused)
+            self.log.debug("{name}: membership change rejected: {why}", name=replica.name, why=refused)
 
     def _may_hand_back(self) -> bool:
         return self.handing < HANDED_BACK and not self._replicas.crowded

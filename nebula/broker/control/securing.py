@@ -65,27 +65,29 @@ def find_secrets(settings: NodeSettings, identity: Identity) -> tuple[Secret, ..
     path, public = secret_path(settings), beyond_loopback(settings)
     if path and settings.insecure:
         raise StartRefused(
-            f"NEB-1209 {path} secures this node's cluster, and --insecure would open it.\nType the command without --insecure."
+            f"NEB-1209 this node's cluster is secured by {path}, and --insecure would remove that protection.\nRerun the command without "
+            "--insecure."
         )
     if path:
         return read_secrets(path)
     if identity.secured:
         raise StartRefused(
-            f"NEB-1209 {settings.data_dir} belongs to a secured cluster, and the node was given no secret.\n"
-            "Add --secret-file with the file that the other nodes have."
+            f"NEB-1209 {settings.data_dir} belongs to a secured cluster, but the node was given no secret.\nAdd --secret-file with the "
+            "same secret as the other nodes."
         )
     if settings.insecure or not public:
         return ()
     if identity.cluster:
         raise StartRefused(
-            f"NEB-1209 on {public} everybody who reaches this node could read and erase all records: its cluster is open.\n"
-            "Add --insecure if you trust that network, or secure the cluster: docs/security.md"
+            f"NEB-1209 the cluster is not secured, so anyone who reaches this node on {public} could read and delete all "
+            "records.\nSecure the cluster (see docs/security.md), or add --insecure if you trust that network."
         )
     if settings.peers:
         raise StartRefused(
-            f"NEB-1209 on {public} everybody who reaches this node could read and erase all records: the nodes have no secret.\n"
-            "To join a cluster, add --join with a token (nebula token create, on one of its nodes). For a new one, add --secret-file to"
-            " all nodes (openssl rand -hex 32 > secret; chmod 600 secret). Or add --insecure if you trust that network."
+            f"NEB-1209 the node has no secret, so anyone who reaches it on {public} could read and delete all records.\nTo join a "
+            "cluster, add --join with a token (run `nebula token create` on one of its nodes). "
+            "For a new cluster, add --secret-file to all nodes (openssl rand -hex 32 > secret; chmod 600 secret). "
+            "Or add --insecure if you trust that network."
         )
     return (_make(os.path.join(settings.data_dir, OWN)),)
 
@@ -97,12 +99,14 @@ def _join(settings: NodeSettings, identity: Identity) -> None:
     """
     if settings.secret_file or settings.insecure:
         raise StartRefused(
-            "NEB-1209 --join gets the secret from the cluster.\nType the command without --secret-file and --insecure."
+            "NEB-1209 --join obtains the secret from the cluster.\nRerun the command without --secret-file and --insecure."
         )
     try:
         token = JoinToken.parse(_token_text(settings.join))
     except (NoToken, OSError, UnclearText) as wrong:
-        raise StartRefused(f"NEB-1209 --join: this is no token: {wrong}.\n`nebula token create` makes one.") from wrong
+        raise StartRefused(
+            f"NEB-1209 --join: invalid token: {wrong}.\nCreate one with `nebula token create`."
+        ) from wrong
     if token.id == identity.token:
         return
     own = os.path.join(settings.data_dir, OWN)
@@ -112,8 +116,9 @@ def _join(settings: NodeSettings, identity: Identity) -> None:
         if os.path.exists(own):
             return  # an old token on its command line keeps no member from starting
         raise StartRefused(
-            f"NEB-1209 {settings.node} could not join: {refused}.\nIs one of these nodes up, and the token no older than an hour?"
-            " `nebula token create` makes a new one. Where --listen-raft names another port, give the node the --secret-file."
+            f"NEB-1209 {settings.node} could not join: {refused}.\nCheck that one of these nodes is running, and that the token is less "
+            "than an hour old; `nebula token create` creates a new one. "
+            "If the cluster uses --listen-raft with another port, use --secret-file instead."
         ) from refused
     identity.token = token.id
     identity.save()
@@ -164,7 +169,7 @@ def ask(token: JoinToken, me: NodeName, peers: Mapping[NodeName, tuple[str, int]
         except (NotJoined, OSError, ValueError) as error:
             reason = error.strerror if isinstance(error, OSError) and error.strerror else error
             reasons.append(f"{name} ({text_of((host, Ports.of(port).raft))}): {reason}")
-    raise NotJoined("; ".join(reasons) or "it needs --peers with a node of the cluster")
+    raise NotJoined("; ".join(reasons) or "--peers must name a node of the cluster")
 
 
 def _ask_one(token: JoinToken, me: NodeName, peer: NodeName, address: tuple[str, int]) -> tuple[Secret, ...]:
@@ -188,13 +193,13 @@ def _check(shown: bytes, token: JoinToken, peer: NodeName) -> None:
     try:
         key.verify(certificate.signature, certificate.tbs_certificate_bytes, ec.ECDSA(SHA256()))
     except InvalidSignature:
-        text = "it belongs to another cluster than the token, or the secret was replaced since: make a new token"
+        text = "the token belongs to another cluster, or the secret has been rotated since: create a new token"
         raise NotJoined(text) from None
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     if names.get_values_for_type(x509.DNSName) != [host_name(peer)]:
-        raise NotJoined("another node answers there: correct --peers")
+        raise NotJoined("a different node responds at that address: correct --peers")
     if not certificate.not_valid_before_utc <= datetime.now(UTC) <= certificate.not_valid_after_utc:
-        raise NotJoined("its certificate is not valid now: is the clock of this machine right?")
+        raise NotJoined("its certificate is not currently valid: check this machine's clock")
 
 
 def _frame(tls: ssl.SSLSocket) -> bytes:
@@ -203,6 +208,6 @@ def _frame(tls: ssl.SSLSocket) -> bytes:
     while len(data) < 4 or len(data) < 4 + _LENGTH.unpack_from(data)[0]:
         more = tls.recv(MAX_RESPONSE_BYTES)
         if not more or len(data) > MAX_RESPONSE_BYTES:
-            raise NotJoined("it gave no answer: it is of an older version, or too busy")
+            raise NotJoined("it did not respond: it runs an older release, or is overloaded")
         data += more
     return data[4:]

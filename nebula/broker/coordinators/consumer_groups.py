@@ -224,7 +224,7 @@ class GroupShard(Shard):
             restore(made, body, self.now())
             if self._owner.topics.finalized(FIFTH):  # an older coordinator would load it and never rebalance
                 self.persist(made, lambda _refused: None)
-            text = "no member of the consumer protocol is left"
+            text = "no member uses the consumer protocol any more"
             made.prepare(Cause.OTHER, text, self.now())
 
     def _begin(self, group: NewGroup, *, running: bool = False) -> NewGroup:
@@ -233,10 +233,11 @@ class GroupShard(Shard):
         if before is None:
             if self.loaded and self._owner.nbytes > MAX_BYTES_FOR_NEW_GROUPS:
                 raise GroupError(
-                    errors.GROUP_MAX_SIZE_REACHED, f"the groups take more than {MAX_BYTES_FOR_NEW_GROUPS >> 20} MiB"
+                    errors.GROUP_MAX_SIZE_REACHED,
+                    f"the groups use more than {MAX_BYTES_FOR_NEW_GROUPS >> 20} MiB of memory",
                 )
         elif (before.state != EMPTY or (isinstance(before, ShareGroup) and not before.blank)) and not running:
-            text = f"Group {group.name} has members that speak another group protocol."
+            text = f"Group {group.name} has members that use a different group protocol."
             raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL, text)
         else:
             if self.loaded and not before.blank:
@@ -597,7 +598,7 @@ class GroupShards(Shards[GroupShard]):
         if row.over is None:
             self.causes[row.cause] += 1
             self.log.info(
-                "group {group}: generation {generation} of {members} ends: {cause}",
+                "group {group}: rebalancing after generation {generation} with {members} members: {cause}",
                 group=row.group, generation=row.generation, members=row.members, cause=row.text,
             )  # fmt: skip
         else:
@@ -790,7 +791,9 @@ class GroupTopics:
 
         def done(goals: dict[str, frozenset[AnyPlace]] | None, error: BaseException | None) -> None:
             if goals is None:
-                self.log.error("the assignment of a group failed, and stays as it is: {error}", error=error)
+                self.log.error(
+                    "computing a group's assignment failed, so the previous one is kept: {error}", error=error
+                )
             then(goals or {})
 
         self._jobs.run(job(), done)

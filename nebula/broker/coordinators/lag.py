@@ -208,7 +208,7 @@ class LagWatch:
         if count > MAX_GROUP_PARTITIONS and not self._warned:
             self._warned = True
             self.log.warn(
-                "{count} offsets are committed here; the lag of {most} is measured",
+                "this node has {count} committed offsets; lag is measured for only {most} of them",
                 count=count,
                 most=MAX_GROUP_PARTITIONS,
             )

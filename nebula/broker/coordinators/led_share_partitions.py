@@ -399,7 +399,7 @@ class LedSharePartition:
         if self.ended:
             raise ShareRefused(self.ended)
         if self.machine is None:
-            raise ShareRefused(errors.INVALID_RECORD_STATE, "nothing is out yet")
+            raise ShareRefused(errors.INVALID_RECORD_STATE, "no records have been delivered yet")
         self.machine.answer(member, rows, self._clock.seconds(), self.settings)
         self.moved()
         return self.settle()

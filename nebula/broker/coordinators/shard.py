@@ -268,7 +268,7 @@ class Loading:
                     self._replace(key, record.offset)
 
     def _warn(self, bad: Exception) -> None:
-        self.log.warn("{name} holds a record that does not belong there: {bad}", name=self._replica.name, bad=bad)
+        self.log.warn("{name} contains an unexpected record: {bad}", name=self._replica.name, bad=bad)
 
 
 SLICE_BYTES = 64 << 10
@@ -350,7 +350,9 @@ class Shards(Generic[S]):
     def _unread(self, shard: S, error: Exception) -> None:
         """Schedule a retry after a read error. A corrupt log has already stopped its replica and is not retried."""
         if shard.alive:
-            self.log.warn("{name} cannot be read now, its clients wait: {error}", name=shard.replica.name, error=error)
+            self.log.warn(
+                "{name} cannot be read, so its clients are waiting: {error}", name=shard.replica.name, error=error
+            )
             self._unread_shards.append(shard)
 
     def tick(self) -> None:

@@ -94,7 +94,7 @@ class ShareStateShard(Shard):
         """
         known, now_ms = self.states.get(key), self.wall_ms()
         if known is None and self.nbytes > MAX_SHARD_BYTES:
-            return fail(ShareRefused(errors.POLICY_VIOLATION, "share groups read too many partitions"))
+            return fail(ShareRefused(errors.POLICY_VIOLATION, "share groups are consuming too many partitions"))
         epoch = max(state_epoch, known.state_epoch + 1 if known is not None else 0)
         leader_epoch = known.leader_epoch if known is not None else -1
         spans = tuple(StoredSpan(*row) for row in rows)
@@ -110,7 +110,9 @@ class ShareStateShard(Shard):
         """
         known = self.known(key)
         if leader_epoch < known.leader_epoch:
-            raise ShareRefused(errors.FENCED_LEADER_EPOCH, f"a leader of term {known.leader_epoch} has the state")
+            raise ShareRefused(
+                errors.FENCED_LEADER_EPOCH, f"the state belongs to a leader of term {known.leader_epoch}"
+            )
         if leader_epoch == known.leader_epoch:
             return self._answer(key, known)
         return self._store(key, known._replace(leader_epoch=leader_epoch))
@@ -119,12 +121,14 @@ class ShareStateShard(Shard):
         """Store a leader's state. :raises ShareRefused: the leader is fenced, or there is no state."""
         known = self.known(key)
         if state.state_epoch != known.state_epoch:
-            raise ShareRefused(errors.FENCED_STATE_EPOCH, f"the state has epoch {known.state_epoch} now")
+            raise ShareRefused(errors.FENCED_STATE_EPOCH, f"the state epoch is now {known.state_epoch}")
         if state.leader_epoch < known.leader_epoch:
-            raise ShareRefused(errors.FENCED_LEADER_EPOCH, f"a leader of term {known.leader_epoch} has the state")
+            raise ShareRefused(
+                errors.FENCED_LEADER_EPOCH, f"the state belongs to a leader of term {known.leader_epoch}"
+            )
         if state.leader_epoch == known.leader_epoch and state.serial <= known.serial:
             if (state.serial, state.start, state.spans) != (known.serial, known.start, known.spans):
-                raise ShareRefused(errors.FENCED_LEADER_EPOCH, "the leader has written a later state")
+                raise ShareRefused(errors.FENCED_LEADER_EPOCH, "the leader has written a newer state")
             return self._answer(key, known)  # it came twice
         return self._store(key, state._replace(created_ms=known.created_ms, written_ms=self.wall_ms()))
 

@@ -109,7 +109,9 @@ class TransactionShard(Shard):
         before = self.rows.get(name)
         if name in self._changing:
             return fail(
-                TransactionRefused(errors.CONCURRENT_TRANSACTIONS, "another request about this id is under way")
+                TransactionRefused(
+                    errors.CONCURRENT_TRANSACTIONS, "another request for this transactional id is in progress"
+                )
             )
         if before is None and self.nbytes > MAX_SHARD_BYTES:
             return fail(TransactionRefused(errors.POLICY_VIOLATION, "there are too many transactional ids"))
@@ -120,7 +122,7 @@ class TransactionShard(Shard):
         if row is before:
             return succeed(row)
         if len(row.partitions) > MAX_TRANSACTION_PARTITIONS:
-            text = f"a transaction may have {MAX_TRANSACTION_PARTITIONS} partitions"
+            text = f"a transaction can include at most {MAX_TRANSACTION_PARTITIONS} partitions"
             return fail(TransactionRefused(errors.POLICY_VIOLATION, text))
         return self._store(name, row).addCallback(lambda _none: row)
 
@@ -228,7 +230,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
     def shard(self, name: str) -> TransactionShard:
         """The loaded shard of a transactional id. :raises TransactionRefused: not this node's, not loaded yet, or no name."""
         if not name:
-            raise TransactionRefused(errors.INVALID_REQUEST, "a transactional id is not empty")
+            raise TransactionRefused(errors.INVALID_REQUEST, "the transactional id must not be empty")
         return self.shard_of(name)
 
     async def begin(self, name: str, timeout_ms: int, asker: ProducerEpoch | None) -> Transaction:
@@ -237,11 +239,11 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         while self._loading(name) and self._clock.seconds() < until:
             await pause(self._clock, ENTER_AGAIN_S)
         if not 0 < timeout_ms <= MAX_TRANSACTION_TIMEOUT_MS:
-            text = f"a transaction's timeout is 1 to {MAX_TRANSACTION_TIMEOUT_MS} ms, not {timeout_ms}"
+            text = f"the transaction timeout must be between 1 and {MAX_TRANSACTION_TIMEOUT_MS} ms, not {timeout_ms}"
             raise TransactionRefused(errors.INVALID_TRANSACTION_TIMEOUT, text)
         row = await self._change(name, partial(_begin, asker, timeout_ms, self._clock.wall_ms()))
         if row.status.ending:
-            text = "an open transaction of this id is aborted first; try again"
+            text = "an open transaction with this id is being aborted; try again"
             raise TransactionRefused(errors.CONCURRENT_TRANSACTIONS, text)
         return row
 

@@ -244,7 +244,7 @@ class GroupCommit:
         return _Round(self._sync, self._duplicates, self._system)
 
     def _refusal(self) -> BaseException:
-        return self._failed or DiskFailed("the node is stopping: nothing is synced any more")
+        return self._failed or DiskFailed("the node is stopping, and no longer syncs writes")
 
     def _run_rounds(self) -> None:
         """Start the waiting round, and go on while rounds end in place. This is a loop because `done` may request again."""
@@ -306,7 +306,7 @@ class GroupCommit:
         try:
             done(error)
         except Exception:  # one caller's bug must not lose the others' answers
-            self.log.failure("a call after a sync round failed")
+            self.log.failure("a callback after a sync round failed")
 
 
 class _Task:
@@ -388,5 +388,5 @@ class FileWorker:
         except OSError as error:
             self._failed(error)
         except Exception as error:  # a bug: nobody knows what the work left behind
-            self.log.failure("work in the background failed")
+            self.log.failure("a background task failed")
             self._failed(error)

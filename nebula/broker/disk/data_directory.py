@@ -28,8 +28,8 @@ def refusing(path: str) -> Iterator[None]:
     except OSError as error:
         where = f" ({error.filename})" if error.filename else ""
         raise StartRefused(
-            f"NEB-1301 the files in data directory {path} cannot be used: {error.strerror or error}{where}. Look at the disk"
-            " (`dmesg`) and at the files' owner, then start the node again."
+            f"NEB-1301 the files in data directory {path} cannot be used: {error.strerror or error}{where}. "
+            "Check the disk (`dmesg`) and the files' owner, then restart the node."
         ) from error
 
 
@@ -73,7 +73,7 @@ class DataDirectory:
             _make_durably(path, system)
         except OSError as error:
             raise StartRefused(
-                f"NEB-1201 cannot use data directory {path}: {error.strerror}. Name another with --data-dir."
+                f"NEB-1201 cannot use data directory {path}: {error.strerror}. Choose another with --data-dir."
             ) from error
         self.path = path
         self._lock = lock_directory(path, system)

@@ -63,8 +63,8 @@ def chosen(asked: int, limit: int) -> int:
         return derived(limit)
     if not MIN_OPEN_FILES <= asked <= limit * 3 // 4:
         raise StartRefused(
-            f"NEB-1206 open_files: must be {MIN_OPEN_FILES} to {limit * 3 // 4}, three quarters of the {limit} open files that this"
-            f" process may have, not {asked}. Raise the limit (ulimit -n, LimitNOFILE), or leave open_files out."
+            f"NEB-1206 open_files: must be between {MIN_OPEN_FILES} and {limit * 3 // 4} (three quarters of this process's limit of "
+            f"{limit} open files), not {asked}. Raise the limit (ulimit -n, LimitNOFILE), or omit open_files."
         )
     return asked
 

@@ -83,7 +83,7 @@ class RealFile:
         found = self._files.fstat(fd)
         if (found.st_dev, found.st_ino) != self._identity:
             self._files.close(fd)
-            raise OSError(errno.ESTALE, "another file has its name now", self.path)
+            raise OSError(errno.ESTALE, "the file was replaced by another one", self.path)
         self._fd = fd
         self._disk.descriptors.add(self)
         self._disk.descriptors.reopened += 1
@@ -117,7 +117,7 @@ class RealFile:
         while written < size:
             step = self._files.pwritev(self._fd, _rest(buffers, written), at + written)
             if not step:
-                raise OSError(5, "the file takes no more bytes", self.path)
+                raise OSError(5, "the write made no progress", self.path)
             written += step
         return size
 
@@ -423,7 +423,7 @@ def lock_directory(path: str, system: System = SYSTEM) -> DirectoryLock:
         files.close(fd)
         raise StartRefused(
             f"NEB-1207 data directory {path} is in use by process {holder} (it holds {name}). "
-            "Stop that node first, or give this one another with --data-dir."
+            "Stop that node first, or give this node another directory with --data-dir."
         ) from None
     except OSError as error:
         files.close(fd)

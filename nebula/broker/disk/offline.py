@@ -140,9 +140,9 @@ class PartitionFiles:
             with open(layout.start, "rb") as file:
                 generation, start = decode_start(file.read())
         except (FileNotFoundError, NotADirectoryError, UnsafePath) as error:
-            raise NotALog(f"{directory} is no partition's directory: it has no file named start") from error
+            raise NotALog(f"{directory} is not a partition directory: it has no file named start") from error
         except DecodeError as error:
-            raise NotALog(f"{layout.start} is damaged: {error}") from error
+            raise NotALog(f"{layout.start} is corrupt: {error}") from error
         found = layout.segments(os.listdir(directory))
         bases = [base for number, base in found if number == generation]
         quarantined = os.path.exists(layout.quarantine)
@@ -199,8 +199,8 @@ class PartitionFiles:
         goal = following if following is not None else self.durable
         if goal is None or self.end >= goal:
             return False
-        why = f"the log went on to {goal}" + (
-            "" if following is not None else ", by the node's notes of what it synced"
+        why = f"the log should continue to {goal}" + (
+            "" if following is not None else ", according to the node's record of synced offsets"
         )
         self.corruptions.append(Corruption(os.path.basename(self.path(base)), at, self.end, why))
         return True
@@ -232,8 +232,8 @@ def journal_notice(found: Iterable[PartitionFiles]) -> str:
     if not count:
         return ""
     return (
-        f"The node's journal is not empty: it has recent writes for {count} of these partitions, because the node runs or did not stop"
-        " cleanly. They are included here. Copy the whole data directory, not single partitions."
+        f"The node's journal is not empty: it has recent writes for {count} of these partitions, because the node is running or did not "
+        "stop cleanly. They are included here. Copy the whole data directory, not single partitions."
     )
 
 
@@ -267,10 +267,10 @@ def partitions(directory: str) -> list[PartitionFiles]:
     try:
         names = sorted(os.listdir(root))
     except (FileNotFoundError, NotADirectoryError) as error:
-        raise NotALog(f"{directory} is no directory") from error
+        raise NotALog(f"{directory} is not a directory") from error
     found = [path for path in (os.path.join(root, name) for name in names) if os.path.exists(start_file(path))]
     if not found:
-        raise NotALog(f"{directory} is neither a node's data directory nor a partition's")
+        raise NotALog(f"{directory} is neither a node's data directory nor a partition directory")
     journal = _read_journal(root)
     return [PartitionFiles.open(path, journal) for path in found]
 
@@ -324,5 +324,5 @@ def raw_records(files: PartitionFiles, first: int) -> Iterator[Record]:
 def batch_bytes(file: ReadOnlyFile, batch: FoundBatch) -> bytes:
     data = file.pread(batch.header.size, batch.at)
     if len(data) < batch.header.size:
-        raise InvalidBatch(f"the batch behind {batch.before} changed while it was read")
+        raise InvalidBatch(f"the batch after {batch.before} changed while it was being read")
     return data

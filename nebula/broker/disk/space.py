@@ -90,8 +90,8 @@ class Space:
             if not is_full(error) or has_none_left(error):
                 raise
             raise StartRefused(
-                f"NEB-1208 the disk of {self._directory} is full: there is no room even for ballots. Free"
-                f" {(self._ballast + self._room) >> 20} MiB there, then start again. Nothing was changed."
+                f"NEB-1208 the disk of {self._directory} is too full even for Raft votes. "
+                f"Free {self._ballast + self._room >> 20} MiB there, then start the node again. Nothing was changed."
             ) from None
         finally:
             self._release()
@@ -129,8 +129,8 @@ class Space:
         if not self.full:
             self.full = True
             self.log.critical(
-                "NEB-1306 the disk of {dir} is full: publishes are refused until {need} MiB are free. Reads and"
-                " elections go on. Free space, or let retention delete more; no restart is needed.",
+                "NEB-1306 the disk of {dir} is full: produce requests are rejected until {need} MiB are free. "
+                "Reads and elections continue. Free disk space, or shorten retention; no restart is needed.",
                 dir=self._directory, need=(self._ballast + self._room) >> 20,
             )  # fmt: skip
 
@@ -139,8 +139,9 @@ class Space:
         if not self.full:
             self.full = True
             self.log.critical(
-                "NEB-1308 this process cannot open more files: publishes are refused until it can. Raise its limit (ulimit -n,"
-                " LimitNOFILE), or the system's (fs.file-max). No restart is needed for what goes on now."
+                "NEB-1308 this process cannot open more files: produce requests are rejected until it can. "
+                "Raise its limit (ulimit -n, LimitNOFILE), or the system's (fs.file-max). "
+                "The node resumes without a restart once it can open files."
             )
 
     def tick(self) -> bool:
@@ -151,7 +152,7 @@ class Space:
         if self.shut or self._disk.free(self._directory) < self._ballast + self._room or not self._is_given():
             return False
         self.full = False
-        self.log.info("there is room again in {dir}: publishes are taken", dir=self._directory)
+        self.log.info("{dir} has free space again: produce requests are accepted", dir=self._directory)
         return True
 
 

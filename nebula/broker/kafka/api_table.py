@@ -210,7 +210,7 @@ DESCRIBED_GROUPS = Rows("group_ids", "groups", "group_id", in_slices=100)
 OFFSETS = Rows("topics", "topics", "name", refuse=parts())
 BATCHES = parts("partition_data", "index", called="partition_responses", numbered="index", base_offset=-1)
 AUDITED_CONFIGS = "{}_CONFIGS on the topic or group; for a broker, on the cluster"
-AUDITED_TOKEN = "none, for its owner and its renewers"
+AUDITED_TOKEN = "none; only the token's owner and renewers may call it"
 
 CALLS: dict[int, Call] = {
     wire.NUMBERS[call.kafka_name]: call
@@ -233,7 +233,7 @@ CALLS: dict[int, Call] = {
         Call("DeleteRecords", LogApi.delete_records, (EachRow(DELETE, TOPIC),), LogApi.TRIMMED, changes=changed_partitions),
         Call(
             "InitProducerId", TransactionApi.init_producer_id, (Idempotence(Operation.IDEMPOTENT_WRITE, CLUSTER),),
-            acl_summary="WRITE on any topic, or IDEMPOTENT_WRITE on the cluster; with a transactional id WRITE on that",
+            acl_summary="WRITE on any topic, or IDEMPOTENT_WRITE on the cluster; with a transactional id, WRITE on that id",
         ),
         Call(
             "DescribeProducers", LogApi.describe_producers, (EachRow(READ, TOPIC),),
@@ -334,7 +334,7 @@ CALLS: dict[int, Call] = {
         Call("DeleteAcls", AclApi.delete_acls, ADMINISTER_ROWS, AclApi.DELETED, TO_CHANGE, removed_rules),
         Call(
             "CreateDelegationToken", TokenApi.create_delegation_token, (CheckedByCall(Operation.CREATE_TOKENS, Resource.USER),),
-            catch_up=TO_CHANGE, changes=made_token, acl_summary="CREATE_TOKENS on the user, to make one for somebody else",
+            catch_up=TO_CHANGE, changes=made_token, acl_summary="CREATE_TOKENS on the user, if the token is for another user",
         ),
         Call("RenewDelegationToken", TokenApi.renew_delegation_token, FREE, catch_up=TO_CHANGE, changes=changed_token,
              acl_summary=AUDITED_TOKEN),
@@ -342,7 +342,7 @@ CALLS: dict[int, Call] = {
              acl_summary=AUDITED_TOKEN),
         Call(
             "DescribeDelegationToken", TokenApi.describe_delegation_token, (CheckedByCall(DESCRIBE, Resource.DELEGATION_TOKEN),),
-            catch_up=TO_READ, acl_summary="DESCRIBE on the token; none for one's own",
+            catch_up=TO_READ, acl_summary="DESCRIBE on the token; none for the caller's own tokens",
         ),
         Call("DescribeClientQuotas", QuotaApi.describe_client_quotas, (WholeRequest(DESCRIBE_CONFIGS, CLUSTER),), catch_up=TO_READ),
         Call(

@@ -10,15 +10,15 @@ from nebula.broker.kafka.api_table import CALLS
 from nebula.broker.kafka.auth.request_checks import EachRow, RequiredAcl, ShownRows
 from nebula.wire.differences import remarks
 
-HEAD = """# Rights of each call
+HEAD = """# Required ACLs for each Kafka API
 
-Where clients must log in, each call of Kafka's protocol needs the rights in this table. [Give people and programs their
-rights](permissions.md) shows how to give them. This page is generated from the code
+When authentication is enabled, each API requires the permissions in this table. [Authorization](permissions.md) shows how to grant
+them. This page is generated from the code
 (`python -m nebula.broker.kafka.reference docs`).
 
-Who may READ, WRITE, DELETE or ALTER something may also DESCRIBE it. Who may ALTER_CONFIGS may also DESCRIBE_CONFIGS.
+READ, WRITE, DELETE and ALTER each imply DESCRIBE. ALTER_CONFIGS implies DESCRIBE_CONFIGS.
 
-| call | right |
+| API | Required permission |
 |---|---|
 """
 
@@ -44,7 +44,7 @@ def with_calls(page: str) -> str:
         f"| {number} | {call.kafka_name} | {call.versions[0]}-{call.versions[1]} | {', '.join(remarks(call.kafka_name))} |\n"
         for number, call in sorted(CALLS.items())
     )
-    table = f"<!-- calls -->\n| key | call | versions | [differences](differences.md) |\n|---|---|---|---|\n{rows}<!-- end -->"
+    table = f"<!-- calls -->\n| Key | API | Versions | [Differences](differences.md) |\n|---|---|---|---|\n{rows}<!-- end -->"
     return re.sub(r"<!-- calls -->.*?<!-- end -->", lambda _: table, page, flags=re.DOTALL)
 
 

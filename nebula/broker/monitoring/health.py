@@ -26,7 +26,7 @@ GRACE_S = 1.0
 STEP_S = 0.05
 UNITS = 1
 """The work units of checking one replica. It really takes longer, but a starting node has few reactor turns to spare."""
-LOST_DISK = "a new disk; the old one has the vote"
+LOST_DISK = "its disk is new, and the vote belongs to the old disk"
 FIRST_WARNING_S = 5.0
 WARN_EVERY_S = 60.0
 SHOWN = 5
@@ -116,7 +116,11 @@ class Health:
 
     def _answered(self, outcome: list[str] | Failure) -> None:
         self._asking = None
-        self._others.fire(outcome if isinstance(outcome, list) else [f"it cannot be told: {outcome.getErrorMessage()}"])
+        self._others.fire(
+            outcome
+            if isinstance(outcome, list)
+            else [f"readiness could not be determined: {outcome.getErrorMessage()}"]
+        )
 
     async def _missing(self) -> list[str]:
         if self._stopping:
@@ -124,9 +128,9 @@ class Health:
         if self._disk_failed:
             return [self.alive()]
         if not self._cluster.formed:
-            return [f"it belongs to no cluster yet: {self._awaited()}"]
+            return [f"the node has not joined a cluster yet: {self._awaited()}"]
         if not self._cluster.caught_up:
-            return [self._without_controller() or "it is not registered with the cluster yet"]
+            return [self._without_controller() or "the node is not registered with the cluster yet"]
         goals, missing = await self._goals()
         missing += self._refusals()
         behind, unfit = list(goals.items()), await self._unfit()
@@ -198,12 +202,12 @@ class Health:
         """Why a replica does not count; empty if it does."""
         replica = self._replicas.groups.get(group)
         if replica is None:
-            return "not open here (the log says why, if it lasts)"
+            return "not open on this node (if this persists, see the log)"
         if replica.stopped:
-            return "stopped for damage"
+            return "stopped because of corruption"
         if replica.log.quarantine is not None:
-            return "damaged, the leader sends it again"
-        return "" if self._cluster.me in replica.members.voters or self._is_lost(group) else "does not vote yet"
+            return "corrupt, being repaired from the leader"
+        return "" if self._cluster.me in replica.members.voters or self._is_lost(group) else "not a voter yet"
 
     async def _goals(self) -> tuple[dict[GroupID, Offset], list[str]]:
         """How far the leaders of the local replicas are, and what is known to be wrong.
@@ -222,14 +226,14 @@ class Health:
             if not left or self._clock.seconds() >= deadline:
                 break
             await pause(self._clock, STEP_S)
-        missing = ["the disk is full: publishes are refused until there is room"] if self._space.full else []
+        missing = ["the disk is full: produce requests are rejected until space is freed"] if self._space.full else []
         if leaderless:
             absent = {name: why for replica in leaderless.values() for name, why in self._absent(replica).items()}
             voters = _voters(absent)
             names = _some([replica.name for replica in leaderless.values()])
             missing.append(f"no leader: {names}" + (f"; voters missing: {voters}" if voters else ""))
         return goals, missing + [
-            f"{leader} does not say how far its partitions are: {gone}" for leader, gone in silent.items()
+            f"{leader} did not report the offsets of its partitions: {gone}" for leader, gone in silent.items()
         ]
 
     async def _led(self, groups: Iterable[GroupID], deadline: float) -> None:
@@ -283,7 +287,7 @@ class Health:
         """Voters that are missing, and why: somebody must start the node, or put its old disk back."""
         up = self._cluster.up()
         return {
-            voter.node: LOST_DISK if voter.node in up else "not reached"
+            voter.node: LOST_DISK if voter.node in up else "unreachable"
             for voter in replica.members.voters
             if up.get(voter.node) != voter.incarnation
         }

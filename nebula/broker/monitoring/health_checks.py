@@ -65,9 +65,9 @@ def filling(node: NodeName, free: int, size: int, full_in_s: float = FULL_SOON_S
     """Yield a problem if the disk is filling up."""
     used = 1 - free / max(1, size)
     if used >= FILLS or full_in_s < FULL_SOON_S:
-        pace = f": at this pace it is full in {span(full_in_s)}" if full_in_s < FULL_SOON_S else ""
-        text = f"The disk of {node} ({used:.0%}) fills up{pace}."
-        yield _problem("disk", node, text, "Free space, or let retention delete more, before it is full.")
+        pace = f": at this rate it will be full in {span(full_in_s)}" if full_in_s < FULL_SOON_S else ""
+        text = f"The disk of {node} ({used:.0%}) is filling up{pace}."
+        yield _problem("disk", node, text, "Free disk space, or shorten retention, before the disk is full.")
 
 
 def unread(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | None:
@@ -79,7 +79,7 @@ def unread(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | 
         return None
     idle = (now_ms - max([group.since_ms, *(row.time_ms for row in group.offsets.values())])) / 1000
     waiting = counted(sum(lag.records for lag in lags), "record")
-    return f"nobody reads for it: {waiting} unread, the oldest {span(oldest)} old" if idle >= UNREAD_S else None
+    return f"no active consumers: lag of {waiting}, the oldest {span(oldest)} old" if idle >= UNREAD_S else None
 
 
 class HealthChecks:
@@ -180,7 +180,7 @@ class HealthChecks:
         """The reasons why a listener rejects all clients, for /readyz."""
         now = self._now()
         return [
-            f"the certificate in {own.place} has ended: clients refuse it"
+            f"the certificate in {own.place} has expired, so clients reject it"
             for own in self._certificates()
             if all(end < now for end in own.ends.values())
         ]
@@ -196,7 +196,11 @@ class HealthChecks:
             for certificate, end in own.ends.items():
                 if end - now < SOON:
                     left, day = span(abs((end - now).total_seconds())), f"{end:%Y-%m-%d %H:%M} UTC"
-                    how = f"ended {left} ago, at {day}: clients refuse it" if end < now else f"ends in {left}, at {day}"
+                    how = (
+                        f"expired {left} ago, at {day}, so clients reject it"
+                        if end < now
+                        else f"expires in {left}, at {day}"
+                    )
                     text = f"The certificate of {self._me} for {name_of(certificate)} {how}."
                     todo = f"Replace {own.place} on {self._me}. No restart is needed."
                     yield _problem("certificate", self._me, text, todo, bad=end < now)
@@ -207,32 +211,32 @@ class HealthChecks:
         for name, ahead in [(here, own), *(each for each in others if self._links.up(each[0]))]:
             if abs(ahead) > MAX_SKEW_S and undecided:
                 both = " and ".join(sorted((here, name)))
-                text = f"The clocks of {both} differ by {span(abs(ahead))}, and no majority says which is right."
-                todo = "Set the wrong one, and turn on NTP. Until then, what expires is kept that much longer."
+                text = f"The clocks of {both} differ by {span(abs(ahead))}, and there is no majority to tell which is correct."
+                todo = "Correct the wrong clock, and enable NTP. Until then, expiry is delayed by that difference."
                 yield _problem("clock", both, text, todo)
             elif abs(ahead) > MAX_SKEW_S:
                 text = f"The clock of {name} is {span(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'} the others."
                 yield _problem(
-                    "clock", name, text, f"Set the clock of {name}, and turn on NTP there. No restart is needed."
+                    "clock", name, text, f"Correct the clock of {name}, and enable NTP there. No restart is needed."
                 )
 
     def _restores(self) -> Iterator[HealthProblem]:
         for name, topic in self._cluster.state.topics.topics.items():
             if topic.own.get("nebula.restoring") == "true":
                 todo = (
-                    "Wait if `nebula backup restore` still runs; else type it again. "
-                    f"To give it up, delete the topic: `nebula topic delete {name} --yes`."
+                    "If `nebula backup restore` is still running, wait; otherwise rerun it. "
+                    f"To abandon the restore, run `nebula topic delete {name} --yes`."
                 )
                 yield _problem(
-                    "restore", name, f"The topic {name} takes no records until its restore is finished.", todo
+                    "restore", name, f"The topic {name} accepts no records until its restore is finished.", todo
                 )
 
     def _hanging(self) -> Iterator[HealthProblem]:
         for (place, producer_id, first), seconds in self.held():
             if seconds >= HANGS_S:
                 text = (
-                    f"A transaction of producer {producer_id} has hung for {span(seconds)}: "
-                    f"readers of committed records wait in {place} at offset {first}."
+                    f"A transaction of producer {producer_id} has been hanging for {span(seconds)}: read_committed consumers are blocked "
+                    f"in {place} at offset {first}."
                 )
                 todo = "Find it with `nebula txn list`, and end it with `nebula txn abort`."
                 yield _problem("transaction", str(place), text, todo)
@@ -289,13 +293,16 @@ class HealthChecks:
         for shard in self._groups.shards():
             for name in sorted(lags.keys() & shard.groups.keys()):
                 if text := unread(shard.groups[name], lags[name], now_ms):
-                    todo = (
-                        f"Start its consumers. If it is not needed any more: `nebula group delete {quote(name)} --yes`."
-                    )
-                    yield _problem("group", name, f"The group {name} stands still, and {text}.", todo)
+                    todo = f"Start its consumers. If the group is no longer needed, run `nebula group delete {quote(name)} --yes`."
+                    yield _problem("group", name, f"The group {name} is stalled, with {text}.", todo)
 
     def _standing(self) -> Iterator[HealthProblem]:
         worst = max(self.turns.recent(), key=lambda turn: turn.seconds, default=None)
         if worst is not None and worst.seconds >= LONG_STALL_S:
-            text = f"{self._me} answered nobody for {worst.seconds:.1f} s lately, because it computed in {worst.doing}."
-            yield _problem("turn", self._me, text, "Please report this line. If it repeats, ask less of that at once.")
+            text = f"The event loop of {self._me} recently stalled for {worst.seconds:.1f} s, in {worst.doing}."
+            yield _problem(
+                "turn",
+                self._me,
+                text,
+                "Please report this message. If it recurs, reduce the size of the requests that cause it.",
+            )

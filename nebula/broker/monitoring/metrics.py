@@ -29,45 +29,53 @@ class MetricInfo(NamedTuple):
 
 METRICS: dict[str, MetricInfo] = {
     "nebula_produce_requests": MetricInfo(
-        "counter", ("topic",), "Batches appended to the topic's partitions that this node leads."
+        "counter",
+        ("topic",),
+        "Record batches appended to partitions led by this node. Despite its name, it counts batches, not requests.",
     ),
-    "nebula_produce_records": MetricInfo("counter", ("topic",), "Records in them."),
-    "nebula_produce_bytes": MetricInfo("counter", ("topic",), "Bytes of them, as stored."),
-    "nebula_fetch_requests": MetricInfo("counter", ("topic",), "Reads of the topic's partitions that found something."),
-    "nebula_fetch_records": MetricInfo("counter", ("topic",), "Offsets that these reads covered."),
-    "nebula_fetch_bytes": MetricInfo("counter", ("topic",), "Bytes that they gave."),
+    "nebula_produce_records": MetricInfo("counter", ("topic",), "Records appended to partitions led by this node."),
+    "nebula_produce_bytes": MetricInfo(
+        "counter", ("topic",), "Bytes appended to partitions led by this node, as stored."
+    ),
+    "nebula_fetch_requests": MetricInfo("counter", ("topic",), "Partition reads by fetch requests that returned data."),
+    "nebula_fetch_records": MetricInfo(
+        "counter", ("topic",), "Records returned by fetch requests, counted by offset range."
+    ),
+    "nebula_fetch_bytes": MetricInfo("counter", ("topic",), "Bytes returned by fetch requests."),
     "nebula_request_seconds": MetricInfo(
-        "histogram", ("api",), "From a request to its answer, waits of long polls included."
+        "histogram", ("api",), "Time from a request to its response, including the wait of long polls."
     ),
-    "nebula_fsync_seconds": MetricInfo("histogram", ("what",), "How long syncs to disk take, for logs and for votes."),
-    "nebula_raft_term": MetricInfo("gauge", ("group",), "The replica's term."),
+    "nebula_fsync_seconds": MetricInfo("histogram", ("what",), "Duration of fsyncs, for logs and for Raft votes."),
+    "nebula_raft_term": MetricInfo("gauge", ("group",), "The replica's current Raft term."),
     "nebula_raft_role": MetricInfo(
-        "gauge", ("group",), "0 follower, 1 learner, 2 precandidate, 3 candidate, 4 leader."
+        "gauge", ("group",), "The replica's Raft role: 0 follower, 1 learner, 2 precandidate, 3 candidate, 4 leader."
     ),
     "nebula_partitions_without_leader": MetricInfo(
-        "gauge", ("topic",), "The topic's partitions with a replica on this node for which it can reach no leader."
+        "gauge", ("topic",), "Partitions with a replica on this node and no leader that this node can reach."
     ),
-    "nebula_raft_commit_offset": MetricInfo("gauge", ("group",), "The high watermark as this replica knows it."),
-    "nebula_raft_elections": MetricInfo("counter", ("group",), "New leaders seen since this process started."),
-    "nebula_raft_match_lag": MetricInfo("gauge", ("group", "peer"), "Offsets a peer is behind this leader's end."),
-    "nebula_log_bytes": MetricInfo("gauge", ("group",), "Bytes of the replica's segments."),
+    "nebula_raft_commit_offset": MetricInfo("gauge", ("group",), "The high watermark, as known to this replica."),
+    "nebula_raft_elections": MetricInfo("counter", ("group",), "Leader changes observed since this process started."),
+    "nebula_raft_match_lag": MetricInfo(
+        "gauge", ("group", "peer"), "Number of offsets by which a follower lags behind this leader's log end."
+    ),
+    "nebula_log_bytes": MetricInfo("gauge", ("group",), "Total size of the replica's segments, in bytes."),
     "nebula_log_damaged": MetricInfo(
-        "gauge", (), "Replicas with bit rot that wait for repair, or that could not be opened."
+        "gauge", (), "Replicas that are corrupt and waiting for repair, or that could not be opened."
     ),
     "nebula_scrubbed_bytes": MetricInfo(
-        "counter", (), "Bytes of segments that the search for bit rot has read and found whole."
+        "counter", (), "Bytes of segments that background scrubbing has read and found intact."
     ),
-    "nebula_disk_full": MetricInfo("gauge", (), "1 while publishes are refused because the disk is full."),
+    "nebula_disk_full": MetricInfo("gauge", (), "1 while produce requests are rejected because the disk is full."),
     "nebula_disk_free_bytes": MetricInfo(
-        "gauge", (), "Bytes that are free on the file system of the data directory. A quota may leave the node less."
+        "gauge", (), "Free bytes on the data directory's file system. A disk quota may leave the node less."
     ),
-    "nebula_disk_size_bytes": MetricInfo("gauge", (), "Bytes of that file system, taken and free."),
+    "nebula_disk_size_bytes": MetricInfo("gauge", (), "Total size of the data directory's file system, in bytes."),
     "nebula_insecure": MetricInfo(
-        "gauge", (), "1 if other machines can reach the node and it trusts everybody (--insecure)."
+        "gauge", (), "1 if the node is reachable from other machines and is not secured (--insecure)."
     ),
-    "nebula_log_files_open": MetricInfo("gauge", (), "Log files that are open."),
+    "nebula_log_files_open": MetricInfo("gauge", (), "Open log files."),
     "nebula_log_files_reopened": MetricInfo(
-        "counter", (), "How often a log file had to be opened again. If this grows fast, let the node open more files."
+        "counter", (), "Number of times that a log file had to be reopened. If this grows quickly, raise open_files."
     ),
     "nebula_tier_pending_bytes": MetricInfo(
         "gauge",
@@ -100,55 +108,54 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_journal_checkpoints": MetricInfo(
         "counter", (), "Checkpoints that synced the segments and freed the journal."
     ),
-    "nebula_gossip_members": MetricInfo(
-        "gauge", ("state",), "Nodes by what gossip believes of them: alive, suspect, dead, left."
-    ),
-    "nebula_client_connections": MetricInfo("gauge", (), "Open connections of clients."),
+    "nebula_gossip_members": MetricInfo("gauge", ("state",), "Nodes by gossip state: alive, suspect, dead or left."),
+    "nebula_client_connections": MetricInfo("gauge", (), "Open client connections."),
     "nebula_lane_publishes": MetricInfo("counter", (), "Produce requests that the fast path has handled."),
     "nebula_fast_path_fetches": MetricInfo("counter", (), "Fetch requests that the fast path has handled."),
     "nebula_fast_path_replicas": MetricInfo("gauge", (), "Replicas that are attached to the fast path."),
     "nebula_fast_path_attachments": MetricInfo(
-        "counter", (), "Times that a replica was attached to the fast path. It grows whenever Python has to change one."
+        "counter",
+        (),
+        "Number of times that a replica was attached to the fast path. It grows whenever Python has to change a replica.",
     ),
     "nebula_publishes_waiting": MetricInfo(
         "gauge",
         (),
-        "Batches that wait for room in a partition. Above 0 for long: producers send more than disks or network can take.",
+        "Batches delayed by backpressure. If this stays above 0, the load exceeds the capacity of the disks or the network.",
     ),
-    "nebula_group_members": MetricInfo("gauge", ("group",), "Members of a consumer group coordinated here."),
+    "nebula_group_members": MetricInfo("gauge", ("group",), "Members of a consumer group that this node coordinates."),
     "nebula_group_lag_records": MetricInfo(
         "gauge",
         ("group", "topic", "partition"),
-        "How many records a group is behind, told by its coordinator; up to 10 s old.",
+        "Consumer lag in records, reported by the group's coordinator. It may be up to 10 s old.",
     ),
     "nebula_group_lag_seconds": MetricInfo(
         "gauge",
         ("group", "topic", "partition"),
-        "Age of the first record that the group has not committed; 0 at the end.",
+        "Consumer lag in seconds: the age of the first record that the group has not committed, or 0 if there is none.",
     ),
     "nebula_group_rebalances": MetricInfo(
-        "counter", ("cause",), "Ends of generations of groups coordinated here, by cause."
+        "counter", ("cause",), "Rebalances of the groups that this node coordinates, by cause."
     ),
     "nebula_group_records": MetricInfo(
         "counter",
         ("group", "topic", "outcome"),
-        "Records of a share group, by what happened to them: acquired by a member; accepted, released, rejected or renewed by it; expired, "
-        "for it did not answer in time; given_up, which is rejected or given out too often. "
-        "Reported by the partition's leader.",
+        "Share group records by outcome, reported by the partition's leader: acquired, accepted, released, rejected, renewed, expired "
+        "(the lock timed out) or given_up (rejected, or at the delivery limit).",
     ),
     "nebula_group_records_out": MetricInfo(
-        "gauge", ("group", "topic"), "Records of a share group that its members work on."
+        "gauge", ("group", "topic"), "Share group records that members have acquired but not yet acknowledged."
     ),
     "nebula_reactor_stall_seconds_max": MetricInfo(
-        "gauge", (), "The longest that the node stood still in the last one to two minutes."
+        "gauge", (), "Longest event-loop stall in the last one to two minutes."
     ),
     "nebula_reactor_stall_seconds": MetricInfo(
-        "histogram", (), "How late the node's timer came: for so long it stood still."
+        "histogram", (), "Event-loop stalls, measured as the delay of a periodic timer."
     ),
     "nebula_long_turns": MetricInfo(
         "counter",
         (),
-        "How often the node computed for more than 50 ms without a look at its sockets. Its log says on what.",
+        "Event-loop iterations that took more than 50 ms of CPU time. The node's log names the cause.",
     ),
     "nebula_mirror_lag_records": MetricInfo(
         "gauge",
@@ -166,20 +173,20 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_trouble": MetricInfo(
         "gauge",
         ("kind", "about"),
-        "1 for each thing that `nebula doctor` wants somebody to see to: a clock, certificate, disk, "
-        "restore, group, transaction, dead_letter, mirror or turn.",
+        "1 for each health problem that `nebula doctor` reports. The kind is clock, certificate, disk, restore, group, transaction, "
+        "dead_letter, mirror or turn (an event-loop stall).",
     ),
     "nebula_clock_ahead_seconds": MetricInfo(
-        "gauge", (), "By how much the node's clock is ahead of those of a majority; 0 while they agree within 5 s."
+        "gauge", (), "Offset of the node's clock from the clocks of the majority. It is 0 while they agree within 5 s."
     ),
     "nebula_certificate_left_seconds": MetricInfo(
-        "gauge", (), "Time until the first of your own certificates ends that the node shows to clients."
+        "gauge", (), "Time until the first of the certificates that you supplied to this node expires."
     ),
     "nebula_transaction_open_seconds_max": MetricInfo(
         "gauge", (), "Age of the oldest open transaction in the partitions that this node leads."
     ),
     "nebula_ready": MetricInfo(
-        "gauge", (), "1 from the node's registration until it stops. /readyz also asks for its replicas."
+        "gauge", (), "1 from the node's registration until it stops. /readyz also checks the node's replicas."
     ),
 }
 

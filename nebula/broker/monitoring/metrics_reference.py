@@ -8,14 +8,14 @@ from nebula.broker.monitoring.metrics import METRICS
 
 HEAD = """# Metrics
 
-Each node serves its metrics at `/metrics` on port P+3000, as text for Prometheus. [Monitoring](monitoring.md#prometheus-and-grafana)
+Each node serves its metrics at `/metrics` on port P+3000, in Prometheus' text format. [Monitoring](monitoring.md#prometheus-and-grafana)
 shows how to collect them, with alerts and a dashboard.
 
-`group` is a Raft group, such as `orders-0` or `controller`; in the metrics of consumer groups it is the consumer group. With the setting
-`metrics_by = "topic"` there is one value for each topic instead of one for each partition. Counters begin at 0 when the process starts. The
-names of a histogram end in `_bucket`, `_sum` and `_count`. `process_*` and `python_*` come from Prometheus' own library.
+The label `group` is the consumer group in `nebula_group_*` metrics. In all others it is a Raft group, such as `orders-0` or `controller`.
+With the setting `metrics_by = "topic"`, there is one series per topic instead of one per partition. Counters start at 0 when the process
+starts. A histogram's series end in `_bucket`, `_sum` and `_count`. `process_*` and `python_*` come from the Prometheus client library.
 
-| metric | kind | labels | meaning |
+| Metric | Type | Labels | Description |
 |---|---|---|---|
 """
 

@@ -178,7 +178,7 @@ class EventLog:
                 listener(event)
             except Exception:
                 self._listeners.remove(listener)
-                self.log.failure("a listener of events failed, and hears nothing more")
+                self.log.failure("an event listener failed, and was removed")
 
     def listen(self, listener: Callable[[Event], None]) -> Callable[[], None]:
         """Call `listener` with every event from now on, until what this returns is called."""

@@ -11,20 +11,20 @@ if TYPE_CHECKING:
 Event = TypedDict(
     "Event",
     {
-        "id": Annotated[int, "its number among those of its node"],
+        "id": Annotated[int, "the event's sequence number on its node"],
         "ts": Annotated[float, "when"],
-        "node": Annotated[str, "the node that tells of it"],
+        "node": Annotated[str, "the node that reported the event"],
         "kind": Annotated[str, "`raft`, `gossip`, `group`, `node` or `console`"],
-        "group": Annotated[str | None, "the partition or the consumer group that it is about"],
-        "type": Annotated[str, "what happened: `elected`, say"],
-        "from": Annotated[str | None, "what was before: the old leader, say"],
-        "to": Annotated[str | None, "what is now: the new leader, say"],
+        "group": Annotated[str | None, "the affected partition or consumer group"],
+        "type": Annotated[str, "the type of event, such as `elected`"],
+        "from": Annotated[str | None, "the previous value, such as the old leader"],
+        "to": Annotated[str | None, "the new value, such as the new leader"],
         "term": Annotated[int | None, "the term, or a group's generation"],
-        "offset": Annotated[int | None, "the end of the log"],
-        "cause": Annotated[str | None, "why, in words"],
+        "offset": Annotated[int | None, "the log end offset"],
+        "cause": Annotated[str | None, "the reason, as text"],
     },
 )
-Event.__doc__ = "Something that happened. Fields that do not apply are null."
+Event.__doc__ = "An event in the cluster. Fields that do not apply are null."
 VerdictStatus = Literal["ok", "warn", "bad"]
 ProblemKind = Literal[
     "clock", "certificate", "disk", "restore", "group", "transaction", "dead_letter", "turn", "store", "tier", "mirror"
@@ -36,9 +36,9 @@ class HealthProblem(TypedDict):
 
     kind: Annotated[ProblemKind, "as in the metric `nebula_trouble`"]
     about: Annotated[str, "the node, topic, partition or group"]
-    status: Annotated[VerdictStatus, "`bad`: clients fail because of it"]
-    text: Annotated[str, "what is wrong"]
-    todo: Annotated[str, "what to do"]
+    status: Annotated[VerdictStatus, "`bad` if the problem makes clients fail"]
+    text: Annotated[str, "a description of the problem"]
+    todo: Annotated[str, "the recommended action"]
 
 
 Labels = tuple[str, ...]

@@ -71,8 +71,8 @@ class DuplicateNames:
             self._over = True
             self._refuse(
                 StartRefused(
-                    f"NEB-1210 another process runs as {self._node}, at {twin}, and {by} listens to that one. If this is"
-                    f" another node, give it an --id of its own and an empty --data-dir. If {self._data_dir} is a copy"
-                    f" of the directory of {self._node}, delete the copy. This node ends."
+                    f"NEB-1210 another process is running as {self._node}, at {twin}, and {by} is connected to it. "
+                    "If this is a different node, give it a unique --id and an empty --data-dir. "
+                    f"If {self._data_dir} is a copy of the directory of {self._node}, delete the copy. This node is stopping."
                 )
             )

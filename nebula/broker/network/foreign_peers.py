@@ -45,8 +45,8 @@ class ForeignPeers:
         if who not in self._reported and len(self._reported) < MAX_REPORTED_PEERS:
             self._reported.add(who)
             self.log.warn(
-                "NEB-1205 {node} at {address} belongs to cluster {theirs}, this node to {mine}: refused. Remove it"
-                " from --peers, or give it an empty --data-dir to join this cluster.",
+                "NEB-1205 rejected {node} at {address}: it belongs to cluster {theirs}, but this node to {mine}. "
+                "Remove it from --peers, or give it an empty --data-dir to join this cluster.",
                 node=hello["node"], address=text_of((hello["host"], hello["port"])), theirs=hello["cluster"], mine=mine,
             )  # fmt: skip
         if dialled is None or dialled not in self._contacts or dialled in self._found:
@@ -58,7 +58,6 @@ class ForeignPeers:
 
     def _refusal(self, theirs: str, mine: str) -> StartRefused:
         return StartRefused(
-            f"NEB-1205 {self._data_dir} belongs to cluster {mine}, and every one of --peers"
-            f" ({', '.join(sorted(self._contacts))}) to {theirs} or another: correct --peers, or name an empty"
-            " --data-dir to join them. No record was touched."
+            f"NEB-1205 {self._data_dir} belongs to cluster {mine}, but all of --peers ({', '.join(sorted(self._contacts))}) belong to "
+            f"{theirs} or other clusters. Correct --peers, or use an empty --data-dir to join them. No records were changed."
         )

@@ -107,12 +107,13 @@ class GossipProtocol(DatagramProtocol):
             self._port = self._reactor.listenUDP(port, self, host)
         except CannotListenError as error:
             raise StartRefused(
-                f"NEB-1202 cannot listen on UDP {text_of((host, port))} (gossip): {error.socketError}. Another node has it;"
-                " start with another --port."
+                f"NEB-1202 cannot listen on UDP {text_of((host, port))} (gossip): {error.socketError}. "
+                "Another node is using the port; choose another --port."
             ) from error
         except InvalidAddressError as error:
             raise StartRefused(
-                f"NEB-1206 gossip listens on an address, and {host!r} is a name. Give --host one that `ip address` lists: 127.0.0.1, say"
+                f"NEB-1206 gossip needs an IP address, but {host!r} is a host name. "
+                "Set --host to an address that `ip address` lists, such as 127.0.0.1"
             ) from error
 
     def close(self) -> Deferred[None]:
@@ -155,7 +156,7 @@ class GossipProtocol(DatagramProtocol):
             try:
                 self._on_event(name, what)
             except Exception:
-                self.log.failure("gossip: telling that {name} is {what} failed", name=name, what=what)
+                self.log.failure("gossip: a listener failed to handle that {name} is {what}", name=name, what=what)
 
     def samples(self) -> Iterator[Sample]:
         """Metrics: the number of gossip members in each state."""
@@ -213,7 +214,7 @@ class GossipProtocol(DatagramProtocol):
             bare = self.seal is None or (self._trust is not None and self._trust.stage < SecurityStage.SPEAKS)
             self.transport.write(data if bare or self.seal is None else self.seal.close(data), address)
         except (OSError, ValueError) as error:  # no route, a full buffer, a wrong family: UDP may lose anything
-            self.log.debug("gossip: nothing sent to {address}: {error}", address=address, error=error)
+            self.log.debug("gossip: cannot send to {address}: {error}", address=address, error=error)
 
     def _address(self, host: str) -> str:
         """The address of `host`; empty while it is not known, so that what is sent there is lost, as UDP may."""
@@ -231,7 +232,7 @@ class GossipProtocol(DatagramProtocol):
         """Keep the first address that this socket can send to. :raises DNSLookupError: there is none."""
         able = [each for each in map(self._address, addresses) if (":" in each) == (":" in self._host)]
         if not able:
-            raise DNSLookupError(f"it has {', '.join(addresses)}, and gossip listens on {self._host}")
+            raise DNSLookupError(f"it resolves to {', '.join(addresses)}, but gossip listens on {self._host}")
         self._resolved[host] = (able[0], self._seconds() + RESOLVED_FOR)
 
     def _unknown(self, failure: Failure, host: str) -> None:

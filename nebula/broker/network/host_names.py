@@ -33,7 +33,7 @@ class _Addresses:
         if self._hosts:
             self.found.callback(self._hosts)
         else:
-            self.found.errback(DNSLookupError(f"{self._name!r} has no address"))
+            self.found.errback(DNSLookupError(f"{self._name!r} could not be resolved"))
 
 
 def look_up(reactor: Any, name: str) -> Deferred[list[str]]:

@@ -83,7 +83,9 @@ class Listener:
         """Decides which connections may use plaintext although the listener has TLS."""
         kind = self.kind = text.partition(":")[0]
         if kinds and kind not in kinds:
-            raise StartRefused(f"NEB-1206 {flag}: {text!r} is of kind {kind!r}; here are {', '.join(kinds)}")
+            raise StartRefused(
+                f"NEB-1206 {flag}: {text!r} has the endpoint type {kind!r}; supported types: {', '.join(kinds)}"
+            )
         try:
             with_tls = parse_tls_endpoint(text)
             if with_tls is not None:
@@ -94,9 +96,8 @@ class Listener:
             raise StartRefused(f"NEB-1206 {flag}: {self.text!r}: {error}") from error
         except Exception as error:  # every kind parses its own, and fails in its own way
             raise StartRefused(
-                f"NEB-1206 {flag}: {self.text!r} is no endpoint this node can listen on ({_why(kind, error)}). It is"
-                f" kind:arguments, as in"
-                f" {EXAMPLE} or ssl:7001:privateKey=key.pem:certKey=cert.pem"
+                f"NEB-1206 {flag}: {self.text!r} is not an endpoint that this node can listen on ({_why(kind, error)}). "
+                f"The format is type:arguments, as in {EXAMPLE} or ssl:7001:privateKey=key.pem:certKey=cert.pem"
             ) from error
 
     def secure(self, trust: ClientTrust, plain_too: bool) -> None:
@@ -155,7 +156,7 @@ class Listener:
 
 def _why(kind: str, error: Exception) -> str:
     if kind == "systemd" and isinstance(error, IndexError):
-        return "systemd passed no such socket: is it named in a .socket unit of this service?"
+        return "systemd passed no such socket: check that a .socket unit of this service names it"
     return f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
 
 
@@ -164,12 +165,14 @@ def _reason(error: Any) -> str:
     cause = error.socketError if isinstance(error, CannotListenError) else error
     number = getattr(cause, "errno", None)
     if isinstance(cause, socket.gaierror) or number == errno.EADDRNOTAVAIL:
-        return f"{cause}. This machine has no such address; `ip address` lists those it has"
+        return f"{cause}. This machine has no such address; `ip address` lists its addresses"
     if number == errno.EACCES:
-        return f"{cause}. Ports below 1024 are for root; choose another --port or listener"
+        return f"{cause}. Ports below 1024 require root; choose another --port or listener"
     taken = isinstance(error, CannotListenError) and error.port
     hint = f" (ss -lntup 'sport = :{error.port}' names it)" if taken else ""
-    return f"{cause}. Another node or program has it{hint}; stop that one, or start with another --port or listener."
+    return (
+        f"{cause}. Another node or program is using it{hint}; stop that process, or choose another --port or listener."
+    )
 
 
 class _Through(Factory):
@@ -201,8 +204,8 @@ class Listeners:
         raft = s.listen_raft or f"tcp:{ports.raft}:{interface}"
         if len(clients) > MAX_LISTENERS or len(self.advertised) > len(clients):
             raise StartRefused(
-                f"NEB-1206 {len(clients)} client listeners and {len(self.advertised)} --advertise: at most"
-                f" {MAX_LISTENERS} listeners, and one --advertise for each at most"
+                f"NEB-1206 {len(clients)} client listeners and {len(self.advertised)} --advertise addresses: the maximum is "
+                f"{MAX_LISTENERS} listeners, each with at most one --advertise"
             )
         self.clients = [Listener(text, "--listen-clients", s.host, reactor) for text in clients]
         self.raft = Listener(raft, "--listen-raft", s.host, reactor, RAFT_KINDS)
@@ -303,15 +306,15 @@ class Listeners:
     def _warn(self) -> None:
         for path in [path for each in self.own_certificates for path in each.files.open_to_all()]:
             self.log.warn(
-                "everybody on this machine can read the private key in {path}, and pretend to be this node: chmod 600 {quoted}",
+                "any user of this machine can read the private key in {path}, and impersonate this node. Run: chmod 600 {quoted}",
                 path=path,
                 quoted=quote(path),
             )
         for listener, (host, _port) in zip(self.clients, self.client_addresses or (), strict=False):
             if isinstance(listener.tls, OwnCertificates) and host not in UNSPECIFIED and not listener.tls.is_for(host):
                 text = (
-                    "clients are told to connect to {host}, and the certificate in {files} is not for that: they will refuse this node."
-                    " Name the right host by --advertise"
+                    "the advertised host {host} does not match the certificate in {files}, so clients will reject this node. "
+                    "Set the correct host with --advertise"
                 )
                 self.log.warn(text, host=host, files=listener.tls.place)
 
@@ -390,13 +393,15 @@ def parse_tls_endpoint(text: str) -> TlsEndpoint | None:
     names = iter(ARGUMENTS[kind])
     for part in parts:
         named = NAMED.fullmatch(part)
-        name, value = named.groups() if named else (next(names, "one more"), part)
+        name, value = named.groups() if named else (next(names, "an extra argument"), part)
         if name not in ARGUMENTS[kind]:
-            raise ValueError(f"{name!r} is no argument of {kind}:, which are {', '.join(ARGUMENTS[kind])}")
+            raise ValueError(
+                f"{name!r} is not an argument of {kind}:, whose arguments are {', '.join(ARGUMENTS[kind])}"
+            )
         given[name] = re.sub(r"\\(.)", r"\1", value)
     port = given.get("port", "443" if kind == "tls" else "")
     if not port.isdecimal():
-        raise ValueError(f"{port!r} is no port")
+        raise ValueError(f"{port!r} is not a port")
     tcp = f"tcp:{port}"
     for name in ("backlog", "interface"):
         if given.get(name):
@@ -407,7 +412,7 @@ def parse_tls_endpoint(text: str) -> TlsEndpoint | None:
 def _tls_files(given: dict[str, str]) -> CertificateFiles:
     directory = given.get("path", "")
     if not os.path.isdir(directory):
-        raise ValueError(f"{directory!r} is no directory with certificates and keys")
+        raise ValueError(f"{directory!r} is not a directory with certificates and keys")
     return CertificateFiles(directory=directory, password_file=given.get("passwordFile", ""))
 
 

@@ -74,10 +74,10 @@ class PeerCalls:
 
     def _answer(self, method: str, params: Any) -> Any:
         if method not in self._answers:
-            raise UnknownPeerCall(f"this node does not answer the call {method!r}")
+            raise UnknownPeerCall(f"this node does not support the peer request {method!r}")
         answer, form, fits = self._answers[method]
         if not fits(params):
-            raise DecodeError(f"the call {method!r} takes {shown(form)}, not {str(params)[:100]}")
+            raise DecodeError(f"the peer request {method!r} takes {shown(form)}, not {str(params)[:100]}")
         if form is None:
             return answer()
         return answer(*params) if isinstance(form, tuple) else answer(params)

@@ -56,9 +56,9 @@ def body_of(frame: memoryview, fields: dict[str, type | tuple[type, ...]]) -> di
     try:
         body = json.loads(bytes(frame[1:]))
     except (ValueError, RecursionError) as error:
-        raise DecodeError("its message is no JSON") from error
+        raise DecodeError("its message is not valid JSON") from error
     if not isinstance(body, dict):
-        raise DecodeError("its message is no object")
+        raise DecodeError("its message is not a JSON object")
     wrong = [name for name, kind in fields.items() if name not in body or not isinstance(body[name], kind)]
     if wrong:
         raise DecodeError(f"its message has no {wrong[0]} of the right type")

@@ -103,7 +103,9 @@ class Peers:
         is_member: Callable[[NodeName], bool],
         on_met: Callable[[Hello], None],
         on_dead: Callable[[NodeName], None],
-        invited: Callable[[dict[str, Any]], dict[str, Any]] = lambda _token: {"error": "this node invites nobody"},
+        invited: Callable[[dict[str, Any]], dict[str, Any]] = lambda _token: {
+            "error": "this node does not accept join requests"
+        },
     ) -> None:
         """`trust` authenticates the nodes of a secured cluster. In an open cluster, every peer is accepted.
 
@@ -320,7 +322,7 @@ class Peers:
 
         def failed(failure: Failure) -> None:
             if not failure.check(NebulaError):
-                text = "{peer}'s call {method} failed"
+                text = "the request {method} from {peer} failed"
                 protocol.warnings.warn(self.log, "call", text, failure, peer=protocol._peer(), method=call["method"])
             answer({"error": str(failure.value)})
 
@@ -468,7 +470,7 @@ class PeerProtocol(FramedProtocol):
             self.send_json(b"J", self.peers.invited(body_of(frame, INVITATION)))
             self.transport.loseConnection()
         elif self.remote is None:
-            raise DecodeError("it spoke before its hello; this port is for Raft between nodes")
+            raise DecodeError("it sent data before its hello; this port is for Raft between nodes")
         elif kind == 0x51:
             self.peers.call_received(self, body_of(frame, CALL))
         elif kind == 0x42:
@@ -481,9 +483,9 @@ class PeerProtocol(FramedProtocol):
     def _hello(self, hello: Hello) -> None:
         self.detach()
         if hello["port"] not in PORTS or hello.get("raft", 1) not in PORTS:
-            raise DecodeError("its hello names no port that there is")
+            raise DecodeError("its hello contains an invalid port")
         if not self.is_believed(hello["node"]):
-            raise DecodeError(f"it calls itself {hello['node']!r}, and its certificate names another node")
+            raise DecodeError(f"it claims to be {hello['node']!r}, but its certificate names another node")
         if hello["host"] in UNSPECIFIED:  # wildcard address: use the connection's source address
             hello["host"] = plain_if_address(self.transport.getPeer().host)
         if not self.peers.accepts(hello, self.link.name if self.link is not None else None):
@@ -514,7 +516,7 @@ class PeerProtocol(FramedProtocol):
         """Handle finding another node at the address of `link.name`, after an address change or a mix-up in `--peers`.
         Both are reconnected under their own names.
         """
-        text = "{node} answers at {peer}, where {name} was looked for"
+        text = "{node} responds at {peer}, where {name} was expected"
         self.warnings.warn(self.log, "another", text, node=hello["node"], peer=self._peer(), name=link.name)
         self.transport.loseConnection()
         link.wrong_node()
@@ -547,7 +549,7 @@ class PeerProtocol(FramedProtocol):
     def recheck_trust(self) -> None:
         """Close the connection if the peer is no longer trusted after a change of secrets."""
         if self.remote is not None and not self.is_believed(self.remote["node"]):
-            self.log.info("{node} has no secret that counts: its connection is closed", node=self.remote["node"])
+            self.log.info("{node} has no accepted secret: closing its connection", node=self.remote["node"])
             self.transport.abortConnection()
 
     def _raft(self, frame: memoryview, sender: Voter, step: StepReplica) -> None:
@@ -577,7 +579,10 @@ class PeerProtocol(FramedProtocol):
             there = f"{self.link.name} at " if self.link is not None else ""
             if self.link is not None and self.peers.trust is not None:
                 self.peers.trust.lost.add(self.link.name)
-            text = "NEB-2202 no trust between this node and {there}{peer}: {why}. Do both have the same secret_file?"
+            text = (
+                "NEB-2202 this node and {there}{peer} could not authenticate each other: {why}. "
+                "Check that both have the same secret_file."
+            )
             self.warnings.warn(self.log, "trust", text, there=there, peer=self._peer(), why=why)
 
     def _over(self, timer: Any) -> None:
@@ -664,7 +669,7 @@ class PeerLink(ClientFactory):
             # The process was there, its connections fell, and its port refuses: the best evidence there is that it died.
             self._was_up = False
             if self.channel == "control":
-                self.log.info("{name} closed its connections and refuses new ones: taken for dead", name=self.name)
+                self.log.info("{name} closed its connections and refuses new ones: treating it as down", name=self.name)
                 self.peers.on_dead(self.name)
         if self.channel == "control":
             self.peers.try_elsewhere(self.name)
@@ -716,7 +721,7 @@ class PeerLink(ClientFactory):
             self.protocol_now = None
             calls, self._calls, self._asked = self._calls, {}, 0
             for call, _size in calls.values():
-                call.errback(PeerGone(f"{self.name} closed the connection before it answered"))
+                call.errback(PeerGone(f"{self.name} closed the connection before it responded"))
 
     def queue(self, chunks: list[Buffer], size: int) -> None:
         """Add a Raft message of `size` bytes, including its length prefix, to the next frame."""
@@ -743,7 +748,7 @@ class PeerLink(ClientFactory):
         frame = b"Q" + json.dumps({"id": self._serial, "method": method, "params": params}).encode()
         queued = max(self._asked, self.protocol_now.pending_bytes)
         if len(self._calls) >= MAX_CALLS or (queued and queued + len(frame) > CALL_BYTES):
-            waiter.errback(PeerGone(f"{self.name} has not answered {len(self._calls)} earlier calls"))
+            waiter.errback(PeerGone(f"{self.name} has not responded to {len(self._calls)} earlier requests"))
             return waiter
         self._calls[self._serial] = waiter, len(frame)
         self._asked += len(frame)
@@ -760,7 +765,7 @@ class PeerLink(ClientFactory):
     def _overdue(self, serial: int) -> None:
         call = self._over(serial)
         if call is not None:
-            call.errback(PeerGone(f"{self.name} did not answer within {CALL_S:.0f} s"))
+            call.errback(PeerGone(f"{self.name} did not respond within {CALL_S:.0f} s"))
 
     def _over(self, serial: int) -> Deferred[Any] | None:
         """Remove an in-flight call, and return the Deferred that waits for its response, if any."""

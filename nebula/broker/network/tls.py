@@ -59,9 +59,9 @@ def why_not_on_fast_path() -> str:
         for pointer in (connection._ssl, connection._into_ssl, connection._from_ssl):
             _address(pointer)
     except (ImportError, AttributeError, TypeError) as error:
-        return f"the installed pyOpenSSL or cryptography lacks a name that it needs ({error})"
+        return f"the installed pyOpenSSL or cryptography lacks a required symbol ({error})"
     if not hasattr(native.EXTENSION, "use_tls"):
-        return "the C extension has no TLS here"
+        return "the C extension does not support TLS on this system"
     native.EXTENSION.use_tls(functions)
     return ""
 

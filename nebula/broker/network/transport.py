@@ -99,7 +99,7 @@ class FramedProtocol(Protocol):
 
     def frame_error(self, error: DecodeError) -> None:
         """Abort the connection after an undecodable frame, since nothing after it can be decoded either."""
-        text = "{peer} sent what cannot be understood, its connection is closed: {error}"
+        text = "{peer} sent invalid data, so its connection is closed: {error}"
         self.warnings.warn(self.log, type(self).__name__, text, peer=self._peer(), error=error)
         self._abort()
 
@@ -191,7 +191,7 @@ class FramedProtocol(Protocol):
             if self._writer is not None:
                 call(*args)
         except Exception:
-            self.log.failure("what {peer} has sent could not be carried out", peer=self._peer())
+            self.log.failure("processing a request from {peer} failed", peer=self._peer())
             self._abort()
 
     # Twisted's side
@@ -241,7 +241,7 @@ class FramedProtocol(Protocol):
         self.pending_bytes = nbytes
         if nbytes > self.high_water:
             if nbytes > self.max_pending:
-                text = "{peer} does not read: {nbytes} bytes are queued"
+                text = "{peer} is not reading: {nbytes} bytes are queued"
                 self.log.warn(text, peer=self._peer(), nbytes=nbytes)
                 self._abort()
             elif not self._blocked:

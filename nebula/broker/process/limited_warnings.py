@@ -35,12 +35,12 @@ class LimitedWarnings:
         if now - began >= PERIOD_S:
             left_out, began, count = count - LINES, now, 0
             if left_out > 0:
-                text += " ({left_out} more like this were not logged before it)"
+                text += " ({left_out} similar messages were suppressed before this one)"
                 fields["left_out"] = left_out
         count += 1
         self._kinds[kind] = began, count
         if count == LINES:
-            text += " (more like this are only counted for the next minute)"
+            text += " (similar messages are suppressed for the next minute)"
         if count > LINES:
             return
         if failure is None:

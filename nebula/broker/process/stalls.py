@@ -56,7 +56,7 @@ def doing(stacks: list[Stack]) -> str:
     """Describe a stall by the innermost functions that most of its stack samples share."""
     seen = Counter(stack[:depth] for stack in stacks for depth in range(1, len(stack) + 1))
     common = max((path for path, count in seen.items() if 2 * count > len(stacks)), key=len, default=())
-    return " > ".join(common[-NAMED:]) or "many small things"
+    return " > ".join(common[-NAMED:]) or "many small tasks"
 
 
 def interrupt(handler: Callable[[int, FrameType | None], None] | None) -> None:
@@ -110,7 +110,7 @@ class StallProfiler:
             self._turns.append(Stall(self._seconds(), took, doing(stacks)))
             if len(self.recent()) <= LOGGED:
                 self.log.info(
-                    "a long turn: {ms} ms of processor time, seen at work {seen} times, in {doing}",
+                    "event-loop stall: {ms} ms of CPU time, sampled {seen} times, in {doing}",
                     ms=round(took * 1000), seen=len(stacks) + 1, doing=self._turns[-1].doing,
                 )  # fmt: skip
 

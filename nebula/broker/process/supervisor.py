@@ -61,7 +61,7 @@ class Supervisor:
                 self._again = self._clock.callLater(PAUSE_S, self._send)
                 return
             except OSError as error:
-                self.log.warn("the supervisor does not take {state}: {error}", state=state, error=error)
+                self.log.warn("cannot notify the supervisor of {state}: {error}", state=state, error=error)
             del self._unsent[0]
 
     # Attached to a node.
@@ -76,7 +76,7 @@ class Supervisor:
 
     def stopping(self) -> None:
         """The node hands over and ends. The watch goes on: a stop may hang, too."""
-        self.say("STOPPING=1\nSTATUS=handing over")
+        self.say("STOPPING=1\nSTATUS=transferring leadership")
 
     def end(self) -> None:
         """Leave no timer behind."""

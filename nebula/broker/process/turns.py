@@ -53,7 +53,7 @@ class TurnEndHooks:
                 try:
                     call()
                 except BaseException:  # as Twisted does for timed calls
-                    log.err(None, "a call at the end of a reactor turn failed")
+                    log.err(None, "a callback at the end of an event-loop iteration failed")
             if not self._turn_end:
                 return
 
@@ -130,7 +130,7 @@ class Turns:
             try:
                 call()
             except Exception:
-                self.log.failure("a request that waited could not be answered")
+                self.log.failure("responding to a waiting request failed")
 
     def _go(self) -> None:
         self._line.popleft().callback(None)

@@ -36,7 +36,7 @@ class ReplicasLost(NebulaError):
     code = "NEB-2112"
 
     def __init__(self) -> None:
-        super().__init__("the record is committed, on fewer replicas than min.insync.replicas asks for")
+        super().__init__("the record is committed, but on fewer replicas than min.insync.replicas requires")
 
 
 CommitCallback = Callable[[Offset, Exception | None], None]
@@ -98,7 +98,7 @@ class StrictWaiters(CommitWaiters):
         """
         have = min(lead.reachable(), len(lead.raft.voters))
         if have < wanted:
-            raise ReplicasUnreachable(f"{have} replicas of {name} can be reached, {wanted} are asked for")
+            raise ReplicasUnreachable(f"{have} replicas of {name} are reachable, but {wanted} are required")
 
     def advance_durable(self, lead: Leader, wanted: int, commit: Position) -> None:
         """Complete the requests that `wanted` voters have on disk. Fail the other committed ones if fewer voters are reachable."""
@@ -137,7 +137,7 @@ class LogStartAgreement:
         """
         self._waits = [row for row in self._waits if not row[1].called]  # given up by their callers
         if len(self._waits) >= MAX_WAITS:
-            raise TooManyWaits(f"{MAX_WAITS} calls wait for the start of this log")
+            raise TooManyWaits(f"{MAX_WAITS} requests are already waiting for this log's start offset to move")
         done: Deferred[Offset] = Deferred()
         self._waits.append((offset, done))
         return done
@@ -162,7 +162,7 @@ class LogStartAgreement:
         waits, self._waits = self._waits, []
         for _, done in waits:
             if not done.called:
-                done.errback(NotLeading("the partition is led elsewhere now"))
+                done.errback(NotLeading("the partition's leader has changed"))
 
 
 END_SIZE = 78

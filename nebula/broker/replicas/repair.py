@@ -62,7 +62,7 @@ class Repairs:
             elif isinstance(error, NebulaError):
                 self.log.critical("NEB-1304 {name}: this replica cannot be repaired: {error}", name=name, error=error)
             else:  # the disk is full, or does not read
-                self.log.warn("{name}: the repair failed and is tried again: {error}", name=name, error=error)
+                self.log.warn("{name}: the repair failed and will be retried: {error}", name=name, error=error)
                 self.begin(group, name, path, mark)
 
     def __contains__(self, group: GroupID) -> bool:
@@ -105,14 +105,14 @@ class CorruptionReports:
         elif str(error) != self._last_error:
             self._last_error = str(error)
             self.log.critical(
-                "NEB-1303 {name}: {error}. There is no other replica to fetch it from; the rest is served.",
+                "NEB-1303 {name}: {error}. There is no other replica to fetch it from; the intact records are still served.",
                 name=self._name, error=error,
             )  # fmt: skip
 
     def lost(self, before: Position, now: Position) -> None:
         """Records that were committed are gone: the price of write.caching after a power cut."""
         self.log.critical(
-            "NEB-1307 {name}: a power cut took what a majority had only in its page caches (write.caching): the high"
-            " watermark goes back from {before} to {now}. Records between them are lost on every replica.",
+            "NEB-1307 {name}: a power failure lost records that a quorum had only in the page cache (write.caching). "
+            "The high watermark moves back from {before} to {now}, and the records in between are lost on every replica.",
             name=self._name, before=before, now=now,
         )  # fmt: skip

@@ -496,7 +496,7 @@ class Replica(ReplicaState):
         self.start_agreement.fail()
         rounds, self._rounds = self._rounds, []
         for _, done in rounds:
-            done.errback(NotLeading(f"{self.name} is led elsewhere now"))
+            done.errback(NotLeading(f"{self.name} has a new leader"))
 
     def advance(self, commit: Position) -> None:
         if self._machine is not None:

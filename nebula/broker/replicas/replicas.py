@@ -164,8 +164,8 @@ class Replicas(ReplicaListener):
         )  # fmt: skip
         if log.quarantine is not None and not log.returned:
             self.log.critical(
-                "NEB-1303 {name}: bit rot on this node's disk. The log ends at {end} now and had reached {place}: the"
-                " leader sends the rest again, and until then this replica does not lead.",
+                "NEB-1303 {name}: bit rot on this node's disk. The log now ends at {end}, but had reached {place}. "
+                "The leader is resending the missing records, and this replica cannot lead until it has them.",
                 name=name, end=log.end(), place=log.quarantine,
             )  # fmt: skip
         replica = Replica(group, name, raft, log, self._drain, self, tp)
@@ -209,8 +209,8 @@ class Replicas(ReplicaListener):
             elif self._unopened.get(group) != str(error):
                 self._unopened[group] = str(error)
                 self.log.critical(
-                    "NEB-1304 {name}: this replica cannot be opened: {error}. Its files are left as they are; the node goes"
-                    " on without it. `nebula log dump` shows what of it can be read.",
+                    "NEB-1304 {name}: this replica cannot be opened: {error}. "
+                    "Its files are left unchanged, and the node continues without it. `nebula log dump` shows the readable records.",
                     name=name, error=error,
                 )  # fmt: skip
             return None
@@ -221,8 +221,9 @@ class Replicas(ReplicaListener):
     def _wait_for_space(self, group: GroupID, name: str, error: BaseException | None = None) -> None:
         self._drain.space.ran_out(error)  # whatever it was that found none: somebody must look for it
         if not self.without_room:
-            self.log.warn("{name}: no room for this replica's files. It, and others that find none, will be opened when"
-                          " there is", name=name)  # fmt: skip
+            self.log.warn(
+                "{name}: no disk space for this replica's files. It and any other affected replicas will be opened once "
+                "space is freed", name=name)  # fmt: skip
         self.without_room.add(group)
 
     def on_disk(self, group: GroupID, name: str) -> bool:
@@ -313,7 +314,7 @@ class Replicas(ReplicaListener):
         if pause <= timeout:
             return False
         self.pauses += 1
-        self.log.warn("this process did not run for {seconds:.1f} s: others may lead what it led", seconds=pause)
+        self.log.warn("this process was paused for {seconds:.1f} s: its partitions may have new leaders", seconds=pause)
         if pause < AWAKE_PAUSE * timeout:
             led = [replica for replica in self.active.values() if replica.leads]
             for replica in led:
@@ -496,7 +497,7 @@ class Replicas(ReplicaListener):
     def resume(self) -> None:
         """Resume the writes that waited for disk space. (`AssignedReplicas.resume` opens what could not be opened.)"""
         if self.without_room:
-            self.log.info("{count} replicas that found no room are opened now", count=len(self.without_room))
+            self.log.info("opened {count} replicas that were waiting for disk space", count=len(self.without_room))
         for replica in self.groups.values():
             self._drain.mark(replica)
 
@@ -535,9 +536,9 @@ class Replicas(ReplicaListener):
             return  # deleted meanwhile
         repairs = self._repairs if isinstance(error, CorruptLog) and replica.group != CONTROLLER else None
         self.log.critical(
-            "NEB-1304 {name}: this replica is broken and stopped: {error}. The other replicas go on. {next}: the log is then"
-            " read whole, and what is wrong is fetched from the others.",
-            name=replica.name, error=error, next="Start this node again" if repairs is None else "It will be repaired",
+            "NEB-1304 {name}: this replica has failed and is stopped: {error}. The other replicas keep running. "
+            "{next}: the whole log is then verified, and corrupt parts are fetched from the other replicas.",
+            name=replica.name, error=error, next="Restart this node" if repairs is None else "It will be repaired",
         )  # fmt: skip
         self.groups.pop(replica.group, None)
         self.active.pop(replica.group, None)

@@ -21,8 +21,8 @@ PKCS12 = b"\x02\x01\x03\x30"
 JAVA = b"\xfe\xed\xfe\xed"
 """The beginning of a Java keystore."""
 ENCRYPTED = (
-    "its private key is encrypted: name a file with the pass phrase (passwordFile=FILE), or store the key without one:"
-    " openssl pkey -in FILE -out NEW"
+    "its private key is encrypted: specify a file with the passphrase (passwordFile=FILE), or decrypt the key: openssl pkey -in FILE "
+    "-out NEW"
 )
 
 
@@ -53,7 +53,7 @@ def read_file(path: str, password: bytes | None = None) -> Contents:
         _take_block(kind, body, password, found)
     if not found.certificates and not found.keys:
         kinds = ", ".join(sorted({kind.decode().lower() for kind, _body in blocks}))
-        raise UnusableFile(f"it holds neither a certificate nor a private key, but: {kinds}")
+        raise UnusableFile(f"it contains neither a certificate nor a private key, only: {kinds}")
     return found
 
 
@@ -71,7 +71,7 @@ def trusting(path: str) -> ssl.SSLContext:
             pass  # no PEM as OpenSSL reads it
     certificates = read_file(path).certificates
     if not certificates:
-        raise UnusableFile("it holds a private key, and no certificate")
+        raise UnusableFile("it contains a private key, but no certificate")
     return ssl.create_default_context(cadata="".join(map(_as_pem, certificates)))
 
 
@@ -105,7 +105,7 @@ def _take_block(kind: bytes, body: bytes, password: bytes | None, found: Content
     except UnusableFile:
         raise
     except Exception as error:  # the library has many kinds, and some are no ValueError
-        raise UnusableFile(f"its {kind.decode().lower()} is damaged, or of an unknown kind: {error}") from error
+        raise UnusableFile(f"its {kind.decode().lower()} is corrupt, or of an unknown type: {error}") from error
 
 
 def _opened(load: Callable[..., Any], data: bytes, password: bytes | None) -> Any:
@@ -118,7 +118,7 @@ def _opened(load: Callable[..., Any], data: bytes, password: bytes | None) -> An
     try:
         return load(data, password)
     except ValueError:
-        raise UnusableFile("the pass phrase does not open its private key") from None
+        raise UnusableFile("the passphrase does not decrypt its private key") from None
 
 
 def _take_binary(data: bytes, password: bytes | None, found: Contents) -> None:
@@ -126,7 +126,9 @@ def _take_binary(data: bytes, password: bytes | None, found: Contents) -> None:
     from cryptography.hazmat.primitives.serialization import load_der_private_key, pkcs7
 
     if data.startswith(JAVA):
-        raise UnusableFile("it is a Java keystore: `keytool -importkeystore -deststoretype PKCS12` makes a .p12 of it")
+        raise UnusableFile(
+            "it is a Java keystore: convert it to a .p12 file with `keytool -importkeystore -deststoretype PKCS12`"
+        )
     if PKCS12 in data[:16]:
         _take_pkcs12(data, password, found)
         return
@@ -144,7 +146,9 @@ def _take_binary(data: bytes, password: bytes | None, found: Contents) -> None:
         except Exception:  # it is of another kind
             continue
     raise UnusableFile(
-        "it is empty" if not data.strip() else "it holds neither certificates nor keys, as PEM, DER, PKCS#7 or PKCS#12"
+        "it is empty"
+        if not data.strip()
+        else "it contains no certificates or keys in PEM, DER, PKCS#7 or PKCS#12 format"
     )
 
 
@@ -160,4 +164,4 @@ def _take_pkcs12(data: bytes, password: bytes | None, found: Contents) -> None:
         found.certificates.extend(each.certificate for each in (*own, *store.additional_certs))
         found.keys.extend([store.key] if store.key is not None else [])
         return
-    raise UnusableFile(ENCRYPTED if password is None else "the pass phrase does not open it")
+    raise UnusableFile(ENCRYPTED if password is None else "the passphrase does not decrypt it")

@@ -71,11 +71,11 @@ class ClientTrust:
         try:
             found = read_file(self._client_ca).certificates
             if not found:
-                raise UnusableFile("it holds a private key, and no certificate")
+                raise UnusableFile("it contains a private key, but no certificate")
         except (OSError, UnusableFile) as error:
             why = error.strerror if isinstance(error, OSError) else error
             raise StartRefused(
-                f"NEB-1206 client_ca: cannot take the certificates in {self._client_ca}: {why}"
+                f"NEB-1206 client_ca: cannot use the certificates in {self._client_ca}: {why}"
             ) from error
         self._clients_signed_by = trustRootFromCertificates(
             [Certificate(X509.from_cryptography(each)) for each in found]

@@ -135,7 +135,7 @@ class OwnCertificates:
                 early = now < new.not_before
                 self._retry_at = min(new.not_before, old.not_after) if early else old.not_after
                 problem = f"is not valid before {new.not_before}" if early else f"expired at {new.not_after}"
-                raise UnusableFile(f"the certificate for {name_of(new.certificate)}, or one of its chain, {problem}")
+                raise UnusableFile(f"the certificate for {name_of(new.certificate)}, or one in its chain, {problem}")
 
     def _found(self) -> tuple[list[_Shown], list[str]]:
         """Each key with its certificate, and what is wrong with files."""
@@ -217,7 +217,7 @@ def _why_no_pair(contents: Contents, place: str) -> str:
         return f"{place}: there is no private key"
     if not contents.certificates:
         return f"{place}: there is no certificate"
-    return f"{place}: the private key belongs to none of the certificates"
+    return f"{place}: the private key matches none of the certificates"
 
 
 def _chain(certificate: x509.Certificate, others: list[x509.Certificate]) -> list[x509.Certificate]:
@@ -243,11 +243,11 @@ def _untimely(certificate: x509.Certificate, now: datetime) -> str:
     """A warning if the certificate is not valid yet, has expired or expires soon; otherwise empty."""
     names = name_of(certificate)
     if now < certificate.not_valid_before_utc:
-        return f"that for {names} is not valid before {certificate.not_valid_before_utc}: clients refuse it until then"
+        return f"the certificate for {names} is not valid before {certificate.not_valid_before_utc}, so clients reject it until then"
     if now > certificate.not_valid_after_utc:
-        return f"that for {names} has ended at {certificate.not_valid_after_utc}: clients refuse it. Replace the file"
+        return f"the certificate for {names} expired at {certificate.not_valid_after_utc}, so clients reject it. Replace the file"
     if certificate.not_valid_after_utc - now < SOON:
-        return f"that for {names} ends at {certificate.not_valid_after_utc}. Replace the file; no restart is needed"
+        return f"the certificate for {names} expires at {certificate.not_valid_after_utc}. Replace the file; no restart is needed"
     return ""
 
 

@@ -24,7 +24,7 @@ MIN_LENGTH = 32
 """Letters of a secret. Whoever connects to a node can try guesses for as long as they like, so it must be random and long."""
 MIN_DISTINCT_CHARACTERS = 8
 """Different letters in it: "aaaa…" is long and no secret."""
-MAKE = "`openssl rand -hex 32` makes one"
+MAKE = "generate one with `openssl rand -hex 32`"
 NUMBERED = re.compile(rb"(\d{1,9})-[0-9a-f]{64}")
 """A secret that `nebula secret rotate` has made."""
 
@@ -106,17 +106,17 @@ def read_secrets(path: str) -> tuple[Secret, ...]:
         raise StartRefused(f"NEB-1209 secret_file: cannot read {path}: {error.strerror}") from error
     if permissions_of_others(mode) & (stat.S_IROTH | stat.S_IWOTH):
         raise StartRefused(
-            f"NEB-1209 secret_file: everybody on this machine can read {path}, and so join the cluster.\n"
-            f"Type: chmod 600 {quote(path)} (in Kubernetes, set the volume's defaultMode to 0440)"
+            f"NEB-1209 secret_file: any user of this machine can read {path}, and so join the cluster.\nRun: chmod 600 {quote(path)} (in "
+            "Kubernetes, set the volume's defaultMode to 0440)"
         )
     lines = data.split()
     if not lines:
         raise StartRefused(f"NEB-1209 secret_file: {path} is empty; {MAKE}")
     for number, line in enumerate(lines, 1):
         if b"\0" in data and len(line) < MIN_LENGTH:
-            raise StartRefused(f"NEB-1209 secret_file: {path} is in UTF-16, or is no text. {SAVE}")
+            raise StartRefused(f"NEB-1209 secret_file: {path} is UTF-16 or binary. {SAVE}")
         if len(line) < MIN_LENGTH or len(set(line)) < MIN_DISTINCT_CHARACTERS:
             raise StartRefused(
-                f"NEB-1209 secret_file: secret {number} in {path} can be guessed: it needs {MIN_LENGTH} random letters; {MAKE}"
+                f"NEB-1209 secret_file: secret {number} in {path} is too weak: it needs {MIN_LENGTH} random characters; {MAKE}"
             )
     return tuple(map(Secret, lines))

@@ -42,7 +42,7 @@ class JoinToken(NamedTuple):
         """The token that was written like this. :raises NoToken: it is none, or a part of it is missing."""
         kind, *parts = text.strip().split(".")
         if kind != KIND or len(parts) != 3 or [len(part) for part in parts] != [44, 8, 43]:
-            raise NoToken(f"it begins with {KIND} and has four parts with dots between them")
+            raise NoToken(f"a token begins with {KIND} and has four parts separated by dots")
         return cls(*parts)
 
     def __str__(self) -> str:

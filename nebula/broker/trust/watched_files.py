@@ -46,7 +46,7 @@ class WatchedFiles:
         stamps = self._stamps_now()
         if stamps == self._stamps:
             if self._error:
-                text = "{files} cannot be used: {error}. What was read there before still holds"
+                text = "{files} cannot be used: {error}. The previously loaded contents stay in use"
                 self.log.error(text, files=self._place, error=self._error)
                 self._error = ""
             return
@@ -56,7 +56,7 @@ class WatchedFiles:
         except (OSError, ValueError, SSL.Error, StartRefused) as error:
             self._error = str(error).removeprefix(f"{self._place}: ")
         else:
-            self.log.info("read {files} again, after a change", files=self._place)
+            self.log.info("reloaded {files} after a change", files=self._place)
 
     def forget(self) -> None:
         """Read the files again at the next check, even if they have not changed."""

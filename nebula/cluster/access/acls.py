@@ -261,7 +261,10 @@ class Acls:
             return {"removed": [self._remove(wanted) for wanted in command.filters]}
         new = {rule for rule in command.rules if rule not in self.rules}
         if len(self.rules) + len(new) > MAX_RULES:
-            return refused("TooManyRules", f"A cluster has at most {MAX_RULES} ACLs. Use prefixes to have fewer.")
+            return refused(
+                "TooManyRules",
+                f"A cluster can have at most {MAX_RULES} ACLs. Use prefixed ACLs to reduce their number.",
+            )
         for rule in new:
             self._add(rule)
         if new:

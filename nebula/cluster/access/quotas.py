@@ -19,11 +19,11 @@ USER, CLIENT, IP = "user", "client-id", "ip"
 PRODUCED, FETCHED, TIME = "producer_byte_rate", "consumer_byte_rate", "request_percentage"
 MUTATIONS, CONNECTIONS = "controller_mutation_rate", "connection_creation_rate"
 KEYS: Mapping[str, str] = {
-    PRODUCED: "bytes of records a second, to each node",
-    FETCHED: "bytes of records a second, from each node",
-    TIME: "percent of a node's time",
-    MUTATIONS: "partitions created and deleted a second",
-    CONNECTIONS: "connections a second, to each node",
+    PRODUCED: "bytes produced per second, per node",
+    FETCHED: "bytes fetched per second, per node",
+    TIME: "percentage of a node's time",
+    MUTATIONS: "partitions created or deleted per second",
+    CONNECTIONS: "new connections per second, per node",
 }
 """The quota keys, with their descriptions."""
 MAX_ROWS = 10_000
@@ -50,11 +50,11 @@ def wrong(command: AlterQuotas) -> str:
     """Why a change makes no sense; empty if it does."""
     kinds = [kind for kind, _name in command.entity]
     if kinds not in ([USER], [CLIENT], [CLIENT, USER], [IP]):
-        return f"A quota is for user, client-id, both, or ip, not for {', '.join(kinds) or 'nobody'}."
+        return f"A quota applies to user, client-id, both, or ip, not to {', '.join(kinds) or 'an empty entity'}."
     known = [CONNECTIONS] if kinds == [IP] else [key for key in KEYS if key != CONNECTIONS]
     for key, value in command.values:
         if key not in known:
-            return f"Unknown quota {key!r} for {' and '.join(kinds)}: there are {', '.join(known)}."
+            return f"Unknown quota {key!r} for {' and '.join(kinds)}. Valid quotas: {', '.join(known)}."
         if value is not None and not (math.isfinite(value) and value > 0):
             return f"The quota {key} must be above 0, not {value:g}."
     return ""
@@ -67,7 +67,7 @@ class Quotas:
     def apply(self, command: AlterQuotas) -> Result:
         problem, entity = wrong(command), plain_entity(command.entity)
         if not problem and entity not in self.rows and len(self.rows) >= MAX_ROWS:
-            problem = f"There are quotas for {MAX_ROWS} entities already."
+            problem = f"The cluster already has quotas for the maximum of {MAX_ROWS} entities."
         if problem:
             return refused("InvalidQuota", problem)
         values = {**self.rows.get(entity, {}), **dict(command.values)}

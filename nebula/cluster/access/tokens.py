@@ -72,14 +72,16 @@ class DelegationTokens:
         self.rows = {token.id: token for token in self.rows.values() if token.ends_ms > new.made_ms}
         mine = Counter(token.owner for token in self.rows.values())[new.owner]
         if len(self.rows) >= MAX_TOKENS or mine >= MAX_EACH:
-            return refused("TooManyTokens", f"A cluster has at most {MAX_TOKENS} tokens, and each owner {MAX_EACH}.")
+            return refused(
+                "TooManyTokens", f"A cluster can have at most {MAX_TOKENS} tokens, and each owner at most {MAX_EACH}."
+            )
         self.rows[new.id] = new
         return {}
 
     def _end(self, command: EndToken) -> Result:
         token = self.rows.get(command.token_id)
         if token is None:
-            return refused("UnknownToken", "There is no such token any more.")
+            return refused("UnknownToken", "The token no longer exists.")
         if command.ends_ms > command.now_ms:
             self.rows[token.id] = token._replace(ends_ms=min(command.ends_ms, token.most_ms))
         else:

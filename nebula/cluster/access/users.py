@@ -49,7 +49,7 @@ class Users:
     def apply(self, command: UserCommand) -> Result:
         if isinstance(command, SetCredential):
             if command.first and self.credentials:
-                return refused("NotFirst", "The cluster has users already.")
+                return refused("NotFirst", "The cluster already has users.")
             self.secret = self.secret or sha256(command.server_key.encode()).digest()
             self.credentials.setdefault(command.user, {})[command.mechanism] = command
             return {}

@@ -21,7 +21,7 @@ class GroupError(NebulaError):
 
     def __init__(self, kafka_code: int, text: str = "", *, member_id: str = "") -> None:
         """`member_id`: the id that the group has given to a member that joins."""
-        super().__init__(text or f"refused with Kafka's error {kafka_code}")
+        super().__init__(text or f"rejected with Kafka error code {kafka_code}")
         self.kafka_code = kafka_code
         self.member_id = member_id
 

@@ -31,7 +31,7 @@ def upgraded_members(before: Group, group: ConsumerGroup, now: float) -> list[Co
         topics = topics_of(old.metadata(before.protocol) or old.protocols[0][1])
         reads = reads_of(old.assignment) if old.assignment else {}
         if before.protocol_type != CONSUMER or topics is None or reads is None:
-            text = f"Group {before.name} has members that do not use the consumer's own assignors."
+            text = f"Group {before.name} has members that do not use the standard consumer assignors."
             raise GroupError(errors.GROUP_ID_NOT_FOUND, text)
         places = group.identified([TopicPartition(topic, number) for topic in reads for number in reads[topic]])
         members.append(ConsumerMember(

@@ -150,11 +150,7 @@ class EpochHistory:
         ]
         if not reasons:
             other = group.topics_hash != seen.topics_hash
-            text = (
-                "other topics, or topics with more partitions"
-                if other
-                else "a member has told something else of itself"
-            )
+            text = "the subscribed topics or their partition counts changed" if other else "a member's metadata changed"
             reasons = [(Cause.OTHER, text)]
         if seen.rebalance is None:
             cause, text = reasons.pop(0)
@@ -167,9 +163,9 @@ class EpochHistory:
 def _gone(group: AnyAssignedGroup, member: AssignedMember[Any], now: float) -> Reason:
     """Why a member is not there any more."""
     if member.revoke_until <= now:
-        return Cause.SYNC, f"member {_named(member)} did not give its partitions up in time"
+        return Cause.SYNC, f"member {_named(member)} did not release its partitions in time"
     if group.ends_at(member) <= now:
-        return Cause.SESSION, f"member {_named(member)} was silent for {now - member.heard_at:.0f} s"
+        return Cause.SESSION, f"member {_named(member)} sent no heartbeat for {now - member.heard_at:.0f} s"
     return Cause.LEFT, f"member {_named(member)} left"
 
 

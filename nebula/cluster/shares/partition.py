@@ -152,7 +152,7 @@ class ShareRefused(NebulaError):
     """A request about a share partition that is refused; `kafka_code` says why."""
 
     def __init__(self, kafka_code: int, text: str = "") -> None:
-        super().__init__(text or f"refused with Kafka's error {kafka_code}")
+        super().__init__(text or f"rejected with Kafka error code {kafka_code}")
         self.kafka_code = kafka_code
 
 
@@ -359,13 +359,18 @@ class SharePartition:
     def _answer(self, member: str, row: MemberAcknowledgements, now: float, settings: ShareSettings) -> None:
         size = row.last + 1 - row.first
         if size <= 0 or len(row.kinds) not in (1, size):
-            text = f"{len(row.kinds)} answers for the records {row.first} to {row.last}; there must be one, or one for each."
+            text = (
+                f"{len(row.kinds)} acknowledge types for the records {row.first} to {row.last}; there must be one in total, or one per "
+                "record."
+            )
             raise ShareRefused(errors.INVALID_REQUEST, text)
         if row.last >= self.end:
-            text = f"The record {row.last} was not given out: the next one that will be is {self.end}."
+            text = f"The record {row.last} has not been delivered yet. The next offset to deliver is {self.end}."
             raise ShareRefused(errors.INVALID_REQUEST, text)
         if not 0 <= row.delay_ms <= MAX_DELAY_MS:
-            raise ShareRefused(errors.INVALID_REQUEST, f"A delay of {row.delay_ms} ms; it must be 0 to {MAX_DELAY_MS}.")
+            raise ShareRefused(
+                errors.INVALID_REQUEST, f"The delay must be between 0 and {MAX_DELAY_MS} ms, not {row.delay_ms}."
+            )
         due = now + row.delay_ms / 1000 if row.delay_ms else 0.0
         runs = (
             [(row.kinds[0], size)]
@@ -375,14 +380,17 @@ class SharePartition:
         at = row.first
         for kind, count in runs:
             if not 0 <= kind < len(AcknowledgeType):
-                text = f"{kind} is no answer for a record. There are {', '.join(f'{each.value} {each.name}' for each in AcknowledgeType)}."
+                text = (
+                    f"{kind} is not a valid acknowledge type. Valid types: "
+                    f"{', '.join(f'{each.value} {each.name}' for each in AcknowledgeType)}."
+                )
                 raise ShareRefused(errors.INVALID_REQUEST, text)
             for span in self._between(at, at + count):
                 if kind == AcknowledgeType.RENEW and not settings.renews:
                     text = "The group has share.renew.acknowledge.enable=false."
                     raise ShareRefused(errors.INVALID_RECORD_STATE, text)
                 if span.state is not RecordState.ACQUIRED or span.member != member:
-                    text = f"The records {span.first} to {span.end - 1} are not out to this member, or not any more."
+                    text = f"The records {span.first} to {span.end - 1} are not acquired by this member, or their locks have expired."
                     raise ShareRefused(errors.INVALID_RECORD_STATE, text)
                 self._set(span, partial(_answered, kind, now, due, settings))
                 if kind != AcknowledgeType.GAP:
@@ -517,7 +525,7 @@ def duration_ms(text: str) -> int:
     """An ISO 8601 duration, such as ``PT12H``, in milliseconds. :raises ValueError: it is none."""
     found = _DURATION.fullmatch(text)
     if found is None or not any(found.groups()):
-        raise ValueError(f"{text!r} is no duration like PT30M, PT12H or P7D")
+        raise ValueError(f"{text!r} is not a duration such as PT30M, PT12H or P7D")
     days, hours, minutes, seconds, fraction = found.groups()
     whole = ((int(days or 0) * 24 + int(hours or 0)) * 60 + int(minutes or 0)) * 60 + int(seconds or 0)
     return whole * 1000 + int((fraction or "").ljust(3, "0"))

@@ -29,7 +29,7 @@ class TransactionRefused(NebulaError):
     code = "NEB-1015"
 
     def __init__(self, kafka_code: int, text: str = "") -> None:
-        super().__init__(text or f"refused with Kafka's error {kafka_code}")
+        super().__init__(text or f"rejected with Kafka error code {kafka_code}")
         self.kafka_code = kafka_code
 
 
@@ -151,14 +151,14 @@ def _may_go_on(row: Transaction, asker: ProducerEpoch) -> bool:
 
 
 def _busy() -> TransactionRefused:
-    return TransactionRefused(errors.CONCURRENT_TRANSACTIONS, "the last transaction is still being ended; try again")
+    return TransactionRefused(errors.CONCURRENT_TRANSACTIONS, "the previous transaction is still completing; try again")
 
 
 def _check(row: Transaction | None, asker: ProducerEpoch) -> Transaction:
     """The row, if it is this producer's. :raises TransactionRefused: it is not."""
     if row is None or row.producer_id != asker.producer_id:
         raise TransactionRefused(
-            errors.INVALID_PRODUCER_ID_MAPPING, f"the id does not belong to producer {asker.producer_id}"
+            errors.INVALID_PRODUCER_ID_MAPPING, f"the transactional id does not belong to producer {asker.producer_id}"
         )
     if row.epoch != asker.epoch or asker.epoch > LAST_EPOCH:
         raise TransactionRefused(errors.PRODUCER_FENCED, f"epoch {asker.epoch} of the producer was fenced")
@@ -234,7 +234,8 @@ def _check_same_end(row: Transaction, commit: bool) -> None:
     if row.status is EMPTY or row.status.committed != commit:
         was = row.status.label
         raise TransactionRefused(
-            errors.INVALID_TXN_STATE, f"it is {was}, and cannot be {'committed' if commit else 'aborted'}"
+            errors.INVALID_TXN_STATE,
+            f"the transaction is in state {was}, and cannot be {'committed' if commit else 'aborted'}",
         )
     if row.status.ending:
         raise _busy()

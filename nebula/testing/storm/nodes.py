@@ -19,8 +19,8 @@ BAD = re.compile(r"Unhandled|Traceback|NEB-13\d\d|\"level\": ?\"(?:critical|erro
 """Lines that no node may log during ordinary operations."""
 REPORTED = re.compile(r"(?!.*(?:Unhandled|Traceback)).*NEB-13(?:01|03|04|06)")
 """Lines about a disk that fails, is full or has lost something."""
-LONG_TURN = re.compile(r"a long turn: .* seen at work (\d+) times")
-"""How often a node was met at work counts, not the time: a virtual machine that stands still is met once."""
+LONG_TURN = re.compile(r"(?:event-loop stall: .* sampled|a long turn: .* seen at work) (\d+) times")
+"""A stall in the log of this or an earlier release. The number of samples counts, not the time: a paused VM is sampled once."""
 ReplicaNames = Mapping[str, list[str]]
 """The names of each partition's nodes, by "TOPIC-PARTITION"."""
 

@@ -49,7 +49,7 @@ class DecisionTests(SynchronousTestCase):
         self.assertRegex(alone.why, "n3 cannot be reached yet")
         everybody = {name: hello(name) for name in THREE}
         found = {name: self.choice(name, {n: h for n, h in everybody.items() if n != name}) for name in THREE}
-        wait = FormationDecision(FormationStep.WAIT, why="n1 creates the cluster")
+        wait = FormationDecision(FormationStep.WAIT, why="waiting for n1 to create the cluster")
         voters = tuple(Voter(name, f"disk-{name}") for name in sorted(THREE))
         create = FormationDecision(FormationStep.CREATE, voters=voters, founded=SECOND)
         self.assertEqual(found, {"n1": create, "n2": wait, "n3": wait})
@@ -64,7 +64,7 @@ class DecisionTests(SynchronousTestCase):
         """Broken: with a mistyped --peers two clusters are born; or a node waits for ever and nobody is told for what."""
         said = self.choice("n1", {"n2": hello("n2"), "n3": hello("n3", frozenset({"n1", "n3"}))})
         self.assertEqual(
-            said.why, "n3 was told that the nodes are n1, n3, and this one that they are n1, n2, n3: correct --peers"
+            said.why, "n3 is configured with the nodes n1, n3, but this node with n1, n2, n3: correct --peers"
         )
 
     def test_there_is_a_cluster(self) -> None:
@@ -95,7 +95,7 @@ class ClusterFormationTests(SynchronousTestCase):
         """Broken: a node that serves nobody does not say why."""
         self.assertFalse(self.formation.tick())
         self.assertEqual(
-            self.formation.awaited, "its first start needs all of --peers, and n2, n3 cannot be reached yet"
+            self.formation.awaited, "its first start requires all of --peers, and n2, n3 cannot be reached yet"
         )
         self.assertEqual(self.identity.cluster, "")
 

@@ -30,7 +30,7 @@ class DirectoryTests(SynchronousTestCase):
         self.load().reach(THIRD)
         self.assertIn("newer release", json.loads(self.disk.read_file("/d/identity.json"))["node"])
         self.assertEqual((self.load().node, self.load().level), ("n1", THIRD))
-        with self.assertRaisesRegex(StartRefused, "belongs to node n1 of cluster c: start it with --id n1,"):
+        with self.assertRaisesRegex(StartRefused, "belongs to node n1 of cluster c. Start the node with --id n1,"):
             self.load("n2")
 
     def test_a_newer_release(self) -> None:

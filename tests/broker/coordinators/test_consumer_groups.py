@@ -53,7 +53,7 @@ class FindCoordinatorTests(SynchronousTestCase):
         answer = self.ask()
         self.node.clock.advance(0.03)
         del self.node.others["n2"]
-        self.node.asked["n2"].errback(PeerGone("n2 closed the connection before it answered"))
+        self.node.asked["n2"].errback(PeerGone("n2 closed the connection before it responded"))
         self.node.asked["n3"].callback(0)
         self.node.run()
         self.assertNoResult(answer)

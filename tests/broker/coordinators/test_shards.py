@@ -568,7 +568,7 @@ class TimeTests(ShardTestCase):
         self.time = 11.0
         self.shards.tick()
         self.assertEqual((set(looked), shard.group("g").state), ({"g"}, "Empty"))
-        self.assertEqual(self.heard[-1].text, f"member {joined.member_id} silent for 11.0 s")
+        self.assertEqual(self.heard[-1].text, f"member {joined.member_id} sent no heartbeat for 11.0 s")
         self.assertEqual(self.shards.causes, {Cause.JOINED: 1, Cause.SESSION: 1})
 
 

@@ -203,7 +203,7 @@ class SpaceTests(SynchronousTestCase):
                 self.disk.unlink("/d/ballast")  # given up, and somebody took that too
                 self.world.fill(left=0)
             else:
-                with self.assertRaisesRegex(StartRefused, "^NEB-1208 the disk of /d is full"):
+                with self.assertRaisesRegex(StartRefused, "^NEB-1208 the disk of /d is too full"):
                     space.begin()
                 self.assertNotIn("/d/ballast", self.disk._seen)
 

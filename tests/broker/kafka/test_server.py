@@ -57,7 +57,7 @@ class NonsenseTests(SynchronousTestCase):
         for bad in (b"\0\3\0\1\0\0\0\1\0\1", good[:-1], b"\0\3", b""):
             self.assertTrue(self.send(bad, good).disconnected)
             (line,) = self.logged
-            self.assertIn("10.0.0.3:40000 sent what cannot be understood", line)
+            self.assertIn("10.0.0.3:40000 sent invalid data", line)
             self.logged.clear()
         self.send(b"\0\x50\0\1\0\0\0\1")  # AddRaftVoter
         self.assertIn("10.0.0.3:40000 asks for what is not served", self.logged[0])
@@ -81,7 +81,7 @@ class NonsenseTests(SynchronousTestCase):
         self.assertEqual(len(self.logged), LINES)
         self.now = 61.0
         self.send(b"\0")
-        self.assertIn(f"{1000 - LINES} more like this", self.logged[-1])
+        self.assertIn(f"{1000 - LINES} similar messages", self.logged[-1])
 
 
 class Quiet(StringTransport):

@@ -116,7 +116,7 @@ class ReadinessTests(StandIn):
         self.assertEqual(looked_at, [199] * 9)
         self.clock.advance(GRACE_S)
         (line,) = self.successResultOf(asked)
-        self.assertTrue(line.startswith("not open here") and line.endswith(f"and {100 - SHOWN} more"), line)
+        self.assertTrue(line.startswith("not open on this node") and line.endswith(f"and {100 - SHOWN} more"), line)
 
     def test_what_is_on_its_way_is_no_lag(self) -> None:
         """Broken: under load no node is ever ready."""
@@ -183,12 +183,12 @@ class ReadinessTests(StandIn):
         self.others["n2"] = "new"
         self.assertEqual(self.lasting(), [f"no leader: t-1; voters missing: n2 ({LOST_DISK})"])
         self.others.clear()
-        self.assertIn("n2 (not reached)", self.lasting()[0])
+        self.assertIn("n2 (unreachable)", self.lasting()[0])
 
     def test_while_another_node_is_restarted(self) -> None:
         """Broken: each restart in the cluster makes all other nodes unready for a moment, and an orchestrator takes them out of service."""
         self.leaders[1] = None
-        self.answer = lambda *_: fail(PeerGone("n2 closed the connection before it answered"))
+        self.answer = lambda *_: fail(PeerGone("n2 closed the connection before it responded"))
         asked = self.health.ready()
         self.clock.pump([GRACE_S / 10] * 5)
         self.assertNoResult(asked)
@@ -214,7 +214,7 @@ class ReadinessTests(StandIn):
         self.replicas[2].members.voters = old
         asked = self.health.ready()
         self.clock.pump([GRACE_S / 10] * 12)
-        self.assertEqual(self.successResultOf(asked), ["does not vote yet: t-1"])
+        self.assertEqual(self.successResultOf(asked), ["not a voter yet: t-1"])
         del self.replicas[1]  # not opened yet, or not to be opened
         asked = self.health.ready()
         self.clock.pump([GRACE_S / 10] * 5)
@@ -224,9 +224,9 @@ class ReadinessTests(StandIn):
 
     def test_a_leader_that_does_not_answer(self) -> None:
         """Broken: a peer that hangs makes the probe fail with a traceback, or pass."""
-        self.answer = lambda *_: fail(PeerGone("n2 did not answer within 10 s"))
+        self.answer = lambda *_: fail(PeerGone("n2 did not respond within 10 s"))
         (line,) = self.lasting()
-        self.assertIn("n2 does not say", line)
+        self.assertIn("n2 did not report", line)
         self.answer = lambda *_: fail(ValueError("a bug"))
         (line,) = self.successResultOf(self.health.ready())
         self.assertIn("a bug", line)
@@ -240,7 +240,7 @@ class ReadinessTests(StandIn):
         self.cluster.caught_up = False
         self.assertIn("registered", self.missing())
         self.cluster.formed = False
-        self.assertIn("no cluster yet: n2 is not there", self.missing())
+        self.assertIn("not joined a cluster yet: n2 is not there", self.missing())
         self.assertEqual(self.health.alive(), "")
         self.health.disk_failed()
         self.assertIn("disk failed", self.missing())

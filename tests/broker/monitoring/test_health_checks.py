@@ -54,7 +54,7 @@ class TroubleTests(SynchronousTestCase):
         """If this failed, a burst of some minutes would wake somebody, or a disk that is full by the morning nobody."""
         self.assertEqual(self.after(HOUR / 2, 100), [])
         self.assertEqual(
-            self.after(HOUR / 2, 100), ["The disk of n1 (30%) fills up: at this pace it is full in 7 hours."]
+            self.after(HOUR / 2, 100), ["The disk of n1 (30%) is filling up: at this rate it will be full in 7 hours."]
         )
         self.assertEqual(self.after(3 * HOUR, 10), [])
 
@@ -64,7 +64,7 @@ class TroubleTests(SynchronousTestCase):
         self.assertEqual(self.after(HANGS_S), [], "its leader tells of it")
         self.replica.serving = True
         self.assertIn(
-            "producer 7 has hung for 20 minutes: readers of committed records wait in bills-0 at offset 100",
+            "producer 7 has been hanging for 20 minutes: read_committed consumers are blocked in bills-0 at offset 100",
             self.after(0)[0],
         )
         self.open.open[7] = 200
@@ -76,7 +76,7 @@ class TroubleTests(SynchronousTestCase):
         group = {"members": {}, "since_ms": 0, "offsets": {("t", 0): SimpleNamespace(time_ms=0)}}
         self.assertEqual(
             unread(SimpleNamespace(**group), late, now_ms),
-            "nobody reads for it: 3 records unread, the oldest 2 hours old",
+            "no active consumers: lag of 3 records, the oldest 2 hours old",
         )
         self.assertIsNone(unread(SimpleNamespace(**group), [late[0]._replace(committed=8)], now_ms))
         for other in (

@@ -44,9 +44,9 @@ class PeerCallsTests(SynchronousTestCase):
         ):
             self.failureResultOf(self.ask(method, params), DecodeError)
         said = self.failureResultOf(self.ask("rows", {"a": 1}), DecodeError).getErrorMessage()
-        self.assertEqual(said, "the call 'rows' takes [[str, int], …], not {'a': 1}")
+        self.assertEqual(said, "the peer request 'rows' takes [[str, int], …], not {'a': 1}")
 
     def test_what_nobody_answers(self) -> None:
         """Broken: a call that an older node does not know costs the caller its connection."""
         said = self.failureResultOf(self.ask("new", None), UnknownPeerCall).getErrorMessage()
-        self.assertEqual(said, "this node does not answer the call 'new'")
+        self.assertEqual(said, "this node does not support the peer request 'new'")

@@ -87,7 +87,7 @@ class LongTurnTests(SynchronousTestCase):
     def test_names(self) -> None:
         """If this failed, a turn would be named by where it happened to be once."""
         self.assertEqual(doing([("a", "b", "c"), ("a", "b", "d"), ("a", "e")]), "a > b")
-        self.assertEqual(doing([("a",), ("b",)]), "many small things")
+        self.assertEqual(doing([("a",), ("b",)]), "many small tasks")
 
     def test_in_a_simulated_world(self) -> None:
         """If this failed, simulated nodes could compute for as long as they like, for that takes no simulated time."""

@@ -107,7 +107,7 @@ class SecretFileTests(SynchronousTestCase):
         good = b"0123456789abcdef" * 2
         for text, mode, said in (
             (b"", 0o600, "openssl rand"), (b"secret", 0o600, "secret 1"), (good + b"\nshort", 0o600, "secret 2"),
-            (b"a" * 64, 0o600, "guessed"), (good, 0o644, "chmod 600"),
+            (b"a" * 64, 0o600, "too weak"), (good, 0o644, "chmod 600"),
             ((good + b"\r\n").decode().encode("utf-16"), 0o600, "Save the file as UTF-8"),
         ):  # fmt: skip
             refused = self.assertRaises(StartRefused, self.read, text, mode)

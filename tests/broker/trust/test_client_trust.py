@@ -80,7 +80,7 @@ class ClientTrustTests(SynchronousTestCase):
         connect(new)
         write(b"no certificate")
         self.assertIn(
-            "neither certificates nor keys",
+            "no certificates or keys",
             str(self.assertRaises(StartRefused, ClientTrust, [OLD], [], client_ca=path)),
         )
         self.now += 1

@@ -100,7 +100,7 @@ class OwnCertificateTests(SynchronousTestCase):
         with capturedLogs() as told:
             self.now += 1
             own.tick()
-        self.assertIn("belongs to none of the certificates", told[0]["error"])
+        self.assertIn("matches none of the certificates", told[0]["error"])
         self.write(key_pem=new.key_as())
         self.now += 1
         self.assertEqual(self.seen(own), new.certificate.serial_number)
@@ -139,23 +139,23 @@ class OwnCertificateTests(SynchronousTestCase):
         """If this failed, a node would start with files that are of no use, and each client would hear only that a handshake failed."""
         for key, cert, said in (
             (NODE.key_as(password=PHRASE), FULL, "key.pem: its private key is encrypted"),
-            (OTHER.key_as(), FULL, "belongs to none of the certificates"),
+            (OTHER.key_as(), FULL, "matches none of the certificates"),
             (b"", FULL, "key.pem: it is empty"),
             (b"\xfe\xed\xfe\xed\0\0", FULL, "Java keystore"),
             (FULL, FULL, "there is no private key"),
             (KEY, KEY, "there is no certificate"),
-            (KEY, FULL.replace(b"CERTIFICATE", b"CERTIFICATE REQUEST"), "but: certificate request"),
-            (KEY, FULL[:200] + FULL[300:], "its certificate is damaged"),
+            (KEY, FULL.replace(b"CERTIFICATE", b"CERTIFICATE REQUEST"), "only: certificate request"),
+            (KEY, FULL[:200] + FULL[300:], "its certificate is corrupt"),
         ):
             self.write(key_pem=key, cert_pem=cert)
             self.assertIn(said, str(self.assertRaises(UnusableFile, self.own)))
         self.write(key_pem=NODE.key_as(password=PHRASE), cert_pem=FULL, phrase=b"wrong")
         text = "ssl:7001:{0}/key.pem:{0}/cert.pem:passwordFile={0}/phrase"
-        self.assertIn("pass phrase does not open", str(self.assertRaises(UnusableFile, self.own, text)))
+        self.assertIn("passphrase does not decrypt", str(self.assertRaises(UnusableFile, self.own, text)))
 
     def test_a_certificate_that_ends(self) -> None:
         """If this failed, nobody would hear that clients refuse the node, or soon will."""
-        for days, said in ((30, ""), (5, "ends at"), (-1, "has ended at")):
+        for days, said in ((30, ""), (5, "expires at"), (-1, "expired at")):
             node = sign(["node.example"], BETWEEN, days)
             self.write(key_pem=node.key_as(), cert_pem=pem(node, BETWEEN))
             with capturedLogs() as told:

@@ -224,7 +224,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
             text = f"Member {static.member_id} has instance id {ask.instance_id}, and has not left the group yet."
             raise GroupError(errors.UNRELEASED_INSTANCE_ID, text)
         if member is None and static is None and len(self.roster) >= self.settings.max_size:
-            text = f"The group has {len(self.roster)} members, and may not have more."
+            text = f"The group has reached its maximum of {len(self.roster)} members."
             raise GroupError(errors.GROUP_MAX_SIZE_REACHED, text)
         return member or static
 
@@ -236,14 +236,14 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         """The member of a heartbeat that is no join. :raises GroupError: it is unknown, or fenced."""
         member, static = self.roster.get(ask.member_id), self.roster.of_instance(ask.instance_id)
         if static is not None and static is not member:
-            text = f"Member {static.member_id} has instance id {ask.instance_id} now."
+            text = f"Instance id {ask.instance_id} now belongs to member {static.member_id}."
             raise GroupError(errors.FENCED_INSTANCE_ID, text)
         if member is None:
             raise GroupError(errors.UNKNOWN_MEMBER_ID, f"Member {ask.member_id} is not a member of group {self.name}.")
         # If a response was lost, the member sends its previous epoch, and owns only places that are assigned to it.
         late = ask.epoch == member.previous_epoch and ask.owned is not None and ask.owned <= member.assigned.keys()
         if not leaves(ask) and ask.epoch != member.epoch and not late:
-            text = f"Member {ask.member_id} has epoch {member.epoch}, not {ask.epoch}. It must give up its partitions and join again."
+            text = f"Member {ask.member_id} has epoch {member.epoch}, not {ask.epoch}. It must release its partitions and rejoin."
             raise GroupError(errors.FENCED_MEMBER_EPOCH, text)
         return member
 
@@ -253,7 +253,9 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
             raise GroupError(errors.INVALID_REQUEST, f"A subscription of {ask.nbytes} characters is too long.")
         more = ask.nbytes - (member.nbytes if member is not None and ask.nbytes else 0)
         if more > 0 and not self._coordinator.has_space(more, ask.client_host):
-            raise GroupError(errors.GROUP_MAX_SIZE_REACHED, "The coordinator has no room for more members.")
+            raise GroupError(
+                errors.GROUP_MAX_SIZE_REACHED, "The coordinator has reached its memory limit for group members."
+            )
 
     def _add(self, ask: Ask) -> AnyMember:
         member = self._new_member(ask.member_id)
@@ -447,7 +449,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         try:
             self._restore(name, body, now)
         except (ValueError, IndexError) as bad:
-            raise DecodeError(f"a record of group {self.name} that contradicts itself: {bad}") from bad
+            raise DecodeError(f"an inconsistent record of group {self.name}: {bad}") from bad
 
     def forget_members(self) -> None:
         """Give their memory back: another group has its name now."""
@@ -708,7 +710,7 @@ def committing_member(
             raise GroupError(errors.ILLEGAL_GENERATION, f"The member has generation {member.epoch}, not {epoch}.")
         return member
     if version < WITH_EPOCHS and not in_transaction:
-        text = f"OffsetCommit {version} knows no epochs of members. Version {WITH_EPOCHS} or newer is needed."
+        text = f"OffsetCommit version {version} does not support member epochs. Version {WITH_EPOCHS} or newer is required."
         raise GroupError(errors.UNSUPPORTED_VERSION, text)
     if epoch < 0 or epoch > member.epoch:
         raise GroupError(errors.STALE_MEMBER_EPOCH, f"The member has epoch {member.epoch}, not {epoch}.")

@@ -161,7 +161,7 @@ class Group(OffsetsOwner):
             self.prepare(Cause.REJOINED, why, now)
 
     def _why(self, member: GroupMember, same: bool, reason: str) -> str:
-        what = "joined again" if same else "joined again with another subscription"
+        what = "rejoined" if same else "rejoined with a different subscription"
         leads = "leader " if member.member_id == self.leader else "member "
         return f"{leads}{called(member.member_id)} {what}{': ' + reason if reason else ''}"
 
@@ -204,7 +204,7 @@ class Group(OffsetsOwner):
             if self.state == PREPARING:
                 self._complete_if_ready(now)
             else:
-                self.prepare(Cause.RETURNED, f"static member {ask.instance_id} came back as {called(new_id)}", now)
+                self.prepare(Cause.RETURNED, f"static member {ask.instance_id} rejoined as {called(new_id)}", now)
             return
         if ask.can_skip:
             response = self._joined(member)._replace(skip_assignment=self.leader == new_id)
@@ -234,9 +234,13 @@ class Group(OffsetsOwner):
         times = limits.growth if asker is not None else 1
         whole = self.roster.nbytes + size - before
         if size > times * limits.member_bytes_max or whole > times * limits.group_bytes_max:
-            raise GroupError(errors.MESSAGE_TOO_LARGE, f"{size} bytes of metadata are too many for group {self.name}")
+            raise GroupError(
+                errors.MESSAGE_TOO_LARGE, f"{size} bytes of metadata exceed the limit of group {self.name}"
+            )
         if size > before and not self._host.has_space(size - before, ask.client_host):
-            raise GroupError(errors.GROUP_MAX_SIZE_REACHED, f"the coordinator has no room for {size} bytes more")
+            raise GroupError(
+                errors.GROUP_MAX_SIZE_REACHED, f"{size} more bytes would exceed the coordinator's memory limit"
+            )
 
     def _check_alive(self) -> None:
         if self.state == DEAD:  # it is being deleted, or has another coordinator now: the client asks for that again
@@ -285,7 +289,7 @@ class Group(OffsetsOwner):
     def _complete(self, now: float) -> None:
         """Begin a new generation with the members that have joined."""
         for member in [m for m in self.roster if m.on_joined is None and m.instance_id is None]:
-            self._note(f"member {called(member.member_id)} did not join again in time")
+            self._note(f"member {called(member.member_id)} did not rejoin in time")
             self._forget(member)
         joined = [member for member in self.roster if member.on_joined is not None]
         if self.roster.members and not joined:  # only static members, and none has joined: their sessions decide
@@ -446,7 +450,7 @@ class Group(OffsetsOwner):
             del pending[member_id]
         for member in list(self.roster):
             if member.silent(now) and self.roster.same(member):
-                silence = f"member {called(member.member_id)} silent for {now - member.heard_at:.1f} s"
+                silence = f"member {called(member.member_id)} sent no heartbeat for {now - member.heard_at:.1f} s"
                 self._remove(member, Cause.SESSION, silence, now)
         if now >= self._sync_until and self.state in (COMPLETING, STABLE):
             self._drop_unsynced(now)

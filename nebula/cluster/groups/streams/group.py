@@ -235,7 +235,10 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         if topology is None or self.topology is None or alone:
             check_topics(topology or StreamsTopology(0, ()), lambda _name: 1)
         elif topology.epoch >= self.topology.epoch and topology != self.topology:
-            text = "Topology updates are not supported yet: all instances must have the same one. Stop those with the old one first."
+            text = (
+                "Topology updates are not supported yet: all instances must have the same topology. "
+                "Stop the instances with the old topology first."
+            )
             raise GroupError(errors.INVALID_REQUEST, text)
         self._brought = topology if alone and topology != self.topology else None
         return super()._joining(ask)

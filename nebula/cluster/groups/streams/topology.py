@@ -147,7 +147,10 @@ def check_topology(topology: StreamsTopology) -> None:
         raise _invalid("Two subtopologies have the same id.")
     names = sum(len(part.inputs) + len(part.sinks) + len(part.changelogs) for part in topology.subtopologies)
     if len(ids) > MAX_SUBTOPOLOGIES or names > MAX_TOPIC_NAMES:
-        text = f"The topology has {len(ids)} subtopologies with {names} topics; it may have {MAX_SUBTOPOLOGIES} with {MAX_TOPIC_NAMES}."
+        text = (
+            f"The topology has {len(ids)} subtopologies with {names} topics; the maximum is {MAX_SUBTOPOLOGIES} subtopologies with "
+            f"{MAX_TOPIC_NAMES} topics."
+        )
         raise _invalid(text)
     for part in topology.subtopologies:
         if not part.inputs:

@@ -272,7 +272,9 @@ class VerdictTests(SynchronousTestCase):
         all_full = [node._replace(disk_full=True) for node in UP]
         self.assertEqual(self.said(all_full, health())[1], "The disks of n1, n2 and n3 are full: no records are taken.")
         said = verdict(UP, [], [], [], [*filling("n1", 5, 100)])
-        self.assertEqual((said["status"], said["text"]), ("warn", "Everything works. The disk of n1 (95%) fills up."))
+        self.assertEqual(
+            (said["status"], said["text"]), ("warn", "Everything works. The disk of n1 (95%) is filling up.")
+        )
 
     def test_what_may_be_stopped(self) -> None:
         """Broken: the console allows the stop that takes the majority."""

@@ -81,15 +81,22 @@ class TimelineTests(SynchronousTestCase):
                 "rebalance",
                 group="g",
                 term=4,
-                cause="member m silent for 45.0 s",
+                cause="member m sent no heartbeat for 45.0 s",
                 **{"from": "3 members"},
             ),
             event(2.0, "n2", "group", "rebalanced", group="other", term=5, to="9 members", cause="x"),
             event(
-                37.0, "n2", "group", "rebalanced", group="g", term=5, to="2 members", cause="member m silent for 45.0 s"
+                37.0,
+                "n2",
+                "group",
+                "rebalanced",
+                group="g",
+                term=5,
+                to="2 members",
+                cause="member m sent no heartbeat for 45.0 s",
             ),
         ]
-        begun = "member m silent for 45.0 s: g rebalances, which had 3 members"
+        begun = "member m sent no heartbeat for 45.0 s: g rebalances, which had 3 members"
         self.assertEqual(self.steps(events), [begun, "2 members have their partitions"])
         events[-1]["to"] = "1 member"
         self.assertEqual(self.steps(events), [begun, "1 member has its partitions"])
