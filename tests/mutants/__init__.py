@@ -6,6 +6,7 @@ the net: a test, an invariant, a kind of world. Do not change the mutant.
     table.py        all mutants, each with what catches it
     journal.py      those of the node's journal
     steady.py       those of steady groups
+    tiers.py        those of tiered storage
     mutation.py     breaks a line of the product for a while
     catchers.py     tests, and kinds of simulated worlds (`tests/simulator/kinds.py`)
     __main__.py     the command

@@ -60,6 +60,7 @@ from tests.mutants.journal import JOURNAL
 from tests.mutants.markers import MEMBERS_IN_MARKERS
 from tests.mutants.mutation import Mutant
 from tests.mutants.steady import STEADY
+from tests.mutants.tiers import TIERS
 
 PAPER = "raft.test_paper"
 SCENES = "simulation.test_scenes"
@@ -481,6 +482,7 @@ MUTANTS = (
     *DISK,
     *JOURNAL,
     *STEADY,
+    *TIERS,
     *DELETION,
     *PRODUCERS,
     *READERS,

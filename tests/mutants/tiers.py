@@ -1,0 +1,51 @@
+"""Mutants of the tier rules."""
+
+from __future__ import annotations
+
+from nebula.broker.tiers.cache import ObjectCache
+from nebula.broker.tiers.partition import TieredPartition
+from nebula.broker.tiers.reading import ColdReader
+from nebula.broker.upkeep.cleaner import Cleaner
+from nebula.cluster.tiering import ObjectList
+from tests.mutants.catchers import Seeds, Test
+from tests.mutants.mutation import Mutant
+
+SCENES = "simulation.test_tiers"
+
+# fmt: off
+TIERS = (
+    Mutant("records of an open transaction are uploaded",
+           TieredPartition._due_limit, "replica.producers.last_stable(replica.high_watermark)", "replica.high_watermark",
+           (Test(f"{SCENES}.Reading.test_an_open_transaction_holds_back_uploads"),)),
+    Mutant("an object lacks its aborted transactions",
+           TieredPartition._assemble, "found.aborted.between(offset, found.end)", "()",
+           (Test(f"{SCENES}.Reading.test_an_open_transaction_holds_back_uploads"),)),
+    Mutant("local files are deleted before their upload",
+           TieredPartition.release_local, "min(before, uploaded)", "before",
+           (Test(f"{SCENES}.Failures.test_an_outage"), Seeds("tiers"))),
+    Mutant("objects are deleted before a majority has the log start",
+           TieredPartition._delete, "await self.replica.delete_records(max(name.end for name in expired))", "pass",
+           (Test(f"{SCENES}.Deleting.test_a_cut_off_leader_deletes_nothing"),)),
+    Mutant("local deletion moves the log start",
+           Cleaner._begin_at, "tiered=visible < place.offset", "tiered=False",
+           (Test(f"{SCENES}.Reading.test_the_log_start_survives_restarts"),)),
+    Mutant("retention does not wait for the listing",
+           TieredPartition.summaries, "return None", "return []",
+           (Test(f"{SCENES}.Deleting.test_retention_waits_for_the_listing"),)),
+    Mutant("retention counts overlapping objects twice",
+           ObjectList.summaries, "_share(listed, start, until)", "listed.size",
+           (Test(f"{SCENES}.Deleting.test_retention_counts_each_offset_once"),)),
+    Mutant("retention takes missing objects for expired ones",
+           ObjectList.summaries, "yield SegmentSummary(start, end, 0, -1)", "pass",
+           (Test(f"{SCENES}.Failures.test_an_emptied_bucket_moves_no_log_start"),)),
+    Mutant("a lookup by time passes over a missing object",
+           ColdReader.offset_for_time, "objects.covered_until(searched) < candidate", "False",
+           (Test(f"{SCENES}.Failures.test_missing_and_corrupt_objects"),)),
+    Mutant("objects of another history count as uploaded",
+           TieredPartition._is_foreign, "(header.end_offset, fingerprint(header)) != (name.end, name.last_crc)", "False",
+           (Test(f"{SCENES}.Failures.test_objects_of_another_history"),)),
+    Mutant("objects are evicted while they are being read",
+           ObjectCache._make_space, "each.is_finished or", "True or",
+           (Test(f"{SCENES}.Reading.test_more_partitions_than_the_cache_holds"),)),
+)
+# fmt: on
