@@ -11,6 +11,7 @@ The extension is used if it is there. NEBULA_NATIVE=c requires it, and NEBULA_NA
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
@@ -58,3 +59,5 @@ remember = (EXTENSION or reference).remember
 columns = getattr(EXTENSION, "columns", None)
 json_lines = getattr(EXTENSION, "json_lines", None)
 """These two fill Arrow's buffers. Without the extension they are None, and `nebula/tables/batches.py` does their work."""
+murmur2: Callable[[bytes, int], int] | None = getattr(EXTENSION, "murmur2", None)
+"""The hash of keys. Without the extension it is None, and `nebula/records/partitioner.py` has replacements."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 
+from nebula import native
 from nebula.platforms import FREE_THREADED
 
 SEED = 0x9747B28C
@@ -14,7 +15,7 @@ MASK = 0xFFFFFFFF
 
 
 def murmur2_in_python(data: bytes, seed: int) -> int:
-    """MurmurHash2 with 32 bits, for platforms on which the compiled package is not available."""
+    """MurmurHash2 with 32 bits, for platforms without the C extension."""
     whole = len(data) // 4 * 4
     state = seed ^ len(data)
     for (word,) in struct.iter_unpack("<I", data[:whole]):
@@ -27,6 +28,8 @@ def murmur2_in_python(data: bytes, seed: int) -> int:
 
 
 def _fastest_murmur2() -> Callable[[bytes, int], int]:
+    if native.murmur2 is not None:
+        return native.murmur2
     if FREE_THREADED:  # importing the package crashes such an interpreter
         return murmur2_in_python
     try:

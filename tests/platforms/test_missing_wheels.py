@@ -18,7 +18,7 @@ from nebula.broker.kafka.pattern_topics import compile_pattern
 from nebula.broker.kafka.topic_automaton import full_matcher
 from nebula.cluster.groups import GroupError
 from nebula.errors import extras
-from nebula.records.partitioner import SEED, murmur2_in_python
+from nebula.records.partitioner import SEED, murmur2, murmur2_in_python
 
 ROOT = Path(__file__).resolve().parents[2]
 NAMES = [a + b + c for a in "ab1." for b in ("", "a", "B", "-") for c in ("", "a", "ab", "bbb")]
@@ -38,8 +38,9 @@ class ReplacementTests(SynchronousTestCase):
 
     @given(st.binary(max_size=40))
     def test_murmur2(self, key: bytes) -> None:
-        """Broken: a key goes to another partition when it is published from Windows on ARM."""
+        """Broken: a key goes to another partition when it is published from another platform."""
         self.assertEqual(murmur2_in_python(key, SEED), murmurhash2(key, SEED))
+        self.assertEqual(murmur2(key, SEED), murmurhash2(key, SEED))
 
     @settings(max_examples=150)
     @given(st.sampled_from(["", "(?i)"]), EXPRESSIONS)

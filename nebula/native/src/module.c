@@ -2,6 +2,7 @@
 #include "columns.h"
 #include "crc32c.h"
 #include "fast_path.h"
+#include "murmur2.h"
 #include "producers.h"
 
 #define METHOD(name) {#name, (PyCFunction)(void *)py_##name, METH_FASTCALL, NULL}
@@ -12,7 +13,7 @@ static PyMethodDef methods[] = {
     METHOD(attach),         METHOD(detach),          METHOD(set_commit),
     METHOD(set_readable),   METHOD(set_unreadable),  METHOD(take_progress),
     METHOD(add_connection), METHOD(set_writable),    METHOD(request_count),
-    METHOD(release),        METHOD(simulate),
+    METHOD(release),        METHOD(simulate),        METHOD(murmur2),
 #ifdef HAS_LINUX_IO
     METHOD(wait),           METHOD(use_tls),
 #endif
