@@ -169,6 +169,9 @@ def place() -> str:
 
 
 def __getattr__(name: str) -> Any:
+    if not name.startswith(("build_", "get_requires_for_", "prepare_metadata_for_")):
+        # Tools that inspect modules ask for other names, also where setuptools is not installed.
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from setuptools import build_meta
 
     return getattr(build_meta, name)

@@ -64,3 +64,8 @@ class FallbackTests(SynchronousTestCase):
             self.assertRegex(builder.pure_tag(), r"^cp3\d+-cp3\d+t?-(?!any)")
         with mock.patch.dict(os.environ, NEBULA_NATIVE="py"):
             self.assertEqual(builder.pure_tag(), "py3-none-any")
+
+    def test_without_setuptools(self) -> None:
+        """If this failed, trial, pickle and other tools that inspect modules would fail in an environment of Python 3.12 or later."""
+        with mock.patch.dict(sys.modules, setuptools=None):
+            self.assertFalse(hasattr(builder, "__bases__"))
