@@ -92,7 +92,7 @@ class NebulaNode(MultiService):
         self.clock = ClusterClock(settings.node, reactor, system.monotonic, system.time)
         self.wall_ms = self.clock.wall_ms
         self.rng = system.rng
-        """Ids come from it that others must not guess, and it cannot be computed from those that they have seen."""
+        """A cryptographically secure generator, for IDs that must not be predictable."""
         self.ready: Deferred[NebulaNode] = Deferred()
         """Fires once this node is registered in the cluster's state and a controller leads."""
         self.exit_code = 0
@@ -106,7 +106,7 @@ class NebulaNode(MultiService):
             settings.node, lambda name: self.peers.silence(name), lambda: self.health, lambda: self._samples
         )
         self.breaker = ""
-        """The Unix socket of whoever breaks nodes on purpose, or its place if nobody does; empty unless the cluster is for coding."""
+        """The path of the Unix socket for fault injection, which may have no listener. Empty except in development clusters."""
         self.attached: list[Attached] = []
         """Services that start and stop in order with the node: HTTP, and notifications to the supervisor."""
 
@@ -122,8 +122,8 @@ class NebulaNode(MultiService):
             self._begin()
 
     def _begin(self) -> None:
-        """Make the parts, each with all that it needs. What a part needs of one that is made after it, it gets as a function, which
-        nobody calls before the node has begun."""
+        """Create the components with their dependencies. A dependency that is created later is passed as a function, which is not
+        called before the node has started."""
         s = self.settings
         self.listeners = Listeners(s, self.reactor)
         self._admin_password = read_password(s.admin_password_file) if s.admin_password_file else ""
@@ -247,7 +247,7 @@ class NebulaNode(MultiService):
         return self._threads[-1]
 
     def _keep_up(self) -> None:
-        """How far groups have read, and the upkeep of logs, which asks what they still need."""
+        """Set up lag measurement and log upkeep, which needs to know how far groups have read."""
         s, peers, clock, states = self.settings, self.peers, self.clock, self.broker.shares.states
         self.lag = LagWatch(self.coordinators, states, self.view, self.replicas, peers, clock)
         self.consumed = ConsumedRounds(self.coordinators, states, self.view, peers, clock)
@@ -414,7 +414,7 @@ class NebulaNode(MultiService):
                 self.peers.know(name, *address)
 
     def _is_member(self, name: NodeName) -> bool:
-        """Is it one of `--peers`, or registered?"""
+        """Whether `name` is in `--peers` or is registered."""
         return name in self.settings.peers or name in self.view.state.nodes
 
     def _tick(self, late: float) -> None:
@@ -444,7 +444,7 @@ class NebulaNode(MultiService):
         self.tiers.tick()
 
     def _caught_up(self) -> None:
-        """All that was decided before this start is applied here: clients are welcome."""
+        """Start serving clients, now that all commands committed before this start are applied."""
         at = ", ".join(map(text_of, self.listeners.client_addresses or ()))
         self.log.info("{node} is ready: clients on {at}", node=self.identity.node, at=at)
         self.observer.events.emit("node", "ready")
@@ -478,7 +478,7 @@ class NebulaNode(MultiService):
             node=self.identity.node, dir=self.settings.data_dir, error=error,
         )  # fmt: skip
         self.exit_code = 5
-        self._housekeeping_timer.stop()  # there may be no controller's replica to look at any more
+        self._housekeeping_timer.stop()  # the controller's replica may be gone already
         self.health.disk_failed()
         self.server.close_all()
         self.peers.stop()

@@ -1,4 +1,4 @@
-"""Formatting of counts, lists, sizes and durations for user-facing messages."""
+"""Phrases and number formats that user-facing messages share."""
 
 from __future__ import annotations
 

@@ -90,7 +90,7 @@ class ReadableLog(NamedTuple):
 
 
 class PartitionProgress(NamedTuple):
-    """How far the fast path has come with a partition. The counts are those since the last report."""
+    """The fast path's progress in a partition. The counts are those since the last report."""
 
     end_offset: Offset
     nbytes: int
@@ -146,7 +146,7 @@ class TopicGrant(NamedTuple):
 
 
 Grants = dict[bytes, TopicGrant]
-"""It must not change while the fast path has it."""
+"""The topics that a connection may produce to. The dict must not change while the fast path holds it."""
 
 
 class FetchPosition(NamedTuple):
@@ -160,7 +160,7 @@ class FetchPosition(NamedTuple):
     max_bytes: int
     sent_high_watermark: Offset
     sent_log_start: Offset
-    """What the session has last reported; the first is -1 if it has not."""
+    """The offsets that the session last reported; the first is -1 if it has reported none."""
     hint_offset: Offset
     hint_position: int
     """A boundary between batches of the active segment, from which the next fetch offset is near."""
@@ -178,7 +178,7 @@ class FetcherSetup(NamedTuple):
     """The epoch of the next request. Without a session the id is 0 and the epoch -1."""
     by_id: bool
     response_limit: int
-    """Bytes of records in the next response. It grows with what the client takes."""
+    """The maximum bytes of records in the next response. It grows as the client reads."""
     positions: list[FetchPosition]
 
 

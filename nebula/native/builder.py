@@ -52,7 +52,7 @@ def choice() -> tuple[str, str]:
 
 
 def source() -> int:
-    """Return a checksum of the C source, so that nobody runs an extension that was compiled from another version."""
+    """Return a checksum of the C source, so that an extension compiled from another version is never loaded."""
     return zlib.crc32(b"".join(path.read_bytes() for path in sorted(SOURCES.glob("*.[ch]")))) >> 1
 
 
@@ -165,7 +165,7 @@ def place() -> str:
     return why
 
 
-# The hooks that pip calls. What is not defined here is setuptools' own.
+# The hooks that pip calls. The others are setuptools' own.
 
 
 def __getattr__(name: str) -> Any:
@@ -181,14 +181,14 @@ BuildConfig = Mapping[str, Any] | None
 
 
 def get_requires_for_build_wheel(config: BuildConfig = None) -> list[str]:
-    """What pip has to install before it builds a wheel."""
+    """The packages that pip must install before it builds a wheel."""
     from setuptools import build_meta
 
     return [*build_meta.get_requires_for_build_wheel(config), *missing_compiler(config)]
 
 
 def get_requires_for_build_editable(config: BuildConfig = None) -> list[str]:
-    """What pip has to install before an editable installation."""
+    """The packages that pip must install before an editable installation."""
     from setuptools import build_meta
 
     return [*build_meta.get_requires_for_build_editable(config), *missing_compiler(config)]

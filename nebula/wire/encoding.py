@@ -207,7 +207,7 @@ def uvarint(number: int) -> bytes:
 
 
 class CompactLengths(dict[int, bytes]):
-    """Encoded compact lengths, by length. Nearly all are short, and those are made only once."""
+    """A cache of encoded compact lengths. Nearly all are short, and those are encoded only once."""
 
     def __missing__(self, size: int) -> bytes:
         return uvarint(size + 1)

@@ -37,13 +37,13 @@ class Layout(NamedTuple):
     head: bytes
     """API key and version."""
     fixed: bytes
-    """From the client id up to the partition's number."""
+    """The request's bytes from the client ID up to the partition number."""
     version: int
     client_id: str | None
     topic: str
     """Empty from version 13 on."""
     topic_id: str
-    """In hex; empty before version 13."""
+    """The topic ID in hex; empty before version 13."""
     response: struct.Struct
     """Length, correlation id, `before`, partition, error, base offset, append time, log start, `behind`."""
     before: bytes

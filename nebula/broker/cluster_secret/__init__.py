@@ -1,5 +1,5 @@
-"""The secret of the cluster while a node runs: what it opens, who is given it, and how it is replaced.
+"""The cluster secret in a running node: what it protects, how joining nodes obtain it, and how it is rotated.
 
-- `node_security`: what a node makes of the secret at its start, invitations, the password of admin, and how well it is secured.
+- `node_security`: what a node derives from the secret at startup, join tokens, admin's password, and the security report.
 - `rotation`: the nodes replace the secret by themselves, step by step.
 """

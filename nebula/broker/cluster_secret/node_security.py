@@ -38,7 +38,7 @@ from nebula.levels import FIFTH
 from nebula.model import NebulaError, NodeName, StartRefused
 
 FORMER = "former.pem"
-"""In the data directory: the certificates by which clients that trust a former authority go on to work."""
+"""The file in the data directory with the cross-signed certificates that keep clients working if they trust a former authority."""
 log = Logger()
 
 
@@ -52,7 +52,7 @@ class SecuredStart(NamedTuple):
     trust: NodeTrust | None = None
     """This node's credentials towards its peers."""
     first_password: str = ""
-    """Of the user `admin`, if the cluster has no users yet."""
+    """The password for the user `admin`, if the cluster has no users yet."""
 
 
 def secure_start(settings: NodeSettings, identity: Identity, listeners: Listeners) -> SecuredStart:
@@ -80,7 +80,7 @@ def _secured(s: NodeSettings, identity: Identity, listeners: Listeners, secrets:
 
 
 def _warn(s: NodeSettings, identity: Identity, trust: NodeTrust | None) -> None:
-    """Say at every start who may do everything."""
+    """Log a warning at every start if the cluster is open."""
     at = open_to(s, identity)
     if at and trust is not None:
         text = (
@@ -100,7 +100,7 @@ def _warn(s: NodeSettings, identity: Identity, trust: NodeTrust | None) -> None:
 
 
 DIGEST = 64
-"""Letters of a token's digest."""
+"""The length of a token's digest, in characters."""
 
 
 class NodeSecurity:
@@ -233,7 +233,8 @@ class NodeSecurity:
         self._first.changed(before, now)
 
     def _is_distrusted(self) -> bool:
-        """Do most other nodes answer without trust, and is there a link to none? A single one may be distrusted itself."""
+        """Whether most other nodes respond but distrust this one, and it has a link to none. A single such peer may itself be
+        distrusted."""
         assert self.trust is not None
         others = {*self._others(), *self._settings.peers}
         return 2 * len(self.trust.lost & others) > len(others) and not self._peers.hellos()
@@ -262,15 +263,15 @@ AFTER_S = 5.0
 
 
 class DistrustCheck:
-    """A node that the others do not trust any more serves no clients. They would hear old news from it, and stay with it.
+    """Stops a node from serving clients once the other nodes distrust it, because its clients would keep getting stale metadata.
 
-    A node that merely cannot reach the others goes on: it is asked most when half of a cluster is down.
+    A node that merely cannot reach the others keeps serving: it is needed most when half of the cluster is down.
     """
 
     log = Logger()
 
     def __init__(self, clients: NodeServer, distrusted: Callable[[], bool], seconds: Callable[[], float]) -> None:
-        """:param distrusted: do others answer, and none of them trust this node?"""
+        """:param distrusted: returns whether other nodes respond, and none of them trusts this node."""
         self._clients = clients
         self._distrusted = distrusted
         self._seconds = seconds
@@ -330,11 +331,11 @@ class FirstCredentials:
 
     @property
     def pending(self) -> bool:
-        """May a former password count still?"""
+        """Whether a former password may still be valid."""
         return bool(self._previous_certificate)
 
     def counts(self, secrets: Sequence[Secret]) -> bool:
-        """Has `admin` a password from one of these secrets? It takes milliseconds, and any client may ask: once a second is enough."""
+        """Whether `admin`'s password derives from one of these secrets. This takes milliseconds, so the result is cached for a second."""
         if monotonic() - self._counted[0] >= 1:
             self._counted = monotonic(), bool(self._authenticator.first_with(map(admin_password, secrets)))
         return self._counted[1]
@@ -391,9 +392,8 @@ class Invitations:
 
 
 class PreviousCertificate:
-    """Clients may trust a certificate that the cluster had before its secret was replaced. What proves that they may go
-    on, a node that joined later has not seen: it asks the others.
-    """
+    """Fetches the cross-signed certificates from other nodes. Clients may still trust the authority from before a rotation, and a node
+    that joined after the rotation cannot sign with it."""
 
     def __init__(self, trust: ClientTrust, connected: Callable[[], Iterable[NodeName]], ask: CallPeer) -> None:
         self._trust = trust
@@ -454,7 +454,7 @@ def security_report(
 
 
 class Changeover:
-    """The nodes of an open cluster get a secret one after the other, and begin to require it when all of them have it.
+    """Secures an open cluster: the nodes get the secret one at a time, and require it once all of them have it.
 
     `SecurityStage` says what a node does meanwhile. A registered node that is down delays the others, because it may have no secret yet.
     """
@@ -462,13 +462,13 @@ class Changeover:
     log = Logger()
 
     def __init__(self, trust: NodeTrust, peers: Peers, closed: Callable[[], None]) -> None:
-        """`closed` is called when the node takes nothing any more from those without the secret."""
+        """`closed` is called when the node stops accepting peers that lack the secret."""
         self._trust = trust
         self._peers = peers
         self._closed = closed
 
     def tick(self, others: Iterable[NodeName]) -> None:
-        """Go on if all other registered nodes have come as far as this one."""
+        """Advance to the next stage if all other registered nodes have reached this node's stage."""
         trust = self._trust
         if trust.stage is SecurityStage.CLOSED or any(self._peers.stage_of(name) < trust.stage for name in others):
             return
@@ -497,7 +497,7 @@ class Rekeying:
         listeners: Listeners,
         changed: Callable[[tuple[Secret, ...], tuple[Secret, ...]], None],
     ) -> None:
-        """`changed` hears of the secrets before and now, once the node uses these."""
+        """`changed` is called with the previous and the new secrets, once the node uses the new ones."""
         self._path = path
         self._trust = trust
         self._peers = peers

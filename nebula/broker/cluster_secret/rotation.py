@@ -38,7 +38,7 @@ from nebula.broker.trust.secret import Secret, successor, write_secrets
 from nebula.model import NebulaError, NodeName
 
 ROTATION = "rotation"
-"""The file in the data directory: which secret is to replace the others, and who is expelled. The secret itself is not in it."""
+"""The file in the data directory that names the new secret and the expelled nodes. It does not contain the secret."""
 
 
 class RotationStep(IntEnum):
@@ -99,9 +99,10 @@ class Rotation:
         serve("rotate", self._heard, (str, str, list, int))
 
     def begin(self, new: Secret, expelled: Iterable[NodeName] = ()) -> None:
-        """Replace all secrets by this one, and tell nobody of it who is expelled. To be repeated as often as one likes.
+        """Start replacing all secrets with `new`, which expelled nodes never receive. Idempotent.
 
-        :raises NebulaError: this node cannot write its secrets."""
+        :raises NebulaError: this node cannot write its secrets.
+        """
         theirs = frozenset(expelled)
         mine, gone = self._secrets(), self.expelled | theirs
         known = new in mine or new.rank < max(each.rank for each in mine)
@@ -120,7 +121,7 @@ class Rotation:
         self._keep()
 
     def tick(self) -> None:
-        """Called about once a second: tell the others, and take the next step if they are far enough."""
+        """Send the secret to the other nodes, and take the next step if they are ready. Called about once a second."""
         if self.new is None:
             return
         if self.new not in self._secrets():
@@ -148,7 +149,7 @@ class Rotation:
         return [name for name in self._others() or () if name not in self.expelled]
 
     def _send_secret(self, name: NodeName) -> None:
-        """Give a node the secret, and hear how far it is."""
+        """Send the new secret to a node, which responds with its rotation step."""
         new, said = self.new, self.step
         if new is None or name in self.expelled:
             return
@@ -166,7 +167,7 @@ class Rotation:
             self._asking.discard(name)
             self._go_on()
             if (self.new, self.step) != (new, said):
-                self._send_secret(name)  # else it would hear of that a second later
+                self._send_secret(name)  # otherwise it would learn of the new step a second later
 
         asked = self._ask(name, "rotate", [self._me, new.reveal(), sorted(self.expelled), said])
         asked.addCallbacks(answered, failed).addBoth(over)
@@ -201,7 +202,7 @@ class Rotation:
         except NebulaError as error:
             self._errors[self._me] = str(error)
         else:
-            self._go_on()  # a node without others has nobody to wait for
+            self._go_on()  # a single node need not wait for others
 
     def _write(self, secrets: Sequence[Secret]) -> None:
         """Write these to the file, and use them. :raises NebulaError: it cannot be written."""
@@ -225,7 +226,7 @@ class Rotation:
     def _keep(self) -> None:
         assert self.new is not None
         new = f"{self._kept}.new"
-        with suppress(OSError):  # then the others tell this node after a restart
+        with suppress(OSError):  # then the other nodes send it again after a restart
             with open(new, "w") as file:
                 json.dump({"secret": self.new.name, "expelled": sorted(self.expelled)}, file)
             os.replace(new, self._kept)
@@ -246,14 +247,14 @@ class Rotation:
 
 
 LEAVES_S = 2.0
-"""Seconds that an expelled node has to hand over what it leads, and to stop."""
+"""Seconds that an expelled node gets to transfer its leaderships and stop."""
 ANSWERS_S = 3.0
 """Longer than a node takes to write a file, unless it hangs."""
 STEP_S = 0.05
 
 
 class RotationOrder:
-    """A person has ordered a new secret, perhaps to expel a node. What has to be clear before the nodes begin."""
+    """An operator's request to rotate the secret, and perhaps to expel a node. Checks the preconditions before the rotation starts."""
 
     log = Logger()
 
@@ -313,14 +314,14 @@ class RotationOrder:
         self._rotation.tick()
 
     async def _all(self, names: Sequence[NodeName]) -> list[str]:
-        """Why these nodes cannot write their secrets. One that does not answer may be able to, later."""
+        """The reasons why these nodes cannot write their secrets. A node that does not respond is not counted."""
         asked: list[Deferred[Any]] = [
             within(self._clock, ANSWERS_S, self._ask(name, "secrets_writable", None)) for name in names
         ]
         return [str(response) for done, response in await DeferredList(asked, consumeErrors=True) if done]
 
     async def _send_off(self, name: NodeName) -> None:
-        """Let a node hand over what it leads and stop, if it does so soon. Clients would else hear old news from it."""
+        """Give a node a moment to transfer its leaderships and stop. Otherwise its clients would get stale metadata from it."""
 
         def failed(failure: Failure) -> None:
             failure.trap(NebulaError)

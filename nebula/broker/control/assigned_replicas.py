@@ -178,7 +178,8 @@ class AssignedReplicas:
         return not self._replicas.on_disk(group, str(TopicPartition(*place)))
 
     def _open(self, group: GroupID) -> tuple[Replica, bool] | None:
-        """Open one replica. The log of a first voter begins with all of them, whoever is registered now; any other's with none."""
+        """Open one replica. A founding voter's log begins with all founding voters, even unregistered ones; any other's begins with
+        none."""
         place = self._state.topics.by_group.get(group)
         if place is None:
             return None  # deleted while queued

@@ -101,7 +101,7 @@ class Controller:
         """Bytes of the log that were applied since its start."""
         self._snapshot_size = 0
         self._encoding: tuple[Position, int, Iterator[bytes], list[bytes]] | None = None
-        """A snapshot that is being made: its place, how much of `_grown` it covers, the parts to come, and those that are there."""
+        """The snapshot being encoded: its position, how much of `_grown` it covers, the remaining parts, and the finished parts."""
         self._forward = forward
         self._results: dict[Offset, Deferred[Result]] = {}
         self._asked: dict[Deferred[Any], NodeName] = {}
@@ -134,7 +134,7 @@ class Controller:
             return self.submit_here(commands.encode(command))
         if not self.state.finalized(needed_level(command)):
             return succeed(OLDER_NODES)  # the leader may be of an older release, and not ask
-        # A node that has just joined hears no leader before it is registered: any peer passes its command on.
+        # A node that has just joined knows no leader until it is registered, so any peer forwards its command.
         return self._pass_on(self.leader or self._any_peer(), "submit", commands.encode(command).decode())
 
     def relay(self, encoded: str) -> Deferred[Result]:
@@ -214,7 +214,7 @@ class Controller:
         serve("departed", self._departed, (str, [int]))
 
     def _departed(self, name: NodeName, groups: list[GroupID]) -> list[GroupID]:
-        """As the leader, whose state knows all that was decided: those of `groups` that `name` need not hold any more."""
+        """As the leader, whose state is current, return those of `groups` that the node `name` no longer needs to store."""
         if not self.knows_all:
             raise ControllerUnreachable("the controller changed; try again")
         return self.state.departed(name, groups)
@@ -233,7 +233,7 @@ class Controller:
         return self._ask(self.leader, "read_point", None)
 
     def read_point_here(self) -> Deferred[Offset]:
-        """As the leader: what is committed once a heartbeat round has confirmed the leadership."""
+        """As the leader, return the commit offset once a heartbeat round has confirmed the leadership."""
         try:
             return self.replica.confirmed().addCallback(lambda _none: self.replica.high_watermark)
         except NotLeading as lost:
@@ -262,7 +262,7 @@ class Controller:
         return True
 
     def installed(self, start: StartRecord) -> None:
-        """Go on with the state in `start`, which the leader sent."""
+        """Replace the state with the snapshot in `start`, which the leader sent."""
         before = self.state
         self._begin_with(start)
         self._on_restored(before)

@@ -122,7 +122,7 @@ class TopicCreation:
         """
         new = 0 if isinstance(command, Reassign) else len(command.partitions)
         if isinstance(command, CreateTopic) and command.name in COORDINATED:
-            new = 0  # groups and transactions must work in a cluster that somebody has filled
+            new = 0  # groups and transactions must work even in a cluster at its partition limit
         have, limit = len(self._view.state.topics.by_group) + self._coming, self._settings.max_partitions
         if new and have + new > limit:
             text = (
@@ -158,7 +158,7 @@ class TopicCreation:
             else:
                 command = self.plan(name)
         except NebulaError as refused:
-            if name in COORDINATED and not isinstance(refused, NotCaughtUp):  # a client only hears "try again"
+            if name in COORDINATED and not isinstance(refused, NotCaughtUp):  # the client only gets a retriable error
                 self.log.warn("the topic {name} cannot be created: {why}", name=name, why=refused)
             return succeed(refused)
         self.creating.add(name)

@@ -128,7 +128,7 @@ class Identity:
             self.save()
 
     def reach(self, level: Level) -> None:
-        """This level is finalized: no release that does not know it can go on with the directory."""
+        """Record that `level` is finalized, so that releases which do not support it refuse this data directory."""
         if level > self.level:
             self.level = level
             self.save()
@@ -141,9 +141,9 @@ class Identity:
 
 
 def preferred_id(name: NodeName) -> int:
-    """The number that a name ends in, so that people who read "node 2" think of n2 and of no other; 0 if there is none.
+    """The preferred broker ID: the number that the name ends in, so that node 2 is n2; 0 if there is none.
 
-    Later workers of a machine have its number behind the thousands: n2.w3 is node 2002.
+    A machine's further workers add multiples of 1000: n2.w3 is node 2002.
     """
     machine, worker = worker_of(name)
     found = re.search(r"(?<![0-9])0*([1-9][0-9]{0,2})$", machine)

@@ -113,7 +113,7 @@ class ClusterMembership(ReplicaListener):
     # ── the beginning ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def begin(self) -> None:
-        """Go on in the cluster that this node belongs to, or look for one."""
+        """Resume in the cluster that this node belongs to, or look for one."""
         if self._identity.cluster:
             self._open_controller()
         else:
@@ -457,14 +457,14 @@ class LoneReplicas:
     log = Logger()
 
     def __init__(self, replicas: Replicas, ask: CallPeer) -> None:
-        """`ask` calls another node; "votes" is answered by `votes`."""
+        """`ask` makes a peer call. The method `votes` serves the call "votes"."""
         self._replicas = replicas
         self._ask = ask
         self._rounds = Rounds(replicas.groups)
         self._next = 0.0
 
     def serve_peers(self, serve: ServeCall) -> None:
-        """Register what other nodes ask before a replica goes on alone."""
+        """Register the peer call that other nodes make before a replica continues alone."""
         serve("votes", partial(votes, self._replicas), (int, (int, int)))
 
     def tick(self, now: float, state: ClusterState) -> None:
@@ -527,10 +527,10 @@ class Registration:
         self._asking = False
         """Whether a request to the controller is in flight."""
         self._read_point: Offset | None = None
-        """How far the controller's log was committed, as its leader said after this start."""
+        """The controller's commit offset, as its leader reported it after this node started."""
 
     def tick(self) -> None:
-        """Register if the state says otherwise, or go on catching up."""
+        """Register this node if its registration is missing or outdated. Otherwise continue catching up."""
         controller, wanted = self._view.controller, self._wanted()
         if controller is None or wanted is None or self._stopped:
             return
@@ -588,7 +588,7 @@ class Registration:
             self.advance_soon()
 
     def forgotten(self) -> None:
-        """A peer says that this node was unregistered: register it again."""
+        """Register this node again, because a peer reports that it was unregistered."""
         self._forgotten = True
 
     def stop(self) -> None:
@@ -615,7 +615,7 @@ class ReplicaRemoval:
     """
 
     def __init__(self, replicas: Replicas, ask: CallPeer) -> None:
-        """`ask` calls another node; "departed" is answered by the controller."""
+        """`ask` makes a peer call. The controller serves the call "departed"."""
         self._replicas = replicas
         self._ask = ask
         self.due = True
@@ -648,7 +648,7 @@ class ReplicaRemoval:
         self._asking = False
 
     def _delete(self, groups: list[GroupID], controller: Controller) -> None:
-        """The leader has answered. Meanwhile some may have been moved back here, and are open again."""
+        """Delete the replicas that the controller has released, except those that were reassigned to this node meanwhile."""
         gone = controller.state.departed(self._replicas.me.node, groups)
         self._replicas.delete(*(group for group in gone if not self._leads(controller.state, group)))
 

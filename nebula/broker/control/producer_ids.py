@@ -16,7 +16,7 @@ class ProducerIds:
     """One node's allocator. Only one block request is in flight at a time, so a flood costs one command per thousand IDs."""
 
     def __init__(self, allocate: Callable[[int], Deferred[Any]]) -> None:
-        """`allocate` asks for so many ids and fires with the first in ``{"first": ...}``."""
+        """`allocate` requests a number of IDs, and fires with the first as ``{"first": ...}``."""
         self._allocate = allocate
         self._next = self._end = 0
         self._asked = False

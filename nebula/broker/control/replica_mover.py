@@ -55,7 +55,7 @@ class ReplicaMover:
         self._replicas = replicas
         self._connected = connected
         self._reached = reached
-        """Called with a group and its goal when its members are those and that is committed, if it was moved or asked."""
+        """Called with a group and its target voters once they are committed, if the group was reassigned or a report was requested."""
         self._steady = steady
         """Whether a node has been up long enough for clients to connect immediately. A client that just failed to
         connect backs off (librdkafka: up to 10 s), and the returned partitions would wait as long.
@@ -63,7 +63,7 @@ class ReplicaMover:
         self._in_marker = in_marker
         """Whether a group's members change in term markers, so that each step is an election (membership rule 4)."""
         self._ready_since: dict[GroupID, float] = {}
-        """Since when a group's preferred leader, who does not lead it, has been ready to."""
+        """For each group, since when its preferred leader has been ready to take over."""
         self._changed: dict[GroupID, Position] = {}
         """Where this leader's last change of a group's members ends."""
         self._feeding: set[GroupID] = set()
@@ -82,11 +82,11 @@ class ReplicaMover:
         unsettled: Set[GroupID] = frozenset(),
         followers: frozenset[Voter] = frozenset(),
     ) -> None:
-        """One step in every group that needs one.
+        """Take one step in every group that needs one.
 
         :param goals: the wanted voters of every group, preferred leader first.
-        :param unsettled: groups whose arrival is to be reported.
-        :param followers: who follows the controller's log, as voter or as learner: every node.
+        :param unsettled: groups whose completion must be reported.
+        :param followers: all nodes; each follows the controller's log, as a voter or a learner.
         """
         led = [replica for replica in self._due(now, unsettled) if goals.get(replica.group)]
         self._forget()
@@ -123,7 +123,7 @@ class ReplicaMover:
         self._ready_since = {g: at for g, at in self._ready_since.items() if g in groups and groups[g].serving}
 
     def _due(self, now: float, unsettled: Set[GroupID]) -> Iterable[Replica]:
-        """The groups to look at: those that are on their way, and now and then some of the others."""
+        """The groups to check: those being reassigned, and periodically some of the others."""
         due = {CONTROLLER, *self._busy, *unsettled, *self._ready_since}
         if now >= self._rest_at:
             self._rest_at = now + REST_S
@@ -136,10 +136,10 @@ class ReplicaMover:
         ]
 
     def _step(self, replica: Replica, goal: tuple[Voter, ...], followers: frozenset[Voter]) -> bool:
-        """One step, if the members are not those wanted. True if they are not."""
+        """Take one step if the group's members differ from the target. Returns whether they differ."""
         members = replica.members
         if members.voters == goal and not (members.learners or followers):
-            return False  # as it was created: with thousands of groups this is looked at thousands of times a second
+            return False  # unchanged since creation; with thousands of groups this runs thousands of times a second
         voters, learners = set(members.voters), set(members.learners)
         wanted, welcome = set(goal), set(goal) | followers
         outside = next((v for v in sorted(followers - voters - learners) if self._connected(v)), None)
@@ -173,7 +173,7 @@ class ReplicaMover:
             return False
         self.log.warn("{name}: {new} was taking over this replica and stopped responding; it becomes a voter again when it returns",
                       name=replica.name, new=other.node)  # fmt: skip
-        members.keep_leadership()  # a node that does not answer does not take over
+        members.keep_leadership()  # a node that does not respond must not take over
         self._change(replica, {me}, {*members.learners, other})
         return True
 

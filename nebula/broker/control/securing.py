@@ -125,7 +125,7 @@ def _join(settings: NodeSettings, identity: Identity) -> None:
 
 
 def _token_text(text: str) -> str:
-    """The token, or what is in the file of that name. :raises OSError: there is none. :raises UnclearText: it is no text."""
+    """The token itself, or the content of the file that it names. :raises OSError: no such file. :raises UnclearText: it is not text."""
     if text.startswith(KIND):
         return text
     with open(text, "rb") as file:
@@ -133,7 +133,7 @@ def _token_text(text: str) -> str:
 
 
 def _make(path: str) -> Secret:
-    """Write a new secret, for nobody but this node."""
+    """Write a new secret to a file that only this node's user can read."""
     text = secrets.token_hex(32)
     with open(path, "x", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.write(text + "\n")
@@ -158,9 +158,9 @@ class NotJoined(NebulaError):
 
 
 def ask(token: JoinToken, me: NodeName, peers: Mapping[NodeName, tuple[str, int]]) -> tuple[Secret, ...]:
-    """The cluster's secrets, from the first peer that gives them. It blocks.
+    """Fetch the cluster's secrets from the first peer that provides them. Blocks.
 
-    :raises NotJoined: none does; the text says why, peer by peer.
+    :raises NotJoined: no peer does; the message gives each peer's reason.
     """
     reasons = []
     for name, (host, port) in peers.items():

@@ -60,7 +60,7 @@ class ClusterView(ReplicaListener):
         self._unformed = ClusterState()
         self._listeners: list[ClusterListener] = []
         self._hints: dict[GroupID, tuple[Term, NodeName]] = {}
-        """Which node said last that it leads a group."""
+        """For each group, the term and the node of the latest leader announcement."""
         self._disks: dict[NodeName, str] = {}
         """The incarnation of each node's disk when this one met it last."""
         self._unled: dict[GroupID, float] = {}
@@ -179,7 +179,7 @@ class ClusterView(ReplicaListener):
         self._waits.changed()
 
     def become_current(self) -> None:
-        """All that was decided before this start is applied: replicas and answers may wait for that."""
+        """Record that all commands committed before this start are applied, which replicas and responses may be waiting for."""
         self.caught_up = True
         self._waits.changed()
 
@@ -267,7 +267,7 @@ class ClusterView(ReplicaListener):
         return bool(now - self._unled.setdefault(group, now) < ELECTION_WAIT_S)
 
     def hinted(self, rows: list[tuple[GroupID, Term, NodeName]]) -> None:
-        """A peer says which groups it leads."""
+        """Record a peer's announcement of the groups that it leads."""
         for group, term, name in rows:
             known = self._hints.get(group, (0, ""))
             if term >= known[0] and (term, name) != known and not self._is_deleted(group):
@@ -283,7 +283,7 @@ class ClusterView(ReplicaListener):
     # ── waiting ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def wait_until(self, check: Callable[[], bool], seconds: float) -> Deferred[None]:
-        """Fires once `check` is true, looked at whenever topics or leaders change, or when `seconds` are over."""
+        """Fires when `check` is true or `seconds` have passed. `check` runs whenever topics or leaders change."""
         return self._waits.wait(check, seconds)
 
     def wait_for_seen_topics(self) -> Deferred[None]:
@@ -396,13 +396,13 @@ class PeerCheck:
         self.controller = controller
         """Names the node that leads the controller's group. No other has applied more of its log."""
         self.decided: Offset = 0
-        """The furthest end of the controller's log that a peer has answered with."""
+        """The highest end of the controller's log that a peer has reported."""
         self._asked = WaitList[None]()
         """The callers waiting for the next round."""
         self._going = False
 
     def wait(self) -> Deferred[None]:
-        """Fires when all peers have answered or are gone, at the latest after two rounds' time; it never fails."""
+        """Fires when all peers have responded or are gone, at the latest after the time of two rounds. Never fails."""
         done = self._asked.add()
         if not self._going:
             self._round()

@@ -99,7 +99,7 @@ class ConsumedRounds:
         return consumed
 
     async def here(self, question: Question) -> ConsumedResponse:
-        """This node's answer."""
+        """This node's response to a query."""
         shards, states = self._coordinators.shards(), self._states.shards()
         rows: list[FloorRow] = []
         for idle_ms, topics in question:

@@ -255,7 +255,7 @@ class GroupShard(Shard):
         return group
 
     def _keys(self, group: AnyGroup) -> list[bytes]:
-        """The keys of all records about a group, those of its offsets apart."""
+        """The keys of all records about a group, except its offsets."""
         own = group.keys if isinstance(group, AssignedGroup) else [formats.group_key(group.name)]
         return own + self._outdated.get(group.name, [])
 
@@ -295,7 +295,7 @@ class GroupShard(Shard):
         self.save(group, [(formats.group_key(group.name), record(group, group.since_ms))], then)
 
     def save(self, group: AnyGroup, rows: Sequence[KeyedRow], then: OnSaved) -> None:
-        """Commit records of a group, and delete those that another one has left under its name."""
+        """Commit a group's records, and delete those that an earlier group of the same name has left."""
         if isinstance(group, AssignedGroup):
             self._epochs.observe(group, self.now())
         outdated = self._outdated.pop(group.name, [])
@@ -538,7 +538,7 @@ NO_STATES = ShareGroupStates()
 
 
 class GroupShards(Shards[GroupShard]):
-    """All consumer groups that this node coordinates, with what they share: time, ids, limits, a memory of rebalances."""
+    """All consumer groups that this node coordinates, and what they share: a clock, IDs, limits and a history of rebalances."""
 
     log = Logger()
 
@@ -553,7 +553,7 @@ class GroupShards(Shards[GroupShard]):
         states: ShareGroupStates = NO_STATES,
         streams_settings: StreamsGroupSettings = STREAMS_DEFAULTS,
     ) -> None:
-        """`heard` is called with every rebalance when it begins and when it is over. Groups whose coordinator assigns need `topics`, and
+        """`heard` is called with every rebalance when it begins and when it ends. Groups with server-side assignment need `topics`, and
         share groups need `states`."""
         super().__init__(lambda index, replica: GroupShard(self, index, replica), clock)
         self.settings, self.consumer_settings, self.streams_settings = settings, consumer_settings, streams_settings
@@ -617,7 +617,7 @@ class GroupShards(Shards[GroupShard]):
 UNITS = 1_000
 """Units of work in one tick, each some 10 µs."""
 WRITE = 15
-"""Units of a batch; and one more for each of its records, or for twenty offsets looked at."""
+"""The cost of a batch, in units of work. Each of its records adds one, as does scanning twenty offsets."""
 EXPIRED_MAX = 1_000
 """Offsets that a sweep deletes in one batch: some milliseconds to write."""
 
@@ -741,10 +741,7 @@ BESIDE = 5_000
 
 
 class GroupTopics:
-    """Topics and the groups' own configs, for a coordinator that decides itself who reads what (KIP-848).
-
-    Without a view there are no topics.
-    """
+    """Provides topics and per-group configs to a coordinator with server-side assignment (KIP-848). Without a view there are no topics."""
 
     log = Logger()
 
@@ -765,7 +762,7 @@ class GroupTopics:
         return self._cluster.state.topics.version if self._cluster is not None else 0
 
     def configured(self, group: str, settings: AnySettings) -> AnySettings:
-        """The settings with what was set for this group, or for all groups."""
+        """The settings, overridden by this group's configs and the defaults for all groups."""
         state = self._cluster.state if self._cluster is not None else None
         mine = in_effect(state.group_configs.get(group, {}), state.cluster_configs) if state is not None else None
         if not mine:

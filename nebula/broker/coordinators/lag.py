@@ -34,7 +34,7 @@ from nebula.storage import CorruptLog
 ROUND_S = 10.0
 """Seconds for which a measurement is reused. Lag is usually watched over minutes."""
 MAX_GROUP_PARTITIONS = 10_000
-"""(group, partition) pairs that are asked about in one round. If there are more, the log says so once, and the rest is left out."""
+"""The maximum number of (group, partition) pairs measured per round. Further ones are omitted, which is logged once."""
 ASKED = 500
 """Pairs per request to a leader, which reads a record for each."""
 
@@ -54,7 +54,7 @@ class PartitionLag(NamedTuple):
     end: Offset
     seconds: float
     start: Offset = 0
-    """Where the partition begins. What was deleted before it cannot be consumed any more, and is no lag."""
+    """The log start offset. Deleted records can no longer be consumed, so they do not count as lag."""
     settled: int = 0
     """The number of records after `committed` that a share group has already settled."""
 

@@ -157,7 +157,7 @@ AGAIN_S = 0.1
 UNUSED_S = 70.0
 """Seconds for which a state that is not there yet is waited for, after a member has asked: longer than a fetch may wait."""
 STAMP_S = 300.0
-"""Seconds after which the state of a partition that members read is written again: retention keeps for live groups what they need."""
+"""Seconds after which the state of a partition that is being read is rewritten, so that retention sees the group as active."""
 FINAL = frozenset((errors.FENCED_LEADER_EPOCH, errors.FENCED_STATE_EPOCH, errors.GROUP_ID_NOT_FOUND))
 """Write errors after which this leader must stop serving the partition."""
 
@@ -274,7 +274,9 @@ class LedSharePartition:
                 # Records that arrive while the member waits count as new.
                 end = self.replica.high_watermark if end is None else end
                 self._state = await self._states.read(self.key, self.term)
-                if self._state.start == UNKNOWN:  # another node may just have taken a config that says where to begin
+                if (
+                    self._state.start == UNKNOWN
+                ):  # another node may just have accepted a config that sets the start position
                     await self._catch_up()
                 start = self._state.start if self._state.start != UNKNOWN else await self._first(end)
             except ShareRefused as refused:
@@ -310,7 +312,7 @@ class LedSharePartition:
         return end
 
     async def _begin(self, machine: SharePartition) -> None:
-        """Store where the group begins, before anybody gets a record."""
+        """Store the group's start offset before any record is delivered."""
         done = self._waiting.add()
         self._writing = True
         await self._write(machine)
@@ -545,7 +547,7 @@ class RecordCollector:
         self.rows: list[Acquired] = []
         self.nbytes = self.records = 0
         self.looks = BATCHES
-        """How many more batches may be looked at."""
+        """The number of batches that may still be scanned."""
         self._last: Offset = -1
         """Where the last of `batches` begins."""
 

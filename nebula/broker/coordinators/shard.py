@@ -180,7 +180,7 @@ class Loading:
         """An OrderedDict, because a plain dict must skip all removed entries to find its first key."""
         self._take_up_open = take_up_open
         self._open: dict[int, dict[bytes, OpenValue]] = {}
-        """By producer id."""
+        """The values written by open transactions, by producer ID."""
 
     def go_on(self, budget: int) -> tuple[int, bool]:
         """Process about `budget` bytes. Return the amount used, and whether loading is complete.
@@ -202,7 +202,7 @@ class Loading:
         return used, not self._newest
 
     def _take_up_transactions(self) -> None:
-        """In the log's order. They are few: a transaction is open for some minutes at most."""
+        """Load the values of open transactions, in log order. They are few, because a transaction lasts minutes at most."""
         rows = [
             (row.offset, number, key, row.value) for number, rows in self._open.items() for key, row in rows.items()
         ]
@@ -304,7 +304,7 @@ class Shards(Generic[S]):
         return shard if shard is not None and shard.alive and shard.loaded else None
 
     def all(self) -> list[S]:
-        """All that are led and loaded here."""
+        """The shards that this node leads and has loaded."""
         return [shard for shard in self._shards.values() if shard.alive and shard.loaded]
 
     @property
@@ -452,7 +452,7 @@ class CoordinatedTopic(ClusterListener, Generic[S]):
         return shard
 
     def shards(self) -> list[S]:
-        """All that are loaded."""
+        """The loaded shards."""
         return self._led.all()
 
     @property

@@ -53,7 +53,7 @@ class ShareStateShard(Shard):
         self._keep(formats.read_key(key), formats.read_value(value))
 
     def take_up_open(self, producer_id: int, key: bytes, value: bytes | None) -> None:
-        """Nothing is written here in transactions."""
+        """Do nothing: this topic has no transactional writes."""
 
     def abandon(self) -> None:
         """Do nothing: every waiter is waiting for a commit, which fails by itself."""
@@ -208,13 +208,13 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         return await self._one("read", [*key, leader_epoch])
 
     async def write(self, key: ShareKey, state: ShareState) -> None:
-        """Store what a partition's leader says."""
+        """Store the state that a partition's leader reports."""
         await self._one("write", [*key, _sent(state)])
 
     async def describe(
         self, rows: Sequence[tuple[ShareKey, Offset]], patience_s: float = RETRY_TIMEOUT_S, with_spans: bool = False
     ) -> list[ShareState | None]:
-        """The states for partitions and the starts of their logs; None where there is none, or nobody can say.
+        """The state of each partition in `rows`, given with its log start offset; None if it has none or the state is unavailable.
 
         :param with_spans: needs level 5.
         """
@@ -320,11 +320,11 @@ class ShareGroupStates:
     log = Logger()
 
     def __init__(self, states: ShareStates | None = None) -> None:
-        """Without `states` nobody keeps them."""
+        """Without `states`, no state is stored."""
         self._states = states
 
     def begin(self, group: ShareGroup, rows: Sequence[NewState]) -> Deferred[list[int]]:
-        """Let a group begin with partitions, each at an offset, also with those that it has read before."""
+        """Set a group's start offset in each of these partitions, even in those that it has read before."""
         return self._ask("begin", [[*_key(group, row.place), group.epoch, row.start, *row.spans] for row in rows])
 
     def end(self, group: ShareGroup, places: Iterable[TopicIdPartition]) -> Deferred[list[int]]:

@@ -40,7 +40,7 @@ from nebula.wire import errors
 ROW, PLACE = 900, 150
 """Bytes of memory that an id takes beside its name, and each partition of its transaction."""
 MAX_SHARD_BYTES = 256 << 20
-"""Bytes that the ids of one shard may take: some 250,000 ids. No new ones are taken then; those that are not used go after a week."""
+"""The maximum memory for one shard's transactional IDs, about 250,000. New ones are then rejected; unused ones expire after a week."""
 MAX_TRANSACTION_PARTITIONS = 10_000
 """Partitions of one transaction: as many as a topic may have."""
 COMPLETE_S = 0.01
@@ -76,7 +76,7 @@ class TransactionShard(Shard):
         self._keep(formats.read_key(key), formats.read_value(value))
 
     def take_up_open(self, producer_id: int, key: bytes, value: bytes | None) -> None:
-        """Nothing is written here in transactions."""
+        """Do nothing: this topic has no transactional writes."""
 
     def abandon(self) -> None:
         self.ending.clear()
@@ -176,7 +176,8 @@ class TransactionShard(Shard):
         return done
 
     def forget(self, names: Iterable[str], before_ms: int) -> None:
-        """Delete those of these ids that were not used since a time (wall clock). What cannot be deleted now is for the next time."""
+        """Delete those of these IDs that are unused since `before_ms` (wall clock). Any that cannot be deleted now wait for the next
+        sweep."""
         for name in names:
             row = self.rows.get(name)
             if row is not None and row.expired(before_ms) and name not in self._changing:
@@ -539,7 +540,7 @@ LATE_S, EXPIRY_S = 10.0, 3600.0
 EXPIRY_MS = 7 * 24 * 3_600_000
 """transactional.id.expiration.ms: ids go so long after their last use."""
 PORTION = 1_000
-"""Ids looked at in one tick."""
+"""The number of IDs checked per tick."""
 
 
 class TransactionShards(Shards[TransactionShard]):
@@ -556,7 +557,7 @@ class TransactionShards(Shards[TransactionShard]):
         self._old: Iterator[None] = iter(())
 
     def tick(self) -> None:
-        """Abort what is open for too long, send markers that could not be sent before, and forget ids that nobody uses."""
+        """Abort transactions that have timed out, resend markers, and expire unused IDs."""
         super().tick()
         now = self.now()
         if now >= self._late_at:
@@ -575,7 +576,7 @@ class TransactionShards(Shards[TransactionShard]):
     def _abort_late(self, shard: TransactionShard, now: float) -> None:
         for name in [name for name, until in shard.ongoing.items() if until <= now]:
             done = shard.change(name, partial(_abort, self._wall_ms()))
-            done.addErrback(lambda failure: failure.trap(TransactionRefused) and None)  # it is looked at again
+            done.addErrback(lambda failure: failure.trap(TransactionRefused) and None)  # the next sweep retries it
 
     def _forget_old(self) -> Iterator[None]:
         """Delete expired IDs, a portion at each step."""

@@ -37,10 +37,10 @@ QUICK_S = 0.015
 round anyway. On the thread, large batches cost half as much again."""
 
 PAUSE_S = 0.02
-"""Between two tries to open a directory."""
+"""Seconds between attempts to open a directory."""
 
 LATEST = 9
-"""Rounds that are asked. Their average would not do: one slow round among quick ones says nothing of the next."""
+"""The number of recent sync rounds considered. An average would mislead: one slow round says nothing about the next."""
 
 LONG_S, SLOW_DISK_PENALTY_S = 0.25, 300.0
 """A disk that once took `LONG_S` for a round may do so again, and each time the whole node would pause; after a pause of a second it would
@@ -107,7 +107,7 @@ class _Round:
 
     @property
     def postponed(self) -> bool:
-        """Was there no descriptor for a directory? (rule 5)"""
+        """Whether a directory's sync was postponed for lack of a file descriptor (rule 5)."""
         return has_none_left(self.error)
 
     def close(self) -> None:
@@ -206,7 +206,7 @@ class GroupCommit:
         began = self._system.monotonic()
         try:
             self._sync_all(fds)
-        except BaseException as failed:  # reported to whoever asked
+        except BaseException as failed:  # reported to the requester
             error = failed
         self.synced_in_place([(self._system.monotonic() - began, 1)], error)
         self._busy = True
@@ -231,7 +231,7 @@ class GroupCommit:
             self._wary_until = max(self._wary_until, self._system.monotonic() + wary_s)
 
     def stop(self) -> None:
-        """Sync what was requested, answer it, and end the thread. Blocks for as long as the disk takes."""
+        """Complete the requested syncs, report them, and end the thread. Blocks for as long as the disk takes."""
         self._stopped = True
         self._thread.stop()
         self._thread.collect()
@@ -260,7 +260,7 @@ class GroupCommit:
         return not current.files or self._is_quick(len(current.files), current.nbytes)
 
     def _is_quick(self, files: int, nbytes: int) -> bool:
-        """Is so much expected to be on disk in a moment?"""
+        """Whether syncing this many files and bytes is expected to be quick."""
         if nbytes >= self._inline_bytes or 2 * self._slow.bit_count() > LATEST:
             return False
         return self._system.monotonic() >= self._wary_until and files <= INLINE_FILES
@@ -276,7 +276,7 @@ class GroupCommit:
         self._busy = False
 
     def _run(self, current: _Round) -> None:
-        """On the thread."""
+        """Run a sync round, on the sync thread."""
         current.run(self._sync_all, self.slower_s)
         while current.postponed and not self._stopped:
             self._system.sleep(PAUSE_S)
@@ -290,7 +290,7 @@ class GroupCommit:
             self._run_rounds()
 
     def _finish(self, current: _Round) -> None:
-        """Answer every request of a round. `_busy` is still set, so that what they request is the next round."""
+        """Complete every request of a round. `_busy` is still set, so requests made by the callbacks go into the next round."""
         current.close()
         self.rounds += 1
         if current.files:
@@ -305,7 +305,7 @@ class GroupCommit:
     def _call(self, done: ErrorCallback, error: BaseException | None) -> None:
         try:
             done(error)
-        except Exception:  # one caller's bug must not lose the others' answers
+        except Exception:  # one caller's bug must not lose the other callers' results
             self.log.failure("a callback after a sync round failed")
 
 
@@ -360,19 +360,19 @@ class FileWorker:
         return task
 
     def stop(self) -> None:
-        """End the thread after what is queued; nothing of it is reported."""
+        """End the thread after the queued work, without reporting its results."""
         self._stopped = True
         self._thread.stop()
 
     def _run(self, task: _Task) -> None:
-        """On the thread."""
+        """Run a task, on the worker thread."""
         with self._lock:
             if task.state == "withdrawn":
                 return
             task.state = "running"
         try:
             task.work()
-        except BaseException as error:  # reported to the one who gave the work; the thread must live on
+        except BaseException as error:  # reported to the submitter; the thread must survive
             task.error = error
         with self._lock:
             task.state = "over"
@@ -387,6 +387,6 @@ class FileWorker:
             task.done(task.error)
         except OSError as error:
             self._failed(error)
-        except Exception as error:  # a bug: nobody knows what the work left behind
+        except Exception as error:  # a bug, after which the state of the files is unknown
             self.log.failure("a background task failed")
             self._failed(error)

@@ -38,7 +38,7 @@ def _make_durably(path: str, system: System) -> None:
     parents = [os.path.dirname(os.path.abspath(path))]
     while not system.isdir(parents[-1]):
         parents.append(os.path.dirname(parents[-1]))
-    system.files.makedirs(path, mode=0o700, exist_ok=True)  # records are for nobody else on this machine
+    system.files.makedirs(path, mode=0o700, exist_ok=True)  # other users must not read the records
     for parent in parents:
         try:
             fd = system.files.open(parent, os.O_RDONLY | os.O_DIRECTORY)
@@ -64,10 +64,10 @@ class DataDirectory:
         failed: Callable[[BaseException], None],
         system: System = SYSTEM,
     ) -> None:
-        """`open_files`: how many files may be open at a time; 0 for half of what the process may open.
-        `failed` hears of writes in the background that failed.
+        """`open_files`: the maximum number of open files; 0 for half of the process's limit.
+        `failed` is called when a background write fails.
 
-        :raises StartRefused: it cannot be used, or is in use.
+        :raises StartRefused: the directory cannot be used, or is in use.
         """
         try:
             _make_durably(path, system)
@@ -93,10 +93,10 @@ class DataDirectory:
         self.ballot_syncs = GroupCommit(reactor, system=system)
         """Sync rounds of the journal of terms and votes."""
         self.background = FileWorker(reactor, failed, system)
-        """For files that nobody waits for."""
+        """Writes the files that no request waits for."""
 
     def sign(self) -> None:
-        """Say who holds the lock, once more after twistd has gone to the background."""
+        """Write this process's identity to the lock file. Called again after twistd has daemonized."""
         self._lock.sign()
 
     def samples(self) -> Iterator[Sample]:
@@ -110,7 +110,7 @@ class DataDirectory:
         yield "nebula_fsync_seconds", ("ballots",), self.ballot_syncs.timing
 
     def stop(self) -> None:
-        """Sync what was requested, and end the threads. Blocks for as long as the disk takes."""
+        """Complete the requested syncs, and end the threads. Blocks for as long as the disk takes."""
         self.log_syncs.stop()
         self.ballot_syncs.stop()
         self.background.stop()

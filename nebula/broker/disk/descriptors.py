@@ -29,16 +29,16 @@ MIN_OPEN_FILES = 16
 RESERVE = 8
 """Descriptors in reserve: each of the node's threads may need two at a time, to remove a directory."""
 KEPT_BACK = 4
-"""Of the reserve, those that only the reactor's thread gets: it cannot wait for others to close theirs."""
+"""The reserved descriptors that only the reactor thread may use, because it cannot wait for others to close theirs."""
 
 
 class ClosableFile(Protocol):
     """A file that can do without its descriptor for a while."""
 
     used: bool
-    """Was it used since the last look?"""
+    """Whether the file was used since the last eviction scan."""
     clean: bool
-    """Was a sync requested for all that was written to it?"""
+    """Whether a sync was requested for everything written to the file."""
 
     def park(self) -> None:
         """Close the descriptor, and keep the file."""
@@ -87,7 +87,7 @@ class Descriptors:
         """The oldest first."""
         self._reserve: list[int] = []
         self.reopened = 0
-        """How often a file got its descriptor back: often, and the cap is too low for what is in use."""
+        """The number of times that a file was reopened. If it grows quickly, the limit on open files is too low."""
 
     def __len__(self) -> int:
         return len(self._open)

@@ -24,14 +24,14 @@ IOV_MAX = 1024
 """Linux takes no more buffers in one pwritev (limits.h)."""
 
 TRIES, PAUSE_S = 500, 0.02
-"""For a descriptor, where the process has no more: ten seconds on a thread that may wait."""
+"""The attempts to get a file descriptor when the process has none, and the pause between them: ten seconds in total."""
 
 MIN_FREE_INODES = 100
-"""Files that a disk must still take to count as one with room: a few partitions' worth. It is full of files, too, with none."""
+"""The free inodes that a disk needs in order not to count as full: enough for a few partitions."""
 
 
 class RealFile:
-    """An open file. After close() its descriptor is -1, so a late user fails instead of reaching somebody else's file."""
+    """An open file. After close() its descriptor is -1, so a late call fails instead of reaching an unrelated file."""
 
     __slots__ = ("_disk", "_fd", "_files", "_identity", "clean", "detach", "path", "used")
 
@@ -41,9 +41,9 @@ class RealFile:
         self._disk = disk
         self._files = disk.system.files
         self.clean = True
-        """Nothing was written that no sync was asked for."""
+        """Whether a sync was requested for everything written."""
         self.used = False
-        """Since `Descriptors` last looked."""
+        """Whether the file was used since `Descriptors` last checked."""
         self.detach: Callable[[], None] | None = None
         """Takes the descriptor back from the fast path."""
         self._identity: tuple[int, int] | None = None
@@ -60,7 +60,7 @@ class RealFile:
 
     @property
     def descriptor(self) -> int:
-        """For whoever sets `detach`; below 0 if there is none now."""
+        """The file descriptor, for the code that sets `detach`; negative if the file has none now."""
         return self._fd
 
     def park(self) -> None:
@@ -192,17 +192,17 @@ class RealDisk:
         self._together = -1
         """The thread whose files are made durable together, if any."""
         self._owes_sync = False
-        """That thread has put off a sync."""
+        """Whether that thread has deferred a sync."""
 
     def _open(self, path: str, flags: int, mode: int = 0o640) -> int:
         """A descriptor for a moment."""
         return self._with_descriptor(self.system.files.open, path, flags | os.O_CLOEXEC, mode)
 
     def _with_descriptor(self, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
-        """Make a call that needs a descriptor for a moment. It may be made several times.
+        """Run `call`, which needs a file descriptor briefly. It may be run several times.
 
-        That there are too many open files says nothing of the disk. So one is taken from a log or from the reserve, or, on other threads
-        than the reactor's, waited for.
+        Running out of descriptors is not a disk failure. One is taken from a log or from the reserve, or, outside the reactor thread,
+        waited for.
         """
         at_home = self.system.get_ident() == self._home
         for _ in range(TRIES):
@@ -227,7 +227,7 @@ class RealDisk:
         if self._together == self.system.get_ident():
             yield  # the outer one does it
             return
-        fd = self._open(path, os.O_RDONLY | os.O_DIRECTORY)  # before the writes that it answers for
+        fd = self._open(path, os.O_RDONLY | os.O_DIRECTORY)  # before the writes whose errors it must report
         try:
             whole = self.system.syncfs(fd)
             if whole is None:
@@ -244,7 +244,7 @@ class RealDisk:
             self.system.files.close(fd)
 
     def put_off_sync(self) -> bool:
-        """May this thread leave out a sync that it needs now, because all its work is made durable together, at the end?"""
+        """Whether this thread may defer a sync, because all its work is made durable together at the end."""
         if self._together != self.system.get_ident():
             return False
         self._owes_sync = True
@@ -260,7 +260,7 @@ class RealDisk:
         return file
 
     def exists(self, path: str) -> bool:
-        """Is there a file or directory of that name?"""
+        """Whether a file or directory exists at `path`."""
         return self.system.exists(path)
 
     def free(self, path: str) -> int:
@@ -284,7 +284,7 @@ class RealDisk:
         return sorted(self._with_descriptor(self.system.files.listdir, path))
 
     def makedirs(self, path: str) -> None:
-        """Make a directory and those above it, durably; no error if it is there."""
+        """Create a directory and its parents durably. An existing directory is not an error."""
         missing = []
         while path and not self.system.isdir(path):
             missing.append(path)

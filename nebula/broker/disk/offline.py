@@ -227,7 +227,7 @@ def _read_journal(partitions_directory: str) -> JournalContents:
 
 
 def journal_notice(found: Iterable[PartitionFiles]) -> str:
-    """Return what a person has to know if the journal is not empty for these partitions; otherwise an empty text."""
+    """A notice for the user if the journal is not empty for these partitions; otherwise an empty string."""
     count = sum(bool(files.journaled.segments) for files in found)
     if not count:
         return ""
@@ -276,7 +276,7 @@ def partitions(directory: str) -> list[PartitionFiles]:
 
 
 def _whole_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:
-    """The whole batches with offsets from `first` on; at last those that a repair has cut off, if it is not over."""
+    """The complete batches from offset `first` on, followed by those that an unfinished repair has truncated."""
     yield from (each for each in files.batches(check=True, first=first) if each[1].end.offset > first)
     kept = files.cut_off()
     if kept is not None:
@@ -299,7 +299,7 @@ def classified_batches(files: PartitionFiles, first: int) -> Iterator[tuple[Read
 
 
 def _transaction_ends(files: PartitionFiles, first: int) -> dict[int, list[tuple[int, bool]]]:
-    """By producer, at which offsets its transactions end, and whether each is committed."""
+    """For each producer, the offsets at which its transactions end, and whether each was committed."""
     ends: dict[int, list[tuple[int, bool]]] = {}
     for file, batch in _whole_batches(files, first):
         if ends_transaction(batch.header):

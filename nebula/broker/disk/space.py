@@ -38,7 +38,7 @@ class DiskSpace(Protocol):
 
 
 def retry_if_disk_full(room: DiskSpace, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
-    """Make a call that writes something small. If the disk is full, give up the ballast and call once more."""
+    """Run `call`, which writes something small. If the disk is full, release the ballast and retry once."""
     try:
         return call(*args, **more)
     except OSError as error:
@@ -97,7 +97,7 @@ class Space:
             self._release()
 
     def _is_given(self) -> bool:
-        """Is there room for this process, too? What is free on the file system may be beyond a quota of its user, group or directory."""
+        """Whether this process can use the free space. A user, group or directory quota may prevent that."""
         try:
             self._reserve(self._ballast + self._room)
         except OSError as error:

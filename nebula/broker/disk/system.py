@@ -194,7 +194,7 @@ class System(Protocol):
 
     files: FileCalls
     rng: random.Random
-    """Nobody can guess what comes from it."""
+    """A cryptographically secure random generator."""
 
     def isdir(self, path: str) -> bool: ...
     def exists(self, path: str) -> bool: ...
@@ -215,7 +215,7 @@ class System(Protocol):
     def monotonic(self) -> float: ...
     def time(self) -> float: ...
     def sleep(self, seconds: float) -> None:
-        """For threads only; the reactor's never waits."""
+        """Sleep. Only for worker threads; the reactor thread never blocks."""
 
     def get_ident(self) -> int:
         """The thread that asks."""

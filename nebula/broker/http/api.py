@@ -1,4 +1,4 @@
-"""/api: the console's data as JSON, once or as a stream. `console.responses` describes the paths; a `ConsoleSource` answers them."""
+"""/api: the console's data as JSON, once or as a stream. `console.responses` describes the paths; a `ConsoleSource` serves them."""
 
 from __future__ import annotations
 
@@ -46,11 +46,11 @@ class ConsoleSource(Protocol):
         """The lines of a search."""
 
     def act(self, name: str, body: object, reader: Any) -> Awaitable[ActionResponse]:
-        """Change something, or tell what would change."""
+        """Perform an action, or preview what it would change."""
 
 
 class Leaf(Resource):
-    """A part of the API that answers with JSON, whatever happens."""
+    """An API resource that always responds with JSON, also on errors."""
 
     isLeaf = True
     log = Logger()
@@ -64,7 +64,7 @@ class Leaf(Resource):
         return self.console().reader(*who(request))
 
     def reply(self, request: Request, answer: Callable[[object], Awaitable[object]]) -> int:
-        """Send what `answer` gives to the reader when it is known, unless the client has gone."""
+        """Send the result of `answer` once it is known, unless the client has disconnected."""
         gone: list[Failure] = []
         request.notifyFinish().addErrback(gone.append)
 
@@ -185,7 +185,7 @@ class SentLines(PacedSender):
         self._lines = lines
 
     async def send(self, first: SearchLine | None, form: Callable[[SearchLine], bytes]) -> None:
-        """Send them all. `form` makes of each line what is sent."""
+        """Send all lines. `form` encodes each of them."""
         self._request.registerProducer(self, True)
         line = first
         while line is not None and not self._gone:
@@ -241,7 +241,7 @@ class RecordsLeaf(Leaf):
 
 
 class ForeignRequest(NebulaError):
-    """A change that did not come from the console's own pages, or from a script that says so."""
+    """A state-changing request that came neither from the console's own pages nor from a script that identifies itself."""
 
     code = "NEB-2405"
     status = 403
@@ -252,7 +252,7 @@ class ActionsLeaf(Leaf):
     """/api/actions: all changes."""
 
     def getChild(self, path: bytes, request: Request) -> Resource:
-        """Its last part names the action."""
+        """The last segment of the path names the action."""
         return self
 
     def render_POST(self, request: Request) -> int:
@@ -288,17 +288,17 @@ class Api(Resource):
         self.putChild(b"actions", ActionsLeaf(console))
 
     def getChild(self, path: bytes, request: Request) -> Resource:
-        """All that has no place of its own."""
+        """The resource for every path that has none of its own."""
         return self._answers if path or request.postpath else self
 
     def render_GET(self, request: Request) -> int:
-        """/api itself names what is below it."""
+        """List the paths below /api."""
         paths = [f"/api/{name}" for name in (*ApiPages.__annotations__, "records")]
         send(request, 200, encoded({"paths": paths}))
         return NOT_DONE_YET
 
     def close(self) -> None:
-        """End what goes on."""
+        """Close the open streams."""
         self._follow.close()
 
 

@@ -26,7 +26,7 @@ GRACE_S = 1.0
 FLUSH_S = 30.0
 """Seconds for which a replaced idle connection may still send the end of its last response."""
 MAX_PIPELINED_REQUESTS = 8
-"""Requests in one read. Thousands of tiny ones fit into a read, and would all be answered in one iteration of the event loop."""
+"""The maximum number of requests per read. Thousands of tiny ones fit into a read, and would all be served in one reactor turn."""
 BAD_REQUEST = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
 
 

@@ -64,7 +64,7 @@ def _decoded(data: bytes, topic: str, part: str, decoders: Mapping[str, Decoder]
             found = decode(topic, part, data)
             if found is not None:
                 return name, json.dumps(found, ensure_ascii=False)
-        except Exception as error:  # somebody else's code: a record that it cannot read is still shown
+        except Exception as error:  # third-party code: a record that it cannot decode is still shown
             return "hex", f"{data.hex()} (the decoder {name} failed: {error!r})"
     return None
 

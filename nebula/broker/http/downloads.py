@@ -16,13 +16,13 @@ from nebula.text_files import escape_formula
 
 LINES, TABLE = b"application/x-ndjson", b"text/csv; charset=utf-8"
 SAMPLE, SAMPLE_BYTES = 1000, 8 << 20
-"""The columns of a table are those of so many first records, for its head has to be sent before the rest is found."""
+"""The records and bytes sampled to choose a table's columns, because the header is sent before the rest is found."""
 MAX_COLUMNS, MAX_DEPTH = 500, 8
 EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class IncompleteDownload(NebulaError):
-    """The search failed on its way. The connection is broken off, so that nobody takes the file for whole."""
+    """The search failed midway. The connection is aborted, so that the client does not take the file for complete."""
 
 
 def encoded(response: object) -> bytes:
@@ -31,7 +31,7 @@ def encoded(response: object) -> bytes:
 
 
 def form_of(download: str) -> tuple[str, bytes, Callable[[SearchLine], bytes]]:
-    """By the parameter `download`: the ending of the file if it is one, its type, and what is sent of each line."""
+    """The file extension, content type and line encoder that the parameter `download` selects."""
     if download in ("", "0"):
         return "", LINES, lambda line: encoded(line) + b"\n"
     table = RecordTable()
@@ -67,7 +67,7 @@ def _structure(part: RecordPart | None) -> object:
 
 
 def _plain(record: RecordRow) -> bytes:
-    """A record as a line whose value is JSON where it was. That is copied letter by letter, so that long numbers keep their digits."""
+    """Encode a record as a line. A JSON value is copied verbatim, so that long numbers keep their digits."""
     value = record["value"]
     head = {
         "topic": record["topic"], "partition": record["partition"], "offset": record["offset"], "timestamp": _timestamp(record),
@@ -81,7 +81,7 @@ def _plain(record: RecordRow) -> bytes:
 
 
 def _fields(name: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
-    """The fields of an object, those of inner ones with dots in their names."""
+    """The fields of an object. Nested fields get dotted names."""
     if isinstance(value, dict) and value and depth < MAX_DEPTH:
         for inner, each in value.items():
             yield from _fields(f"{name}.{inner.replace('.', '..')}", each, depth + 1)
@@ -119,7 +119,7 @@ class RecordTable:
         return self.begin() if len(self._first) >= SAMPLE or self._bytes >= SAMPLE_BYTES else b""
 
     def begin(self) -> bytes:
-        """The head and the rows that waited for it, unless they were sent. A byte-order mark tells Excel that it is UTF-8."""
+        """The header and the buffered rows, unless they were already sent. A byte-order mark makes Excel read them as UTF-8."""
         first, self._first = self._first, None
         if first is None:
             return b""

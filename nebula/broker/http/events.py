@@ -20,13 +20,13 @@ from nebula.broker.monitoring.types import Event, NodeSource
 from nebula.model import NebulaError
 
 MAX_STREAMS = 32
-"""Readers at a time. Each costs a call per event."""
+"""The maximum number of concurrent readers. Each costs a call per event."""
 MAX_WAITING = 1000
 """Events that are held for a reader whose socket is full. With more, the reader is dropped."""
 MAX_BYTES = 8 << 20
 """Bytes that are held for such a reader."""
 KEEP_ALIVE_S = 15.0
-"""After so many quiet seconds a comment is sent, so that proxies and readers see that the connection lives."""
+"""Idle seconds after which a comment is sent, so that proxies and readers keep the connection open."""
 
 
 def message(data: object, place: object = "", name: str = "") -> bytes:
@@ -63,11 +63,11 @@ class Stream:
         self._over = over
         self._waiting: deque[bytes] = deque()
         self._bytes = 0
-        """Of what waits."""
+        """The size of the queued events."""
         self._full = False
         self.closed = False
         self.stop: Callable[[], object] = lambda: None
-        """Called when the stream ends, by whoever feeds it."""
+        """Called when the stream ends. The stream's producer sets it."""
         self._timer = reactor.callLater(KEEP_ALIVE_S, self._keep_alive)
         stream_headers(request)
         request.notifyFinish().addBoth(lambda _outcome: self._close())

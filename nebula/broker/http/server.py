@@ -51,7 +51,7 @@ PageResource = tuple[int, bytes, bytes]
 
 
 class Page(Resource):
-    """A leaf that answers GET with what `body` gives: a `PageResource`, or a Deferred of one."""
+    """A leaf resource that responds to GET with the result of `body`: a `PageResource`, or a Deferred of one."""
 
     isLeaf = True
     log = Logger()
@@ -61,7 +61,7 @@ class Page(Resource):
         self._body = body
 
     def render_GET(self, request: Request) -> int:
-        """Answer when the body is known, unless the client has gone."""
+        """Respond once the body is known, unless the client has disconnected."""
         gone: list[Failure] = []
         request.notifyFinish().addErrback(gone.append)
 
@@ -103,7 +103,7 @@ ABSOLUTE_FORM = re.compile(rb"https?://([^/?#]*)/?(.*)", re.IGNORECASE)
 
 
 class SmallRequest(Request):
-    """A request that sends no more than changes need. Twisted would write a longer one to the disk before anybody looks at it."""
+    """A request with a size limit. Twisted would otherwise write a large body to disk before any check."""
 
     _taken = 0
 
@@ -126,7 +126,7 @@ class SmallRequest(Request):
         super().requestReceived(command, path, version)
 
     def process(self) -> None:
-        """Apply the limits, verify the request's password if it has one, and then answer it."""
+        """Apply the limits, verify the request's password if it has one, and then serve it."""
         channel: Any = self.channel
         if not channel.transport.begin_response(self):
             return
@@ -176,21 +176,22 @@ class SmallRequest(Request):
 
 
 class QuietSite(Site):
-    """A site that writes no access log, shows no tracebacks, and answers only to its own names."""
+    """A site that writes no access log, shows no tracebacks, and accepts only its own host names."""
 
     displayTracebacks = False
     has_tls: Callable[[], bool] = staticmethod(lambda: False)
-    """Does the port speak TLS too?"""
+    """Returns whether the port also accepts TLS."""
     check: Callable[[str, str, bool], object] = staticmethod(lambda _said, _host, _whole: None)
-    """Fails if whoever says this, from this address, may not see the pages; or, if the last is true, those of WHOLE."""
+    """Takes an `Authorization` header and an address, and fails if that client may not see the pages or, if the third argument is true,
+    the pages in WHOLE."""
     prove: Callable[[str, str], Deferred[None] | None] = staticmethod(lambda _said, _host: None)
-    """Checks the password in what somebody says, before `check` and the console ask who that is."""
+    """Verifies the password in an `Authorization` header, before `check` and the console look up the user."""
 
     origins: frozenset[str] = frozenset()
     """The setting `http_origins`."""
 
     def allows_origin(self, request: Request) -> bool:
-        """Whether a page of an allowed origin asks for records or schemas. The console never answers other origins."""
+        """Whether a page of an allowed origin requests records or schemas. The console never serves other origins."""
         origin = (request.getHeader(b"origin") or b"").decode("latin-1")
         return origin in self.origins and request.path[1:].partition(b"/")[0] in PATHS
 
@@ -198,7 +199,7 @@ class QuietSite(Site):
         """Log nothing: there is a scrape every few seconds, and a path may contain anything."""
 
     def sends_on(self, request: Request) -> bool:
-        """Is it to come by TLS instead?"""
+        """Whether the request must be repeated over TLS."""
         return request.path not in OPEN and self.has_tls() and is_in_clear(request)
 
     def admit(self, request: Request) -> None:
@@ -208,7 +209,7 @@ class QuietSite(Site):
 
     def getResourceFor(self, request: Request) -> Any:
         """Return the resource, or a refusal if the Host header is foreign or a remote client must authenticate."""
-        if not (request.method + request.uri).isascii():  # Twisted fails to say what is wrong with them
+        if not (request.method + request.uri).isascii():  # Twisted fails while reporting such requests
             return RefusalPage(lambda: NO_ASCII)
         if not is_own(request):
             return RefusalPage(lambda: FOREIGN)
@@ -238,10 +239,10 @@ FOREIGN = 421, TEXT, b"this node answers here to localhost, to addresses, and to
 
 
 def is_own(request: Request) -> bool:
-    """Is the site asked by a name of its own?
+    """Whether the request uses one of the node's own host names.
 
-    A web page may have its own name point to 127.0.0.1, and then read what is served there: DNS rebinding. So on loopback only names
-    count that such a page cannot have. On other interfaces any name is taken, because the node does not know all that it has there.
+    A web page can point its own name at 127.0.0.1 and then read what is served there (DNS rebinding). So on loopback, only names that
+    such a page cannot have are accepted. On other interfaces any name is, because the node does not know all its names there.
     """
     if not is_loopback(getattr(request.getHost(), "host", "")):
         return True
@@ -282,7 +283,7 @@ class HttpServer:
         self.port: IListeningPort | None = None
         self.events = Events(source, reactor, lambda request: site.admit(request))
         self.api = Api(console, reactor) if console is not None else None
-        # Forms are not read: 4 MiB of tiny fields would take 12 s, before anybody has asked who sends them.
+        # Forms are not parsed: 4 MiB of tiny fields would take 12 s, before the sender is authenticated.
         site: QuietSite = QuietSite(self._root(), timeout=IDLE_S, reactor=reactor, parsePOSTFormSubmission=False)
         if rest is not None:
             RestLeaf(rest, reactor).mount(site.resource)
@@ -353,12 +354,12 @@ HOST = re.compile(r"[\w.-]+(:\d{1,5})?|\[[0-9a-fA-F:.%]+\](:\d{1,5})?", re.ASCII
 
 
 def host_of(request: Request) -> str:
-    """Where the client says that it has connected to; empty if it does not say. Any bytes may stand there."""
+    """The request's Host header, which is untrusted input; empty if there is none."""
     return (request.getHeader(b"host") or b"").decode("latin-1")
 
 
 def is_in_clear(request: Request) -> bool:
-    """Can somebody between the client and this node read the request?"""
+    """Whether the request could be read in transit."""
     here = getattr(request.getHost(), "host", "")
     return not request.isSecure() and is_address(here) and not is_loopback(here)
 
@@ -381,13 +382,13 @@ def sent_on(request: Request) -> tuple[int, str]:
     )
 
 
-# The schema registry and records by HTTP: requests go to whoever answers them, and answers back no quicker than the client reads.
+# The schema registry and records over HTTP. Responses are sent no faster than the client reads them.
 
 PATHS = (b"topics", b"subjects", b"schemas", b"config", b"mode", b"compatibility", b"contexts", b"associations", b"v1")
 STALLED_S = 60.0
 """Seconds after which a client that reads none of its response is disconnected."""
 AT_ONCE = 256 << 10
-"""Bytes that are handed to the socket between two looks at whether it is full."""
+"""Bytes written to the socket between checks of whether it is full."""
 
 
 class PacedResponse(PacedSender):

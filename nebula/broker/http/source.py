@@ -60,14 +60,14 @@ class HttpCall(NamedTuple):
     path: list[str]
     query: Query
     headers: Mapping[str, str]
-    """By their names in lower case."""
+    """The request headers, by lowercase name."""
     body: bytes
     who: tuple[str, str]
     """The client's Authorization header and address."""
     raw_headers: Sequence[tuple[str, bytes]] = ()
     """All headers with their exact bytes, including repeated ones. Names are in lower case."""
     origin_allowed: bool = False
-    """Its `Origin` is in the setting `http_origins`."""
+    """Whether the request's `Origin` is in the setting `http_origins`."""
 
     @property
     def accepts_events(self) -> bool:
@@ -86,7 +86,7 @@ class HttpCall(NamedTuple):
 
     @property
     def foreign(self) -> bool:
-        """Has a page of another site sent it? Browsers say so with every request that could change something, or be read."""
+        """Whether a page of another site sent the request. Browsers indicate that on every request that could change or read data."""
         origin = None if self.origin_allowed else self.headers.get("origin")
         try:
             return origin is not None and urlsplit(origin).netloc != self.headers.get("host")
@@ -130,4 +130,4 @@ def retry_stream(seconds: int, reason: bytes) -> bytes:
 
 
 HttpHandler = Callable[[HttpCall], Awaitable[HttpReply]]
-"""Answers for the schema registry, and for records."""
+"""Handles requests to the schema registry and for records."""

@@ -48,7 +48,7 @@ class AttachedClient:
 
     fd: int
     refund: Callable[[int], None] | None
-    """Takes what is left of the advance on the client's quota."""
+    """Refunds the unused part of the advance on the client's quota."""
     session: Session | None
     request_count: int = 0
     """The requests that the fast path had handled at the last tick."""
@@ -182,7 +182,7 @@ class ClientSockets:
 
 
 class RespondingConnection(KafkaConnection, AttachableConnection, Protocol):
-    """A client connection as those see it that respond to it. `server.py` describes the members."""
+    """The interface of a client connection that response slots use. `server.py` describes the members."""
 
     asked: float
     writable: Any
@@ -195,20 +195,20 @@ class RespondingConnection(KafkaConnection, AttachableConnection, Protocol):
 
 
 class ResponseSlot:
-    """A place in the row of answers that a connection owes. They leave in the order of their requests (gotcha 7)."""
+    """A slot in a connection's queue of pending responses, which are sent in the order of their requests (gotcha 7)."""
 
     __slots__ = ("api", "began", "chunks", "connection", "done")
 
     def __init__(self, connection: RespondingConnection) -> None:
         self.connection = connection
         self.api = 0
-        """Whose time this counts as; a publish's, unless it is said."""
+        """The API key under which the request's time is counted; Produce by default."""
         self.done = False
         self.chunks: list[Buffer] = []
         self.began = perf_counter()
 
     def fill(self, chunks: list[Buffer]) -> None:
-        """The answer is known, as a whole frame; it leaves behind all that were asked for before it."""
+        """Fill the slot with a complete frame. It is sent after the responses to all earlier requests."""
         self.chunks, self.done = chunks, True
         self.connection.slot_filled(self, perf_counter() - self.began)
 
@@ -230,7 +230,7 @@ class PendingProduceResponse(ResponseSlot):
             self.fill(self.chunks)
 
     def settled(self, number: int, _offset: Offset, error: Exception | None) -> None:
-        """A `CommitCallback` for one of the batches. After an error its row says so, and the batches behind it are refused alike."""
+        """The `CommitCallback` of one batch. An error is recorded in its row, and the later batches fail with the same error."""
         if error is not None:
             serial, found = wire.decode_response(0, self._version, memoryview(self.chunks[0])[4:])
             body: ProduceResponse = found  # type: ignore[assignment]
@@ -245,7 +245,7 @@ class PendingProduceResponse(ResponseSlot):
     def appended(
         self, layout: Layout, serial: int, index: int, replica: Replica, offset: Offset, error: Exception | None
     ) -> None:
-        """Encode the answer of the short way, whose only batch has its offset now, and settle that batch."""
+        """Encode the shortcut's response, now that its only batch has an offset, and settle that batch."""
         self.chunks = [layout.encode(serial, index, offset, replica.log_start)]
         self.settled(0, offset, error)
 
@@ -277,7 +277,7 @@ class WritableTopics:
         """The request after which it was offered is a fetch."""
         self.skipped = 0
         self.backoff = 0
-        """Requests until the connection is offered again, and how many those were the last time."""
+        """The number of requests until the connection is next offered to the fast path, and the previous such interval."""
 
     def back_off(self) -> None:
         self.skipped = self.backoff = min(MAX_SKIPPED_REQUESTS, 2 * self.backoff + 1)
@@ -291,7 +291,7 @@ class WritableTopics:
         return self._grants
 
     def allows(self, topic: Topic, rules: int) -> bool:
-        """Is it known that the client may write there, by this version of the cluster's rules?"""
+        """Whether the client is known to be authorized to write to `topic` under this version of the ACLs."""
         if self._rules != rules:
             self._rules = rules
             self._allowed.clear()
@@ -326,7 +326,7 @@ class ProduceShortcut:
         return controller and controller.applied, self._authorizer.enabled
 
     def try_append(self, connection: RespondingConnection, single: SingleBatch) -> bool:
-        """Append the batch where it lies, and owe `connection` the answer; or do nothing at all and return False."""
+        """Append the batch without copying it, and queue a response on `connection`. Otherwise do nothing and return False."""
         if self._quotas.on:  # each publish is charged by itself
             return False
         self._replicas.step_down_after_pause()
@@ -381,7 +381,7 @@ class ProduceShortcut:
         return len(grants) > count
 
     def _may_write(self, connection: RespondingConnection, topic: Topic) -> bool:
-        """Has the client the right to write there? It is judged again only when a rule has changed."""
+        """Whether the client is authorized to write to `topic`. The result is cached until an ACL changes."""
         if not self._authorizer.enabled or connection.writable.allows(topic, self._cluster.state.access.acls.version):
             return True
         caller = connection.caller(connection.client_id)

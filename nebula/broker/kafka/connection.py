@@ -179,7 +179,7 @@ class RefusedBatches:
 
     def __init__(self) -> None:
         self.rows: dict[tuple[NamedPartition, int], LatestRefusal] = {}
-        """By partition and producer id, the latest last. Nearly always empty."""
+        """The latest rejections by partition and producer ID, oldest first. Nearly always empty."""
         self._request = 0
 
     def next_request(self) -> None:

@@ -27,7 +27,7 @@ from nebula.wire import bodies, errors
 SLOTS = 1000
 """max.incremental.fetch.session.cache.slots of Kafka: a consumer has one session at each node."""
 MAX_PARTITIONS = 100_000
-"""Of all sessions together: each costs about 600 bytes."""
+"""The maximum number of partitions in all sessions together. Each costs about 600 bytes."""
 EVICTION_S = 120.0
 """min.incremental.fetch.session.eviction.ms of Kafka."""
 MAX_EPOCH = 2**31 - 1
@@ -48,18 +48,18 @@ class FetchedPartition:
         self.topic = topic
         self.key = key
         self.asked = asked
-        """As the request has it."""
+        """The partition's row in the request."""
         self.sent: tuple[Offset, Offset] | None = None
         """The high watermark and log start of the last response; None before the first, and after an error."""
         self.next_offset = asked["fetch_offset"]
         """Where the client is expected to fetch next."""
         self.quiet_row: bodies.FetchResponsePartitions | None = None
-        """Its row in a full response, while it is quiet."""
+        """The partition's row in a full response, cached while it is quiet."""
         self.replica: Replica | None = None
         """The replica that it watches."""
 
     def watch(self, replica: Replica) -> None:
-        """Have the replica's next change end the quiet, and wake the session's requests."""
+        """Make the replica's next change end the quiet state and wake the session's requests."""
         if self.replica is not replica:
             self.unwatch()
             self.replica = replica
@@ -97,7 +97,7 @@ class FetchedTopic:
         self.waiting = waiting
         """The session's own."""
         self.partitions: dict[Hashable, FetchedPartition] = {}
-        """By number. A request without a session may repeat a number; that partition has another key."""
+        """The partitions by number. A request without a session may repeat a number, and the repeat gets another key."""
         self.changed: dict[Hashable, FetchedPartition] = {}
         """The partitions that are not quiet, in the order in which they are read."""
         self.resolved: object = None
@@ -137,7 +137,7 @@ class Session:
         self.epoch = 1 if session_id else -1
         """The epoch of the next request."""
         self.topics: dict[Hashable, FetchedTopic] = {}
-        """By name or id, in the order in which they are read. Without a session id, by their place in the request."""
+        """The topics by name or ID, in reading order. Without a session ID, the key is their index in the request."""
         self.size = 0
         """The number of partitions."""
         self.begun = now
@@ -208,7 +208,7 @@ class Session:
     def update(
         self, topics: Iterable[bodies.FetchRequestTopics], forgotten: Iterable[bodies.FetchRequestForgottenTopicsData]
     ) -> None:
-        """Add and change, then forget. What is not known is forgotten already (franz-go sends zero ids, gotcha 19)."""
+        """Add and update partitions, then remove the forgotten ones. Unknown ones are ignored (franz-go sends zero IDs, gotcha 19)."""
         for asked in topics:
             key = asked["topic_id"] if self.by_id else asked["topic"]
             topic = self.topics.get(key)
@@ -253,7 +253,7 @@ class Sessions:
         self._slots = slots
         self._partitions = partitions
         self._sessions: dict[int, Session] = {}
-        """In order of use, the longest unused first."""
+        """The sessions, least recently used first."""
         self.size = 0
         """Partitions in all of them."""
         self.evicted = 0
@@ -303,7 +303,7 @@ class Sessions:
         return session
 
     def _make_space(self, wanted: int, now: float) -> bool:
-        """Is there a place for a session of `wanted` partitions? One other may go for it (Kafka's rules)."""
+        """Whether a session of `wanted` partitions fits. One other session may be evicted for it, by Kafka's rules."""
         if wanted > self._partitions:
             return False
         if len(self._sessions) < self._slots and self.size + wanted <= self._partitions:

@@ -35,7 +35,7 @@ from nebula.storage import CorruptLog
 
 ATTEMPTS = 100
 PAUSE = 0.1
-"""Up to ten seconds of looking for a leader before a publish fails."""
+"""Seconds between attempts to find a leader. A write fails after ten seconds without one."""
 
 
 class PublishFailed(NebulaError):
@@ -166,9 +166,9 @@ PREFIX = BROKER_PREFIX
 READ = 1 << 20
 """Bytes of the log that are read for copies at once."""
 RETRY_S = 1.0
-"""Seconds before a letter is tried again while its topic is unavailable."""
+"""Seconds before a dead letter is retried while its topic is unavailable."""
 MAX_REASON_LENGTH = 200
-"""Characters of the header that says why a letter has no copy of its record."""
+"""The maximum length of the header that explains why a dead letter has no copy of its record."""
 
 
 class Letter(NamedTuple):
@@ -198,7 +198,7 @@ class DeadLetters:
         self._clock = clock
 
     async def write(self, led: LedSharePartition, given_up: RecordSpan) -> None:
-        """Write a letter for each of these records. Returns early if the leadership is lost: the next leader writes them."""
+        """Write a dead letter for each of these records. Returns early if leadership is lost; the next leader then writes them."""
         offset = given_up.first
         while offset < given_up.end and led.alive and (settings := led.settings).letters_to:
             try:
@@ -227,7 +227,7 @@ class DeadLetters:
             )
 
     async def _target(self, name: str) -> Topic:
-        """The topic for the letters. :raises ClusterChangeRefused: there is none that takes them."""
+        """The dead letter topic. :raises ClusterChangeRefused: it does not exist or does not accept dead letters."""
         cluster = self._cluster
         if cluster.topic(name) is None and in_force(LETTER_TOPICS, cluster.state.cluster_configs):
             with suppress(TopicNameTaken):  # the leader of another partition was quicker

@@ -37,7 +37,7 @@ RESPONSE_TIMEOUT_S, FIND_LEADER_TIMEOUT_S, AGAIN_S = 1.0, 3.0, 0.05
 ANNOUNCE_TIMEOUT_S = 0.25
 """How long a change waits for the other nodes to have it."""
 STALE_S = 600.0
-"""A copy that could not follow for so long is read anew: compaction may have removed tombstones that it has not seen."""
+"""Seconds without catching up after which the registry reloads the topic, because compaction may have removed unseen tombstones."""
 MISSED_S, MAX_MISSED = 30.0, 1000
 
 

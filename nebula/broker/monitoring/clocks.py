@@ -52,7 +52,7 @@ class ClusterClock(NodeClock):
         self._votes: list[float] = []
         """The same for each other machine, sorted."""
         self._low, self._high = -math.inf, math.inf
-        """Most machines have a zero of at least `_low`, and most have one of at most `_high`."""
+        """Bounds on the clocks' zero points: a majority of machines has one of at least `_low`, and a majority one of at most `_high`."""
         self._alone = False
         self._due: dict[NodeName, float] = {}
         self._own_zero = wall() - self._steady()
@@ -75,7 +75,7 @@ class ClusterClock(NodeClock):
         return int(majority * 1000) if majority > MAX_SKEW_S else 0
 
     def ahead_s(self) -> dict[NodeName, float]:
-        """By how much the clock of each machine is ahead of the time that counts here; this one's first."""
+        """How far each machine's clock is ahead of the time that this node uses, starting with its own machine."""
         now, steady = self.wall_ms() / 1000, self._steady()
         others = {machine: steady + zero - now for machine, zero in self._by_machine().items()}
         return {self._machine: self.wall_s() - now, **others}
@@ -97,7 +97,7 @@ class ClusterClock(NodeClock):
                 Deferred.fromCoroutine(self._measure(links, name))
 
     async def _measure(self, links: Links, name: NodeName) -> None:
-        """Ask what a node's own clock says. Releases without the call "time" have it in their account for the console."""
+        """Read a node's own clock. Releases without the peer call "time" include it in their report for the console."""
         level, asked = level_of(links.hellos().get(name, {})), self._steady()
         peer_time: float | None = None
         try:

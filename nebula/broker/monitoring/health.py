@@ -284,7 +284,7 @@ class Health:
         return silent
 
     def _absent(self, replica: Replica) -> dict[str, str]:
-        """Voters that are missing, and why: somebody must start the node, or put its old disk back."""
+        """The missing voters and the reason for each: the node must be started, or its old disk put back."""
         up = self._cluster.up()
         return {
             voter.node: LOST_DISK if voter.node in up else "unreachable"
@@ -314,6 +314,6 @@ def _some(rows: list[str]) -> str:
 
 
 def ends(replicas: Replicas, groups: list[GroupID]) -> list[list[int]]:
-    """[group, high watermark] of those that are led here."""
+    """[group, high watermark] for each of `groups` that this node leads."""
     found = ((group, replicas.groups.get(group)) for group in groups)
     return [[group, replica.high_watermark] for group, replica in found if replica is not None and replica.serving]

@@ -273,7 +273,7 @@ class NodeCollector(Collector):
 
 
 def render(frozen: MetricsSnapshot) -> bytes:
-    """Prometheus' text: the node's metrics, and those of the process and its Python that Prometheus' library knows."""
+    """Render the node's metrics, and the standard process and Python metrics, in Prometheus' text format."""
     registry = CollectorRegistry(auto_describe=False)
     registry.register(NodeCollector(frozen))
     ProcessCollector(registry=registry)

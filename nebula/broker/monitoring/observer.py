@@ -130,7 +130,7 @@ class FirstPublish:
 EventKind = Literal["node", "raft", "gossip", "group", "console"]
 
 EVENTS = 1000
-"""Events that are kept for those who connect later: enough for the failure of a node with some hundred groups, and what led to it."""
+"""The number of events kept for clients that connect later: enough for the failure of a node with a few hundred groups."""
 MAX_TEXT = 200
 """The maximum length of a string in an event. Clients choose names and causes, which may be long."""
 

@@ -32,7 +32,7 @@ ProblemKind = Literal[
 
 
 class HealthProblem(TypedDict):
-    """Something that somebody has to see to."""
+    """A problem that needs an operator's attention."""
 
     kind: Annotated[ProblemKind, "as in the metric `nebula_trouble`"]
     about: Annotated[str, "the node, topic, partition or group"]

@@ -20,8 +20,8 @@ from nebula.broker.replicas.environment import Hello
 from nebula.model import NodeName, StartRefused
 
 ALIVE_S = 5.0
-"""A run that was heard within this many seconds is alive. Nodes are heard ten times a second; on a very busy machine one may be silent for
-seconds, and its twin must not take its place then."""
+"""A process counts as alive if it sent a message within this many seconds. Nodes send ten a second, but on a very busy machine one may
+be silent for seconds, and a duplicate must not replace it then."""
 EXIT_AFTER_S = 10.0
 """Seconds of refusals before a process ends: an earlier run may take a while to stop."""
 PAUSE_S = 3.0
@@ -29,7 +29,7 @@ PAUSE_S = 3.0
 
 
 class GreetedConnection(Protocol):
-    """A connection whose other side has said hello."""
+    """A connection whose peer has sent its hello message."""
 
     remote: Hello | None
     transport: Any

@@ -95,7 +95,7 @@ class GossipProtocol(DatagramProtocol):
         self._host = ""
         """Where it listens."""
         self._resolved: dict[str, tuple[str, float]] = {}
-        """Host name → (address, or "" while it is looked up or if it is unknown; when to look again)."""
+        """For each host name, its address ("" while it is being resolved or is unknown) and the time to resolve it again."""
 
     def listen(self, host: str, port: int) -> None:
         """Start listening at this address.
@@ -217,7 +217,7 @@ class GossipProtocol(DatagramProtocol):
             self.log.debug("gossip: cannot send to {address}: {error}", address=address, error=error)
 
     def _address(self, host: str) -> str:
-        """The address of `host`; empty while it is not known, so that what is sent there is lost, as UDP may."""
+        """The address of `host`. Empty while it is unknown; datagrams to it are then dropped, which UDP allows."""
         if is_address(host):
             return f"::ffff:{host}" if self._host == "::" and ":" not in host else host
         known, until = self._resolved.get(host, ("", 0.0))
@@ -225,7 +225,7 @@ class GossipProtocol(DatagramProtocol):
         if now >= until and (host in self._resolved or len(self._resolved) < MAX_NAMES):
             self._resolved[host] = (known, now + RESOLVED_FOR)
             look_up(self._reactor, host).addCallback(self._found, host).addErrback(self._unknown, host)
-            known, _ = self._resolved[host]  # a resolver may answer at once
+            known, _ = self._resolved[host]  # a resolver may return synchronously
         return known
 
     def _found(self, addresses: list[str], host: str) -> None:

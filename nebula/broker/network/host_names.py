@@ -1,4 +1,4 @@
-"""Host names of other nodes, looked up for both versions of IP."""
+"""Resolves the host names of other nodes, for IPv4 and IPv6."""
 
 from __future__ import annotations
 

@@ -348,7 +348,7 @@ def parse_udp(text: str, host: str) -> tuple[str, int]:
 def parse_address(text: str) -> tuple[str, int]:
     """``broker.example.org:9092`` or ``[2001:db8::1]:9092`` as (host, port).
 
-    :raises StartRefused: anything else, or a host nobody can connect to.
+    :raises StartRefused: anything else, or a host that clients cannot connect to.
     """
     host, _, port = text.rpartition(":")
     bare = bare_host(host)

@@ -172,7 +172,7 @@ class Peers:
             self.addresses[name], self._elsewhere[name] = self._elsewhere[name], self.addresses[name]
 
     def forget(self, name: NodeName) -> None:
-        """Dial `name` no more, until it is heard of again."""
+        """Stop dialling `name` until it is announced again."""
         for link in self._links.pop(name, ()):
             link.stop()
         self.addresses.pop(name, None)
@@ -215,14 +215,14 @@ class Peers:
             protocol.recheck_trust()
 
     def part(self, names: frozenset[NodeName]) -> None:
-        """Have no connections with these nodes, until the next call."""
+        """Keep these nodes disconnected until the next call."""
         self.apart = names
         for protocol in self._connections():
             if protocol.remote is not None and protocol.remote["node"] in names:
                 protocol.transport.abortConnection()
 
     def _connections(self) -> list[PeerProtocol]:
-        """All connections with other nodes, whoever made them."""
+        """All connections with other nodes, inbound and outbound."""
         dialled = [link.protocol_now for links in self._links.values() for link in links]
         return [*self.accepted, *(protocol for protocol in dialled if protocol is not None)]
 
@@ -232,7 +232,7 @@ class Peers:
         return {name: link.remote for name, link in up if link.protocol_now is not None and link.remote is not None}
 
     def up(self, name: NodeName) -> bool:
-        """Is the control link to `name` up?"""
+        """Whether the control link to `name` is up."""
         links = self._links.get(name)
         return links is not None and links[0].protocol_now is not None
 
@@ -599,7 +599,7 @@ single larger call is allowed.
 CALL_S = 10.0
 """The timeout of a call: the length of several elections. A hung peer keeps its connections open, so calls would wait forever."""
 WRONG_NODE_PAUSE_S = 1.0
-"""Seconds before a node is looked for again after another one answered in its place."""
+"""Seconds before a node is dialled again after a different node responded at its address."""
 MAX_NON_MEMBER_DIALS = 60
 """The number of failed dials, half a minute's worth, after which a non-member is forgotten."""
 BULK_LIMIT = 64 << 20
@@ -607,7 +607,7 @@ BULK_LIMIT = 64 << 20
 
 
 class PeerGone(NebulaError):
-    """The peer's connection closed before it answered."""
+    """The peer's connection closed before it responded."""
 
     code = "NEB-2201"
 
@@ -677,7 +677,7 @@ class PeerLink(ClientFactory):
 
     def clientConnectionLost(self, connector: object, reason: Failure) -> None:
         self.refused = False
-        if self._greeted:  # else nobody we know is there: as for a refused connection
+        if self._greeted:  # otherwise no known node is there, as with a refused connection
             self._greeted, self._delay, self._plain = False, 0.02, False
         else:
             self._plain = not self._plain
@@ -726,7 +726,7 @@ class PeerLink(ClientFactory):
     def queue(self, chunks: list[Buffer], size: int) -> None:
         """Add a Raft message of `size` bytes, including its length prefix, to the next frame."""
         if self.protocol_now is None or self.protocol_now.pending_bytes + self.size > BULK_LIMIT:
-            return  # Raft repeats what is lost; a queue for a peer that does not take it would only grow
+            return  # Raft resends lost messages; a queue for a stalled peer would only grow
         if not self.outbox:
             self.peers.sending.append(self)
         self.outbox += chunks

@@ -74,13 +74,13 @@ def error_reason(code: int) -> str:
 
 
 class TLSFactory(TLSMemoryBIOFactory):
-    """Wraps a factory, so that its protocols speak TLS. What they write leaves at once: they join small pieces themselves."""
+    """Wraps a factory so that its protocols use TLS. Writes are not buffered, because the protocols coalesce small ones themselves."""
 
     protocol = TLSProtocol
 
 
 def why_no_handshake(reason: Any) -> str:
-    """Why a connection ended before the other side was known, if TLS says so; else empty."""
+    """The TLS error that ended a connection before the peer was identified; empty if there was none."""
     if not isinstance(reason, Failure) or not isinstance(reason.value, SSL.Error):
         return ""
     text = ", ".join(str(row[-1]) for row in (reason.value.args[0] if reason.value.args else ()) if row)

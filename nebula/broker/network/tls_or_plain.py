@@ -10,7 +10,7 @@ from twisted.internet.protocol import Factory, Protocol
 from nebula.broker.network.tls import TLSFactory
 
 HANDSHAKE = b"\x16"
-"""The first byte of TLS (RFC 8446, 5.1). Frames begin with a zero, for they are shorter than 16 MiB at first; HTTP with a letter."""
+"""The first byte of TLS (RFC 8446, 5.1). A first frame is under 16 MiB, so it begins with a zero; HTTP begins with a letter."""
 FIRST_S = 10.0
 """Seconds within which the first byte comes."""
 MAX_SILENT_CONNECTIONS = 128
@@ -18,7 +18,7 @@ MAX_SILENT_CONNECTIONS = 128
 
 
 class Undecided(Protocol):
-    """A connection before its first byte. Then the right protocol takes its place."""
+    """A connection that has not sent its first byte yet. That byte selects the protocol that replaces this one."""
 
     factory: TLSOrPlain
     transport: Any
@@ -54,7 +54,7 @@ class Undecided(Protocol):
 
 
 class TLSOrPlain(Factory):
-    """Connections by TLS, and those without it that are taken."""
+    """Accepts TLS connections, and plaintext ones where they are allowed, on the same port."""
 
     noisy = False
 

@@ -66,7 +66,7 @@ def _block() -> bytearray:
 
 
 class FramedProtocol(Protocol):
-    """One connection of length-prefixed frames. Subclasses say what a frame means."""
+    """A connection of length-prefixed frames. Subclasses interpret the frames."""
 
     log = Logger()
     warnings = LimitedWarnings()
@@ -299,7 +299,7 @@ class _StockWriter:
         self._full = True
 
     def resumeProducing(self) -> None:
-        """The transport has written what it held."""
+        """Resume after the transport has written its buffer."""
         if self._full:
             self._full = False
             self._flush()
@@ -314,7 +314,7 @@ class GatherTransport(tcp.Connection):
     """Mixin over Twisted's TCP connections. Without a FramedProtocol it behaves as they do."""
 
     def attach(self, protocol: FramedProtocol) -> None:
-        """Read into the frames of `protocol` and tell it about the queue."""
+        """Receive into the frames of `protocol`, and report the state of the send queue to it."""
         self._framed = protocol
         tune_socket(self.socket)
 
@@ -330,7 +330,7 @@ class GatherTransport(tcp.Connection):
         return self._chunks_made
 
     def doRead(self) -> Any:
-        """Receive straight into frames; deliver those that became whole."""
+        """Receive directly into frames, and deliver the complete ones."""
         protocol = self._framed
         if protocol is None or self.TLS:
             return super().doRead()
@@ -379,7 +379,7 @@ class GatherTransport(tcp.Connection):
         return bool(self.connected and not (self._chunks_made or self._aborting or self._writeDisconnected))
 
     def _queue(self, chunks: Sequence[Buffer], size: int, sent: int) -> None:
-        """Keep what the socket did not take of `chunks`."""
+        """Queue the part of `chunks` that the socket did not accept."""
         queue = self._chunks
         idle = not queue
         queue.extend(chunks)
@@ -407,7 +407,7 @@ class GatherTransport(tcp.Connection):
         return self._queued > self.bufferSize
 
     def doWrite(self) -> Any:
-        """Write what is queued; once it is empty, what Twisted does then (close, wake a producer, stop writing)."""
+        """Write the queue. Once it is empty, continue as Twisted does: close, resume a producer, or stop writing."""
         lost = self._gather()
         if lost is not None:
             return lost
@@ -424,7 +424,7 @@ class GatherTransport(tcp.Connection):
         return super().writeSomeData(data) if data else 0
 
     def _gather(self) -> Exception | None:
-        """Give the socket what it takes, up to WRITE_LIMIT. The error, if the connection is broken."""
+        """Write as much as the socket accepts, up to WRITE_LIMIT. Returns the error if the connection is broken."""
         queue, left = self._chunks, WRITE_LIMIT
         while queue and left > 0:
             batch = list(queue) if len(queue) <= IOV_LIMIT else list(islice(queue, IOV_LIMIT))
@@ -458,7 +458,7 @@ class GatherTransport(tcp.Connection):
             protocol._pending(self._queued)
 
     def abortConnection(self) -> None:
-        """Drop the connection and what is queued; no frame arrives any more."""
+        """Drop the connection and its queued data. No further frame is delivered."""
         if self._framed is not None:
             self._framed._lost()
         super().abortConnection()  # type: ignore[no-untyped-call]
@@ -530,7 +530,7 @@ def listen_tcp(reactor: Any, host: str, port: int, factory: Any, backlog: int = 
 
 
 def connect_tcp(reactor: Any, host: str, port: int, factory: Any, timeout: float = 5.0) -> Any:
-    """Connect to an address or a name; the factory (a ClientFactory) hears how it went. What is returned can `disconnect`."""
+    """Connect to an address or a host name. `factory`, a ClientFactory, gets the outcome. The result has a `disconnect` method."""
     if not IReactorFDSet.providedBy(reactor):
         return reactor.connectTCP(host, port, factory, timeout)
     if not is_address(host):

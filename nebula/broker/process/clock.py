@@ -17,13 +17,13 @@ T = TypeVar("T")
 
 
 class Timer(Protocol):
-    """A call that is to come."""
+    """A scheduled call."""
 
     def active(self) -> bool:
-        """Is it still to come?"""
+        """Whether the call is still pending."""
 
     def cancel(self) -> None:
-        """Do not call. Raises if it was called, or cancelled, before."""
+        """Cancel the call. Raises an exception if it was already made or cancelled."""
 
 
 class Clock(Protocol):
@@ -37,14 +37,14 @@ class DatedClock(Clock, Protocol):
     """A clock that also knows the date."""
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970, which somebody may set. Records carry them, and nothing is ordered by them."""
+        """Wall-clock milliseconds since 1970, which can jump. Records carry this time, but no ordering depends on it."""
 
     def doubt_ms(self) -> int:
-        """By how much `wall_ms` may be wrong, because the nodes' clocks disagree. What expires waits so much longer."""
+        """The uncertainty of `wall_ms` when the nodes' clocks disagree. Expiry is delayed by this much."""
 
 
 class NodeClock:
-    """A node's `DatedClock`. Its seconds only go on; those of Twisted's reactors follow the wall clock."""
+    """A node's `DatedClock`. Its seconds are monotonic, whereas those of Twisted's reactors follow the wall clock."""
 
     def __init__(
         self, reactor: Clock, monotonic: Callable[[], float] = time.monotonic, wall: Callable[[], float] = time.time
@@ -61,7 +61,7 @@ class NodeClock:
 
 
 def pause(clock: Clock, seconds: float = 0.0) -> Deferred[None]:
-    """Fires after so many seconds; after 0, in a later turn of the reactor."""
+    """Fires after `seconds`; for 0, in a later reactor turn."""
     return deferLater(_for_twisted(clock), seconds)
 
 
@@ -71,5 +71,5 @@ def within(clock: Clock, seconds: float, outcome: Deferred[T]) -> Deferred[T]:
 
 
 def _for_twisted(clock: Clock) -> IReactorTime:
-    """Twisted's functions ask for a whole IReactorTime, and use what a `Clock` has."""
+    """Cast a `Clock` for Twisted's functions, which declare IReactorTime but use only the methods of `Clock`."""
     return cast(IReactorTime, clock)

@@ -1,4 +1,4 @@
-"""Counters that cost next to nothing to keep: plain integers, no locks, gathered when somebody asks."""
+"""Counters with almost no overhead: plain integers without locks, collected on demand."""
 
 from __future__ import annotations
 

@@ -54,14 +54,14 @@ class Worker(Generic[W]):
         self._given.put(work)
 
     def stop(self) -> None:
-        """Run all that was given, then end the thread. Blocks until then. Only `collect` hands back what is left."""
+        """Run all submitted work, then end the thread. Blocks until then. The remaining results are delivered only by `collect`."""
         if self.thread is not None:
             self._given.put(None)
             self.thread.join()
             self.thread = None
 
     def collect(self) -> None:
-        """Hand back what the thread has finished."""
+        """Deliver the results that the thread has finished."""
         while not self._finished.empty():
             self._over(self._finished.get())
 
@@ -78,7 +78,7 @@ class Worker(Generic[W]):
 
 @dataclass(slots=True)
 class _GivenJob:
-    """A job, and what has come of it. Without `done` it was withdrawn."""
+    """A submitted job and its outcome. `done` is unset if it was cancelled."""
 
     job: Job[Any]
     done: JobCallback[Any] | None
@@ -90,7 +90,7 @@ class JobRunner(Protocol):
     """Runs jobs somewhere, one after the other, and calls `done` back here."""
 
     def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
-        """Queue the job. Call what is returned to withdraw it: from then on no step of it runs, and `done` is not called."""
+        """Queue the job. Returns a function that cancels it: no further step then runs, and `done` is not called."""
 
 
 class JobThread:
@@ -122,7 +122,7 @@ class JobThread:
         self._worker.stop()
 
     def _carry_out(self, given: _GivenJob) -> None:
-        """On the thread."""
+        """Run a job, on the worker thread."""
         try:
             while not self._stopped:
                 began = time.perf_counter()
@@ -131,7 +131,7 @@ class JobThread:
                 self._sleep(max(REST_S, time.perf_counter() - began))
         except StopIteration as over:
             given.result = over.value
-        except BaseException as error:  # reported to the one who gave the job; the thread must live on
+        except BaseException as error:  # reported to the submitter; the thread must survive
             given.error = error
 
     def _report(self, given: _GivenJob) -> None:

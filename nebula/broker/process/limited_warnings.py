@@ -13,7 +13,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 LINES = 10
-"""Lines of one kind that are logged in a period: enough to see who it is, and some 3 MB a day at worst."""
+"""The maximum lines of one kind per period: enough to identify the source, and at most about 3 MB a day."""
 PERIOD_S = 60.0
 
 
@@ -26,10 +26,7 @@ class LimitedWarnings:
         """When the kind's period began, and how many came in it."""
 
     def warn(self, log: Logger, kind: str, text: str, failure: Failure | None = None, **fields: Any) -> None:
-        """Log it as a warning, or as a `failure`, unless there were too many of its kind lately.
-
-        The next line that is logged says how many were left out.
-        """
+        """Log a warning or a `failure`, unless its kind is over the limit. The next line logged reports how many were suppressed."""
         now = self._seconds()
         began, count = self._kinds.get(kind, (now, 0))
         if now - began >= PERIOD_S:

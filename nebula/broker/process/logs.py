@@ -55,7 +55,7 @@ def observer(form: str, node: str, stream: TextIO) -> ILogObserver:
             stream.write(event[LINE] + "\n" if LINE in event else line(event, node))
             stream.flush()
         except (OSError, ValueError):
-            pass  # nobody reads any more: the node goes on
+            pass  # the reader is gone; the node continues
 
     return FilteringLogObserver(write, [LogLevelFilterPredicate(defaultLogLevel=LogLevel.info)])
 
@@ -82,7 +82,7 @@ def text_line(event: LogEvent, node: str) -> str:
 
 
 def escaped(text: str) -> str:
-    """Nothing in it moves a terminal's cursor or begins a line."""
+    """Escape `text`, so that it cannot move a terminal's cursor or begin a new line."""
     return CONTROL.sub(lambda found: found[0].encode("unicode_escape").decode("ascii"), text)
 
 
@@ -147,9 +147,9 @@ def append_only(stream: IO[Any]) -> None:
 
 
 class SharedLogFile(LogFile):
-    """The file that twistd's `--logfile` names. Others may rotate it, as logrotate does.
+    """The file that twistd's `--logfile` names. It is reopened after another program, such as logrotate, has moved it.
 
-    Opened anew when it was moved. Twisted rotates its log files by length; this one does so until somebody else does.
+    It is rotated by size, as Twisted's log files are, until another program takes over.
     """
 
     def _openFile(self) -> None:

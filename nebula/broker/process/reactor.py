@@ -70,9 +70,9 @@ def tune_process() -> bool:
 
 
 def loosen(owner: object, *parts: object) -> None:
-    """Let `parts` refer to their `owner` weakly from now on, so that all of them are freed with the last reference to it.
+    """Let `parts` refer to their `owner` weakly so that all are freed with the last reference to it.
 
-    What has lived for a while and ends in a cycle waits for a collection of all objects, which may not come for months.
+    A long-lived reference cycle waits for a full garbage collection, which may not come for months.
     """
     weak = proxy(owner)
     for part in parts:

@@ -1,4 +1,4 @@
-"""Repeated: a call that is made again and again, at a pace that may change."""
+"""Repeated: a periodic call whose interval can change."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from nebula.broker.process.clock import Clock, Timer
 
 
 class Repeated:
-    """Made by `start`, and again after as many seconds as `pause` says each time, until `stop`."""
+    """A call that `start` makes, and repeats until `stop`. `pause` returns each interval, in seconds."""
 
     def __init__(self, clock: Clock, call: Callable[[float], None], pause: Callable[[], float]) -> None:
         """`call` gets the seconds by which it comes later than it was due."""
@@ -22,7 +22,7 @@ class Repeated:
         self._wait(self._clock.seconds())
 
     def call_within(self, seconds: float) -> None:
-        """Let the next call come within so many seconds."""
+        """Make the next call within `seconds` at the latest."""
         due = self._clock.seconds() + seconds
         if self._timer is not None and self._timer.active() and self._due > due:
             self._timer.cancel()

@@ -10,7 +10,7 @@ from twisted.internet.error import ReactorNotRunning
 from twisted.logger import Logger
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-"""SIGHUP comes when somebody closes the terminal in which a node runs."""
+"""The signals that stop a node. SIGHUP arrives when its terminal is closed."""
 log = Logger()
 
 

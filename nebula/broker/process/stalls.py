@@ -36,7 +36,7 @@ class Stall(NamedTuple):
     """One event-loop stall."""
 
     at: float
-    """By the clock that nobody sets."""
+    """The time of the stall, on the monotonic clock."""
     seconds: float
     doing: str
 
@@ -60,7 +60,7 @@ def doing(stacks: list[Stack]) -> str:
 
 
 def interrupt(handler: Callable[[int, FrameType | None], None] | None) -> None:
-    """Have `handler` called on the main thread after each STEP_S of processor time; with None no more."""
+    """Call `handler` on the main thread after every STEP_S of CPU time. None stops that."""
     signal.setitimer(signal.ITIMER_PROF, 0)
     signal.signal(signal.SIGPROF, handler or signal.SIG_IGN)
     signal.siginterrupt(signal.SIGPROF, False)
@@ -71,7 +71,7 @@ def interrupt(handler: Callable[[int, FrameType | None], None] | None) -> None:
 
 
 class StallProfiler:
-    """Those of one node. It notes some only while it is `Attached` to a node that has its process to itself."""
+    """Records a node's event-loop stalls, but only while it is `Attached` to a node that has its own process."""
 
     log = Logger()
 
@@ -86,7 +86,7 @@ class StallProfiler:
         self.count = 0
 
     def recent(self) -> list[Stall]:
-        """Those of the last ten minutes."""
+        """The stalls of the last ten minutes."""
         since = self._seconds() - RECENT_S
         return [turn for turn in self._turns if turn.at >= since]
 
@@ -114,10 +114,10 @@ class StallProfiler:
                     ms=round(took * 1000), seen=len(stacks) + 1, doing=self._turns[-1].doing,
                 )  # fmt: skip
 
-    # Attached to a node. While it starts and stops it leads nothing, and nobody waits for it.
+    # The `Attached` interface. A node that is starting or stopping leads nothing, so its stalls delay no client.
 
     def begin(self) -> None:
-        """Nothing yet."""
+        """Do nothing until the node is ready."""
 
     def ready(self) -> None:
         interrupt(self._interrupted)

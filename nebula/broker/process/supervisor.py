@@ -32,7 +32,7 @@ class Supervisor:
         self._clock = clock
         self._alive = alive
         self._period_s = int(environ.get("WATCHDOG_USEC") or 0) / 2e6
-        """Half of what is allowed, as sd_watchdog_enabled(3) advises; 0 if nobody watches."""
+        """Half of the watchdog timeout, as sd_watchdog_enabled(3) advises; 0 if there is no watchdog."""
         self._timer: Timer | None = None
         self._unsent: list[str] = []
         """The states waiting to be sent, in order."""
@@ -40,11 +40,11 @@ class Supervisor:
 
     @staticmethod
     def is_there(environ: Mapping[str, str]) -> bool:
-        """Was this process started by somebody who listens?"""
+        """Whether this process was started by a supervisor that listens for notifications."""
         return environ.get("NOTIFY_SOCKET", "")[:1] in ("/", "@") and environ.get("NOTIFY_SOCKET", "") != ""
 
     def say(self, state: str) -> None:
-        """Send one state, a moment later if the supervisor is busy. If that fails, it is logged, and the node goes on."""
+        """Send one state, a moment later if the supervisor is busy. A failure is logged, and does not stop the node."""
         if state not in self._unsent:
             self._unsent.append(state)
         if self._again is None:
@@ -75,7 +75,7 @@ class Supervisor:
         self.say("READY=1\nSTATUS=serving")
 
     def stopping(self) -> None:
-        """The node hands over and ends. The watch goes on: a stop may hang, too."""
+        """Report that the node is stopping. The watchdog stays active, because a stop can hang too."""
         self.say("STOPPING=1\nSTATUS=transferring leadership")
 
     def end(self) -> None:

@@ -68,7 +68,7 @@ def at_turn_end(reactor: Clock, call: Callable[[], object]) -> None:
 
 
 class Once:
-    """A call that is made once, later, however often it is asked for until then. `later` says when, such as `Turns.soon`."""
+    """A deferred call that runs once, however often it is requested until then. `later` schedules it, as `Turns.soon` does."""
 
     def __init__(self, later: Callable[[Callable[[], None]], object], call: Callable[[], None]) -> None:
         self._later, self._call = later, call
@@ -85,21 +85,21 @@ class Once:
 
 
 class WaitList(list[Deferred[T]]):
-    """Those who wait for the same thing."""
+    """A list of waiters for the same event."""
 
     def add(self) -> Deferred[T]:
         self.append(Deferred())
         return self[-1]
 
     def fire(self, result: T) -> None:
-        """Tell all. Whoever begins to wait meanwhile waits for the next time."""
+        """Fire all waiters. A waiter that is added meanwhile waits for the next time."""
         waiting, self[:] = list(self), []
         for each in waiting:
             each.callback(result)
 
 
 class Turns:
-    """The line of one node. It is no longer than the number of requests being answered, which is bounded for each connection."""
+    """A node's queue of long-running work. It has at most one entry per request in flight, which is bounded per connection."""
 
     log = Logger()
 
@@ -139,7 +139,7 @@ class Turns:
 
 
 class Pace:
-    """The pace of one long answer: `spend` what was done, and `rest` when `spend` says so."""
+    """Paces one long-running request: call `spend` for the work done, and `rest` when `spend` returns True."""
 
     SLICE = 2000
     """Units of work per reactor turn. A unit is about a microsecond, so a slice takes two or three milliseconds."""
@@ -154,7 +154,7 @@ class Pace:
         return self._left
 
     def spend(self, units: int) -> bool:
-        """Count what was done. True if it is the others' turn."""
+        """Count work done. Returns True if it is time to yield to other work."""
         self._left -= units
         return self._left <= 0
 
@@ -164,7 +164,7 @@ class Pace:
         self._left = self.SLICE
 
     async def through(self, items: Iterable[T], units: int) -> AsyncIterator[T]:
-        """The items as they are now, with rests between them. Each takes so many units."""
+        """Iterate over a snapshot of `items`, yielding to other work in between. Each item costs `units`."""
         for item in list(items):
             yield item
             if self.spend(units):

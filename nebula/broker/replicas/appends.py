@@ -243,7 +243,7 @@ class ReplicaProducers:
             marks.append((now, self.end.offset))
 
     def start_at(self, start: StartRecord) -> None:
-        """Begin anew with the state in `start`, which replaced the log."""
+        """Reset to the state in `start`, which has replaced the log."""
         self.state, self.end = ProducerState.decode(start.producers), start.position
         self._marks.clear()
         self._log.snapshots.forget()
@@ -258,7 +258,7 @@ class ReplicaProducers:
         state.transactions.aborted.forget(log.compacted)
         self.state = state
         while self._marks and self._marks[-1][1] > self.end.offset:
-            self._marks.pop()  # what is written there from now on is younger
+            self._marks.pop()  # records written there from now on are newer
 
     def _saved(self) -> tuple[Position, ProducerState] | None:
         log, start = self._log, self._log.start()

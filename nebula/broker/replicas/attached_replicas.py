@@ -43,7 +43,7 @@ from nebula.storage.disk import is_full
 from nebula.storage.segment import LastBatch
 
 SUPPORTED_CONFIGS = ("cleanup.policy", "min.insync.replicas")
-"""Of the configs that keep a topic off Python's shortcut, the fast path supports these with any value."""
+"""The configs that keep a topic off Python's shortcut, but that the fast path supports with any value."""
 MAX_ATTACHED_AT_ONCE = 256
 """Replicas that are attached before one wait: a few milliseconds. After a node's failure there may be thousands."""
 REFRESH_INTERVAL_S, FEW_STALE, MAX_STALE_S = 0.1, 4, 5.0
@@ -60,7 +60,7 @@ class PeerConnections(Protocol):
 
 
 class FastPathTopic(NamedTuple):
-    """What the fast path needs to know of a topic."""
+    """The properties of a topic that the fast path needs."""
 
     topic_id: str = ""
     configs: Mapping[str, str] | None = None
@@ -113,7 +113,7 @@ class AttachedReplicas:
         self._detached: dict[GroupID, Replica] = {}
         """Replicas that Python has changed, the latest last. One that cannot be attached is tried again after its next change."""
         self._commit_changed: dict[GroupID, Replica] = {}
-        """Replicas whose commit, commit waiters or readable segment the fast path has to hear of."""
+        """Replicas whose commit offset, commit waiters or readable segment must be passed to the fast path."""
         self._stale: dict[Replica, float] = {}
         """Since when each has had progress that Python has not taken, oldest first."""
         self._follow_ups: list[tuple[AttachedReplica, PartitionProgress]] = []
@@ -160,7 +160,7 @@ class AttachedReplicas:
             self.detach(each.replica)
 
     def commit_changed(self, replica: Replica) -> None:
-        """Record that a replica's commit has moved, that somebody waits for it, or that consumers may see something else now."""
+        """Record that a replica's commit offset, its commit waiters, or the range that consumers may read has changed."""
         if replica.group in self.attached or replica.group in self.led:
             self._commit_changed[replica.group] = replica
 
@@ -300,7 +300,7 @@ class AttachedReplicas:
                 self.led[replica.group] = replica
 
     def _batch_limits(self, replica: Replica, lead: Leader) -> BatchLimits | None:
-        """Return what a leader accepts from clients on the fast path; None if it is to accept nothing."""
+        """The limits on the batches that a leader accepts on the fast path; None if it must accept none."""
         raft = replica.raft
         topic = self.topic(replica.place.topic) if replica.place is not None else FastPathTopic()
         if topic.configs is None or not topic.accepts_produce or replica.is_strict:
@@ -342,7 +342,7 @@ class AttachedReplicas:
     # ── after a wait ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def mark_stale(self, changed: Iterable[GroupID], appended: Iterable[GroupID], now: float) -> None:
-        """Record which partitions have changed during a wait (invariant 1). This calls nobody."""
+        """Record which partitions have changed during a wait (invariant 1). Runs no callbacks."""
         refresh = self._refresh
         for group in changed:
             replica = self._replica_of(group)
@@ -375,7 +375,7 @@ class AttachedReplicas:
                 replica.track_active_segment()
 
     def _refresh(self, replica: Replica) -> None:
-        """Bring a stale replica up to date. This calls nobody, because it runs wherever the replica is used."""
+        """Bring a stale replica up to date. Runs no callbacks, because it is called wherever the replica is used."""
         del self._stale[replica]
         self.refreshes += 1
         try:
@@ -385,7 +385,7 @@ class AttachedReplicas:
             attached = self.attached.get(replica.group)
             if attached is not None:
                 self._apply(attached, progress)
-        except Exception as error:  # nobody knows what the replica has now, and the log on disk will say
+        except Exception as error:  # the replica's state is now unknown; the log on disk is authoritative
             self.log.failure("the progress of the fast path could not be applied to {name}", name=replica.name)
             self._drain.disk_failed(error)
 

@@ -77,7 +77,7 @@ class Dormancy:
         self._greetings: dict[NodeName, deque[GroupID]] = {}
         """Nodes that came back, and the groups that they are still to be asked about."""
         self._greeting: set[NodeName] = set()
-        """Nodes that were sent a question and have not answered yet."""
+        """Nodes that have not yet responded to a query."""
         self._given_up: dict[GroupID, tuple[Voter, ...]] = {}
         """Groups whose replica here broke, and their voters."""
 
@@ -112,10 +112,8 @@ class Dormancy:
             self.greet(name)
 
     def gave_up(self, replica: Replica) -> None:
-        """Tell the group's other members that this node's replica is broken.
-
-        Sleeping followers would wait forever otherwise: they still hear this node.
-        """
+        """Notify the group's other members that this node's replica is broken. Dormant followers would otherwise wait forever, because
+        this node is still alive."""
         self._given_up[replica.group] = replica.raft.voters
         for voter in replica.raft.voters:
             self._announce_resigned(voter.node, replica.group)
@@ -149,7 +147,7 @@ class Dormancy:
         self.greet(voter.node)
 
     def led_by(self, name: NodeName, group: GroupID, term: Term) -> None:
-        """A node has said that it leads `group`. If the replica has slept without a leader since the start, it needs no election."""
+        """Record a node's claim to lead `group`. A replica that has been dormant and leaderless since the start then needs no election."""
         replica = self._replicas.groups.get(group)
         if replica is None or not replica.dormant or replica.raft.leader is not None or term < replica.raft.term:
             return
@@ -168,7 +166,7 @@ class Dormancy:
                 self._announce_resigned(name, group)
 
     def _greet_some(self, name: NodeName) -> None:
-        """Ask the next question. None is asked while many groups are awake, because those that disagree would wake as well."""
+        """Send the next query, unless many groups are awake: the groups that disagree would wake as well."""
         if name in self._greeting or self._replicas.crowded:
             return
         groups, rows = self._greetings[name], list[SleepQuestion]()
@@ -222,7 +220,7 @@ class Dormancy:
                     asked.setdefault(voter.node, []).append(row)
         for replica in unled:
             if len(unled) > UNLED or not self._has_majority(replica):
-                self.election_queue.wait(replica)  # it would ask again and again, in everybody's way or in vain
+                self.election_queue.wait(replica)  # its repeated pre-votes would be useless, and delay other groups
         for name, rows in asked.items():
             for first in range(0, len(rows), AT_ONCE):
                 self._ask(name, rows[first : first + AT_ONCE])
@@ -236,7 +234,7 @@ class Dormancy:
         return len(others) + 1 >= majority(len(raft.voters)) and all(raft.progress(v) == end for v in others)
 
     def _listening(self, replica: Replica) -> list[Voter]:
-        """The other voters that can be asked. Of a node that opens its replicas, only those that have said something since."""
+        """The other voters that can be queried. On a node that is still opening its replicas, only those that have sent a message."""
         raft, presence = replica.raft, self._presence
         return [
             voter for voter in raft.voters
@@ -330,8 +328,8 @@ more are woken: their messages must not take longer than their timeouts, and an 
 MIN_ELECTIONS = 10
 """The number of elections that this node starts regardless of load."""
 AWAKE = 50
-"""While this node opens its replicas, no more elections are begun than keep so many groups awake: they would hold it up, and most of the
-other nodes open theirs at the same time."""
+"""The maximum number of groups kept awake by elections while this node opens its replicas. More would slow it down, and the other nodes
+are usually opening theirs at the same time."""
 LATE_S, SLOWER = 0.3, 0.8
 """The tick interval beyond which a node reduces its concurrent elections, and the factor. An election takes several
 reactor turns, and misses its timeouts if these are slow.
@@ -342,7 +340,7 @@ WITH_TRAFFIC = 0.25
 """Election timeouts that a steady group with traffic waits for a silent leader, and for a voter whose turn comes first. The other
 followers have noticed the silence by then."""
 GREETED_S = 0.1
-"""After a start the first choice waits this long for a leader that is there already and says so."""
+"""Seconds after a start for which the preferred leader waits for an existing leader to announce itself."""
 
 
 class ElectionQueue:
@@ -384,7 +382,7 @@ class ElectionQueue:
         return len(self._due)
 
     def begin(self) -> None:
-        """After a start, let the opened replicas sleep until a leader greets them or their turn comes."""
+        """After a start, keep the opened replicas dormant until a leader contacts them or their election is due."""
         for replica in list(self._replicas.active.values()):
             if replica.group != CONTROLLER and replica.raft.leader is None and len(replica.raft.voters) > 1:
                 self.wait(replica)
@@ -504,6 +502,6 @@ class ElectionQueue:
 
 
 def _is_new(replica: Replica) -> bool:
-    """Has a group that is awake no leader, or one here that has appended nothing yet?"""
+    """Whether an awake group has no leader, or has a local leader that has appended nothing yet."""
     raft = replica.raft
     return raft.leader is None or (raft.lead is not None and raft.lead.unused)

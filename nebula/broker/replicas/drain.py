@@ -43,7 +43,7 @@ MAX_CACHED_BYTES = 4 << 20
 """Unsynced bytes of topics with write.caching that begin a sync round at once. A larger round would delay the acknowledgements of other
 topics by many milliseconds."""
 Writes = dict["Replica", tuple[Position, int, int]]
-"""For each replica: up to where it has written, how many bytes, and after how many cuts of its log."""
+"""For each replica: the position written up to, the number of bytes, and the number of truncations of its log so far."""
 
 
 class Ballots(Protocol):
@@ -55,7 +55,7 @@ class Ballots(Protocol):
 
 
 class FastPathHooks(Protocol):
-    """Who has to know when Python changes a replica: the node's `FastPath`."""
+    """The hooks through which the node's `FastPath` learns that Python changes a replica."""
 
     def detach(self, replica: Replica) -> None: ...
     def commit_changed(self, replica: Replica) -> None: ...
@@ -90,7 +90,7 @@ class Drain:
         self.dirty: dict[GroupID, Replica] = {}
         self._scheduled = False
         self.stopped = False
-        """Nothing is carried out any more."""
+        """Whether the drain has stopped, and performs no more work."""
         self._running = False
         self._after: deque[Callable[[], None]] = deque()
         self.send = environment.peers.send
@@ -119,7 +119,7 @@ class Drain:
         )
 
     def mark(self, replica: Replica) -> None:
-        """Look at `replica` at the end of this turn: it may have something to do. A dormant group wakes, unless it is steady."""
+        """Schedule `replica`, which may have pending work, for the end of this turn. A dormant group wakes, unless it is steady."""
         if replica.dormant and not replica.steady:
             replica.wake()
             replica.raft.call_leader()
@@ -127,7 +127,7 @@ class Drain:
         self.check_later(replica)
 
     def check_later(self, replica: Replica) -> None:
-        """Look at the end of this turn whether clients have sent `replica` something, and what is committed (`SteadyState`)."""
+        """Check `replica` for new client batches and commits at the end of this turn (`SteadyState`)."""
         self.dirty[replica.group] = replica
         self.detach(replica)
         self.soon()
@@ -138,7 +138,7 @@ class Drain:
             self.fast_path.detach(replica)
 
     def soon(self) -> None:
-        """Do the turn's work at the end of this turn."""
+        """Schedule the drain for the end of this turn."""
         if not self._scheduled and not self.stopped:
             self._scheduled = True
             self._at_turn_end(self.run)
@@ -169,11 +169,11 @@ class Drain:
         self._writes[replica] = end, before + nbytes, replica.raft.cuts
 
     def is_sync_assured(self, replica: Replica) -> bool:
-        """Will all that `replica` has written be durable by the time that no sync round is in flight?"""
+        """Whether everything that `replica` has written will be durable once no sync round is in flight."""
         return replica.log.chain.is_handed_out or (self.journal.in_flight and replica in self._writes)
 
     def cached(self, replica: Replica, end: Position, nbytes: int) -> None:
-        """Record that a replica with write.caching wrote up to `end`. Nobody waits for its sync."""
+        """Record that a replica with write.caching wrote up to `end`. No request waits for its sync."""
         self._cached[replica] = end, nbytes, replica.raft.cuts
         self._cached_bytes += nbytes
         if self._cached_bytes >= MAX_CACHED_BYTES:
@@ -192,10 +192,10 @@ class Drain:
             replica.log.synced(end, replica.raft.commit)
 
     def call_replica(self, replica: Replica, call: Callable[..., Any], *args: Any) -> Any:
-        """Make a call into `replica`: what it returns, or None if it failed.
+        """Run `call` on behalf of `replica`, and return its result, or None if it failed.
 
-        A stopped partition is not called: its files may be closed. Damage or a broken invariant stops that partition alone, and
-        loudly; a disk that fails ends the node.
+        A stopped partition is not called, because its files may be closed. Corruption or a broken invariant stops only that partition,
+        and is logged; a disk failure stops the node.
         """
         if replica.stopped:
             return None
@@ -211,8 +211,11 @@ class Drain:
         return retry_if_disk_full(self.space, call, *args)
 
     def shut(self, replica: Replica) -> bool:
-        """Is nothing written to its log, because the disk is full? The controller's is small, and goes on while it finds any room. Without
-        it a node would know no new topics and no rights that were taken away, and nobody could delete a topic to make room."""
+        """Whether writes to the replica's log are suspended because the disk is full.
+
+        The controller's log is small, and continues while there is any space. Otherwise the node would miss new topics and revoked
+        ACLs, and no topic could be deleted to free space.
+        """
         return self.space.full and replica.group != CONTROLLER
 
     def stop_replica(self, replica: Replica, error: NebulaError) -> None:
@@ -234,7 +237,7 @@ class Drain:
             self._finish()
 
     def run(self) -> None:
-        """Do the turn's work."""
+        """Perform the pending work of all scheduled replicas."""
         self._step_down_after_pause()
         self._scheduled = False
         if self.stopped:
@@ -262,7 +265,7 @@ class Drain:
             self._sync_writes()
 
     def _finish(self) -> None:
-        """Make the calls that waited for the end of the turn's work, and those that they request in turn."""
+        """Make the calls that waited for the drain to finish, including any that they request."""
         self._running = True
         try:
             while self._after and not self.stopped:
@@ -319,7 +322,7 @@ class Drain:
         self._log_syncs.request(files, nbytes, done)
 
     def _frame_synced(self) -> None:
-        """Go on with the writes that have waited for the frame. Cached ones come first, or steady traffic would starve them."""
+        """Continue with the writes that waited for the journal frame. Cached ones come first, or steady traffic would starve them."""
         try:
             self.journal.synced()
         except OSError as error:

@@ -32,7 +32,7 @@ class Hello(TypedDict):
 
     node: NodeName
     incarnation: str
-    """Of its disk."""
+    """The incarnation of the node's disk."""
     cluster: str
     """The cluster ID; empty until the node belongs to one."""
     voters: list[list[str]]
@@ -51,11 +51,11 @@ class Hello(TypedDict):
     twin: NotRequired[str]
     """Sent to a refused process: the address of the accepted one with the same name."""
     full: NotRequired[bool]
-    """Its disk is full: it does not want to lead."""
+    """Whether the node's disk is full, so that it should not lead."""
     opening: NotRequired[bool]
     """Whether the node has just started and is still opening its replicas."""
     secured: NotRequired[int]
-    """Its `SecurityStage` on the way to a secured cluster."""
+    """The node's `SecurityStage`, while an open cluster is being secured."""
     level: NotRequired[int]
     """The highest level that it knows (`nebula.levels`)."""
     tier: NotRequired[str]
@@ -68,7 +68,7 @@ class ReplicaLinks(Protocol):
     """The other nodes: messages to their replicas, small calls, and signs of life."""
 
     heard: dict[NodeName, float]
-    """When each node was last heard, by the environment's clock."""
+    """The time of the last message from each node, by the environment's clock."""
 
     def send(self, to: Voter, group: GroupID, message: Any) -> None: ...
     def flush(self) -> None:
@@ -98,7 +98,7 @@ class ReplicaEnvironment:
     log_syncs: Syncer
     """Sync rounds of the replicas' logs."""
     ballot_syncs: Syncer
-    """Sync rounds of the journal of terms and votes; nobody's vote waits for a large write."""
+    """Separate sync rounds for terms and votes, so that a vote never waits for a large write."""
     at_turn_end: Callable[[Callable[[], None]], None]
     clock: Callable[[], float]
     """Seconds on a monotonic clock."""
@@ -107,7 +107,7 @@ class ReplicaEnvironment:
     """Called when something needs ticks, so that the next one comes sooner than on an idle node."""
     space: DiskSpace = field(default_factory=Unlimited)
     background: Background = field(default_factory=ImmediateBackground)
-    """For files that nobody waits for."""
+    """Writes the files that no request waits for."""
     journal: JournalSettings = field(default_factory=JournalSettings)
     level: FinalizedLevel = field(default_factory=FinalizedLevel)
     """The finalized cluster level: the formats that all nodes can read."""

@@ -94,7 +94,7 @@ class FastPath:
         self.commit_changed = self.partitions.commit_changed
         self.persisted = self.partitions.persisted
         self.report_progress = self.partitions.track_unreported
-        """These four are the drain's hooks, without a call in between."""
+        """The drain's four hooks, bound directly to save a call."""
         self.current_rules: Callable[[], object] = lambda: None
         """Set by the Kafka server, which knows the cluster's state."""
         self.rules: object = None
@@ -276,7 +276,7 @@ class FastPath:
     def _call_safely(self, call: Callable[..., None], *args: Any) -> None:
         try:
             call(*args)
-        except Exception as error:  # nobody knows what was done, and the logs on disk will say
+        except Exception as error:  # the state is now unknown; the logs on disk are authoritative
             self.log.failure("the fast path has failed")
             self._drain.disk_failed(error)
 

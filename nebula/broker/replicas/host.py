@@ -43,7 +43,7 @@ kill ten seconds after the signal."""
 
 
 class ReplicaHost:
-    """The replicas of one disk: their journal of ballots, their drain, their dormancy, and who else is there."""
+    """The replicas of one disk, with their ballot journal, drain, dormancy and view of the other nodes."""
 
     def __init__(
         self,
@@ -120,7 +120,7 @@ class ReplicaHost:
             await pause(clock, TICK)
 
     def serve_peers(self, serve: ServeCall) -> None:
-        """Register what the replicas of other nodes ask of these."""
+        """Register the peer calls that replicas on other nodes make."""
         voter, dormancy = (str, str), self.dormancy
         rows = [(int, TERMS, (TERMS, OFFSETS), OFFSETS)]
         serve("rest", lambda leader, rows: dormancy.asked(Voter(*leader), rows), (voter, rows))
@@ -152,9 +152,9 @@ AT_ONCE = 500
 class UnconfirmedLeaders:
     """Groups that this node leads, but may have lost without noticing it.
 
-    After a pause of the process, or with no majority in reach, another node may lead what was led here. Until the others have
-    said that it does not, these replicas serve no reads. Those that sleep sleep on: if thousands woke at once, or were elected
-    anew, that work would cause the next pause.
+    After a pause of the process, or without a reachable majority, another node may have taken over. These replicas serve no reads until
+    a majority has confirmed their leadership. Dormant ones stay dormant: waking or re-electing thousands at once would cause the next
+    pause.
     """
 
     def __init__(
@@ -165,8 +165,8 @@ class UnconfirmedLeaders:
         clock: Callable[[], float],
         patience_s: float,
     ) -> None:
-        """`confirmed`: see `DormantReads.confirmed`. `given_up` hears of leaders that slept, have reached no majority for `patience_s`,
-        and lead no more."""
+        """`confirmed`: see `DormantReads.confirmed`. `given_up` is called for dormant leaders that step down after reaching no majority
+        for `patience_s`."""
         self._presence = presence
         self._confirmed = confirmed
         self._given_up = given_up
@@ -180,7 +180,7 @@ class UnconfirmedLeaders:
         return len(self._line)
 
     def doubt(self, replicas: Iterable[Replica]) -> None:
-        """Doubt those of `replicas` that lead. The only voter of a group cannot lose it."""
+        """Mark the leaders among `replicas` as unconfirmed. A group's only voter cannot lose its leadership."""
         now = self._clock()
         for replica in replicas:
             if replica.leads and len(replica.raft.voters) > 1:
@@ -188,7 +188,7 @@ class UnconfirmedLeaders:
                 self._line.setdefault(replica, now)
 
     def tick(self) -> None:
-        """Ask about the next, or give up those that have waited too long for a majority."""
+        """Request the next confirmations, and depose the leaders that have waited too long for a majority."""
         if not self._line or self._asked:
             return
         now = self._clock()
@@ -260,7 +260,7 @@ class DormantReads:
         self._open: set[Confirmation] = set()
 
     def confirmed(self, replica: Replica) -> Deferred[None]:
-        """As `Replica.confirmed`, for one that sleeps."""
+        """Like `Replica.confirmed`, for a dormant replica."""
         if not self._new:
             self._at_turn_end(self._ask)
         done: Deferred[None] = Deferred()
@@ -268,7 +268,7 @@ class DormantReads:
         return done
 
     def tick(self) -> None:
-        """Wait for nobody longer than `CONFIRM_TIMEOUT_S`."""
+        """Stop waiting for nodes that have not responded within `CONFIRM_TIMEOUT_S`."""
         if self._open:
             now = self._clock()
             for late in [each for each in self._open if each.until <= now]:

@@ -42,7 +42,7 @@ class Members:
 
     @property
     def since(self) -> Position:
-        """Where the log says that these are the members."""
+        """The log position at which this membership took effect."""
         return self._node.members.since
 
     @property
@@ -69,7 +69,7 @@ class Members:
         return self._raft.progress(voter) >= self._raft.commit
 
     def silence(self, voter: Voter) -> float:
-        """For how many election timeouts a member was not heard by this leader; infinite where this replica does not lead."""
+        """The election timeouts since this leader last received a message from `voter`; infinite if this replica does not lead."""
         lead = self._raft.lead
         return lead.silence(voter) if lead is not None else float("inf")
 
@@ -119,7 +119,7 @@ class Members:
             self._raft.lead.target = None
 
     def continue_without(self, lost: Voter, in_marker: bool = False) -> None:
-        """Go on without the only other voter, whose disk is gone for good (see `RaftNode.continue_without`)."""
+        """Continue without the only other voter, whose disk is permanently lost (see `RaftNode.continue_without`)."""
         self._wake()
         self._raft.continue_without(lost, in_marker)
         self._touch()

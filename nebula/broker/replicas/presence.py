@@ -19,7 +19,7 @@ from nebula.raft import RaftSettings
 from nebula.raft.leader import majority
 
 LATE_BEATS = 3
-"""If this node's own tick is more heartbeat intervals late than this, it does not judge others by what it has read so far."""
+"""If this node's own tick is late by more heartbeat intervals than this, it does not declare other nodes silent in that tick."""
 PresenceChanged = Callable[[set[NodeName], set[NodeName]], None]
 """Called with the nodes that have fallen silent and those that are back."""
 
@@ -38,18 +38,18 @@ class Presence:
         self._watchers: list[PresenceChanged] = []
         self.silent: set[NodeName] = set()
         self._disks: dict[NodeName, str] = {}
-        """The incarnation that each node said last."""
+        """The incarnation that each node last reported."""
         self.opening: set[NodeName] = set()
         """Nodes that have just started, and open their replicas still."""
 
     def watch(self, changed: PresenceChanged) -> None:
-        """Report to `changed` who falls silent and who is back."""
+        """Call `changed` whenever nodes fall silent or return."""
         self._watchers.append(changed)
 
     # ── evidence ────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def met(self, voter: Voter, opening: bool = False) -> None:
-        """A node has said which disk it has, and whether it opens its replicas still."""
+        """Record a node's incarnation, and whether it is still opening its replicas."""
         self._disks[voter.node] = voter.incarnation
         (self.opening.add if opening else self.opening.discard)(voter.node)
 

@@ -84,7 +84,7 @@ class Repairs:
 
 
 class CorruptionReports:
-    """Logs corruption and loss of a replica's records, and stops the replica if it cannot go on."""
+    """Logs corruption and loss of a replica's records, and stops the replica if it cannot continue."""
 
     log = Logger()
 
@@ -94,9 +94,9 @@ class CorruptionReports:
         """The latest corruption that was logged. Consumers ask for the same bytes again and again; one line is enough."""
 
     def found(self, error: Exception) -> None:
-        """Reading failed with `error`. A corrupt replica stops, and is repaired from the others.
+        """Handle a read that failed with `error`. A corrupt replica stops, and is repaired from the others.
 
-        The only replica of a group goes on and serves what is whole. An error of the disk alone does not prove corruption.
+        A group's only replica continues, and serves its intact records. An I/O error alone does not prove corruption.
         """
         if not isinstance(error, CorruptLog):
             return

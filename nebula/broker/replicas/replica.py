@@ -68,7 +68,7 @@ class ReplicaListener:
         """Called repeatedly while the replica's log starts before its group's desired start."""
 
     def appended(self, replica: Replica) -> None:
-        """Records were appended to the replica's log. Only `Replicas` hears of this."""
+        """Called when records were appended to the replica's log. Only `Replicas` receives this event."""
 
     def rested(self, replica: Replica) -> None:
         """Called when the replica becomes dormant and needs no ticks (see `dormancy.py`)."""
@@ -217,7 +217,7 @@ class Replica(ReplicaState):
             self._drain.mark(self)
 
     def announce_commits(self, wanted: bool) -> None:
-        """Let followers hear of each commit at once, because clients read from them; or only with the next records or heartbeat."""
+        """Set whether followers learn of each commit at once, because clients read from them, or with the next append or heartbeat."""
         raft = self.raft
         if wanted and not raft.announce_commits and raft.lead is not None and self.steady:
             raft.lead.beat_now = True  # the present commit may be seconds late
@@ -237,7 +237,7 @@ class Replica(ReplicaState):
         return self.admission
 
     def drive(self, machine: StateMachine) -> None:
-        """Let `machine` follow what is committed. Its followers hear of each commit at once: they answer from what they applied."""
+        """Apply committed records to `machine`. Followers learn of each commit at once, because they serve requests from their state."""
         self._machine, self.unusual = machine, True
         self._drain.detach(self)
         self.raft.announce_commits = True
@@ -305,7 +305,7 @@ class Replica(ReplicaState):
 
     @property
     def is_strict(self) -> bool:
-        """The topic's min.insync.replicas exceeds a majority. The leader needs heartbeats to know whether so many are reachable."""
+        """Whether the topic's min.insync.replicas exceeds a majority. The leader then needs heartbeats to count the reachable voters."""
         return self.min_durable > 1 and self.min_durable > majority(len(self.raft.voters))
 
     def step(self, sender: Voter, message: Any) -> None:
@@ -385,7 +385,7 @@ class Replica(ReplicaState):
         self.raft.log_starts(place)
         if self.raft.lead is not None:
             self.wake()
-            self.raft.lead.beat_now = True  # the followers are to hear of it
+            self.raft.lead.beat_now = True  # notify the followers now
         self._drain.mark(self)
 
     def report_disk_full(self) -> bool:
@@ -551,7 +551,7 @@ class Replica(ReplicaState):
         self._drain.stop_replica(self, error)
 
     def free_memory(self) -> None:
-        """Let the memory of a closed replica be freed when nobody holds it any more."""
+        """Allow the memory of a closed replica to be freed with its last reference."""
         loosen(self, self.steady_state, self.members, self.appends, self._corruption)
         loosen(self.raft, self.raft.following, self.raft.lead, self.raft.elector)
         loosen(self.log, self.log.chain)

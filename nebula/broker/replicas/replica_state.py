@@ -84,7 +84,7 @@ class ReplicaState:
 
     @property
     def raft(self) -> RaftNode:
-        """For this package alone: others use the replica's properties and methods, and `members`. A test checks that."""
+        """The Raft state, only for this package, which a test checks. Others use the replica's properties and methods, and `members`."""
         if self.take_progress is not None:
             self.refresh()
         return self._raft
@@ -127,7 +127,7 @@ class ReplicaState:
 
     @property
     def records_end(self) -> Offset:
-        """Where the last record ends that consumers may read. Membership changes may follow, and nobody waits for those."""
+        """The end offset of the last record that consumers may read. Membership changes may follow it, but they are not lag."""
         end = self.high_watermark
         outline = self.log.outline
         for place, _voters, _learners in reversed(outline.configs[1:]):
@@ -155,7 +155,7 @@ class ReplicaState:
 
     @property
     def end(self) -> Position:
-        """Where the log ends, with what is not yet written or committed."""
+        """The end of the log, including entries that are not yet written or committed."""
         return self.raft.end()
 
     @property

@@ -60,7 +60,7 @@ CLOSED_AT_ONCE = 200
 VISITED = 1000
 """Replicas per batch of `Replicas.visit`. They have not been used for a while, and each takes a few microseconds."""
 CHECKPOINTS_PER_TICK = 8
-"""At most so many at once: they wait in one line with other background work."""
+"""The maximum number of checkpoints started per tick. They share a queue with other background work."""
 
 
 class Replicas(ReplicaListener):
@@ -110,7 +110,7 @@ class Replicas(ReplicaListener):
         self.without_room: set[GroupID] = set()
         """Replicas that could not be opened because the disk was full. `AssignedReplicas.resume` opens them later."""
         self._newest: GroupID = 0
-        """Highest group that was ever here: ids only grow, so what is above is new, and what is below was deleted."""
+        """The highest group ID ever opened here. IDs only grow, so a higher one is new, and a missing lower one was deleted."""
         self._listeners: list[ReplicaListener] = []
         self._early = EarlyMessages()
         self._visits: deque[Callable[[], None]] = deque()
@@ -123,7 +123,7 @@ class Replicas(ReplicaListener):
         self.pauses = 0
         """The number of times that this process was found to have paused for an election timeout."""
         self.afterwards = drain.afterwards
-        """For what opens or closes replicas: see `Drain.afterwards`."""
+        """Defers calls that open or close replicas; see `Drain.afterwards`."""
 
     @contextmanager
     def together(self) -> Iterator[None]:
@@ -179,7 +179,7 @@ class Replicas(ReplicaListener):
         for sender, message in self._early.take(group):
             replica.step(sender, message)
         if raft.voters == (self.me,):
-            raft.campaign()  # there is nobody to wait for
+            raft.campaign()  # the only voter need not wait
         return replica
 
     def try_open(
@@ -219,7 +219,7 @@ class Replicas(ReplicaListener):
         return replica
 
     def _wait_for_space(self, group: GroupID, name: str, error: BaseException | None = None) -> None:
-        self._drain.space.ran_out(error)  # whatever it was that found none: somebody must look for it
+        self._drain.space.ran_out(error)  # whichever write failed, the disk must be watched for free space
         if not self.without_room:
             self.log.warn(
                 "{name}: no disk space for this replica's files. It and any other affected replicas will be opened once "
@@ -281,7 +281,7 @@ class Replicas(ReplicaListener):
             self._removal.close(group)
 
     def held(self) -> list[GroupID]:
-        """Groups that have something here: open replicas, and files of those that are corrupt or could not be opened."""
+        """The groups with data on this node: open replicas, and the files of those that are corrupt or could not be opened."""
         return sorted(group for group in self._files.groups() | self.groups.keys() if group not in self._removal)
 
     def sweep(self, kept: set[GroupID], below: GroupID) -> None:
@@ -411,7 +411,7 @@ class Replicas(ReplicaListener):
     # ── what replicas report ────────────────────────────────────────────────────────────────────────────────────────
 
     def listen(self, listener: ReplicaListener) -> None:
-        """Let `listener` hear of all replicas from now on; listeners are called in the order in which they came."""
+        """Add a listener for all replicas. Listeners are called in the order in which they were added."""
         self._listeners.append(listener)
 
     def opened(self, replica: Replica) -> None:
@@ -460,7 +460,7 @@ class Replicas(ReplicaListener):
         return self.groups.get(replica.group) is replica
 
     def count_corrupt(self) -> int:
-        """How many replicas wait for the repair of bit rot, or could not be opened."""
+        """The number of replicas that await a repair or could not be opened."""
         rotten = sum(p.log.quarantine is not None and not p.log.returned for p in self.groups.values())
         return len(self._unopened) + len(self._repairs or ()) + rotten
 
@@ -483,9 +483,10 @@ class Replicas(ReplicaListener):
         replica.suspect_leader()
 
     def begin_elections(self, connected: Callable[[Voter], bool], partitions: Iterable[Replica] | None = None) -> None:
-        """A peer was met: begin elections without waiting for a timer, in groups that nobody has led since this node's start.
+        """After connecting to a peer, begin elections without waiting for a timer, in groups that have had no leader since this node's
+        start.
 
-        Only the group's first choice stands. This costs no more than a pre-vote, which every node refuses that hears a leader.
+        Only the group's preferred leader campaigns. This costs no more than a pre-vote, which every node with a live leader refuses.
         """
         for replica in list(self.active.values()) if partitions is None else partitions:
             raft = replica.raft
@@ -505,7 +506,7 @@ class Replicas(ReplicaListener):
         """Transfer leaderships, or `limit` of them, to the voter that is furthest along, of those that are `able` to lead. Groups that are
         awake come first, then those with traffic.
 
-        Returns how many of them this node still has. A transfer that is in progress goes on.
+        Returns how many of them this node still has. A transfer that is in progress continues.
         """
         asleep = (replica for replica in self.groups.values() if replica.dormant)
         in_order = dict.fromkeys(chain(self.active.values(), self.activity.steady_with_traffic(), asleep))

@@ -12,7 +12,7 @@ AT_ONCE = 500
 
 
 class Rounds:
-    """One reason to look at all replicas."""
+    """A cursor for one periodic task that visits all replicas."""
 
     def __init__(self, groups: Mapping[GroupID, Replica]) -> None:
         """`groups`: all replicas of the node; they may come and go."""
@@ -20,7 +20,7 @@ class Rounds:
         self._next = 0
 
     def some(self) -> Iterator[Replica]:
-        """The next replicas; all of them, if they are few. Whoever takes fewer than there are goes on behind those the next time."""
+        """The next replicas, or all if they are few. If the caller stops early, the next call continues from there."""
         rows = list(self._groups.values())
         for _ in range(min(len(rows), AT_ONCE)):
             replica = rows[self._next % len(rows)]

@@ -13,7 +13,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.model import Term, Voter
 
 ROLES = ("follower", "learner", "precandidate", "candidate", "leader")
-"""In the order of their numbers in `nebula_raft_role`."""
+"""The Raft roles, in the order of their values in `nebula_raft_role`."""
 
 
 class ReplicaSamples(ReplicaListener):

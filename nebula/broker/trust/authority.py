@@ -1,6 +1,7 @@
-"""Authority: a certificate authority that everybody computes who has the cluster's secret. Nothing of it is stored.
+"""Authority: a certificate authority that each node derives from the cluster secret. It is never stored.
 
-There is one for the nodes alone. A certificate that was made for another purpose comes from another authority, and no node believes it.
+Nodes have an authority of their own. Certificates for other purposes come from other authorities, which nodes do not trust for peer
+connections.
 """
 
 from __future__ import annotations
@@ -19,17 +20,17 @@ from nebula.broker.trust.secret import Secret
 from nebula.model import NodeName
 
 ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
-"""Of the group of points of P-256 (SEC 2, 2.4.2)."""
+"""The order of the P-256 group (SEC 2, 2.4.2)."""
 ALWAYS = datetime(2020, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 """An authority has no end of its own (RFC 5280, 4.1.2.5): it ends with the secret. All nodes compute the same certificate."""
 LIFETIME = timedelta(days=90)
 SKEW = timedelta(days=30)
-"""A certificate is valid for nodes whose clocks differ by so much: it is renewed as long before its end. A node with a wrong clock has to
-get through to the others, or it could not learn their time."""
+"""The clock skew that certificates tolerate; they are also renewed this long before they expire. A node with a wrong clock must still
+reach the others, to learn their time."""
 
 
 def host_name(node: NodeName) -> str:
-    """The DNS name of a node in its certificate. A node's own name may have letters, or a length, that DNS names cannot have."""
+    """The DNS name in a node's certificate. The node's own name may have characters, or a length, that DNS does not allow."""
     return f"{sha256(node.encode()).hexdigest()[:32]}.node.nebula"
 
 
@@ -49,7 +50,7 @@ class Authority:
         self.certificate = builder.sign(self._key, SHA256(), ecdsa_deterministic=True)
 
     def cross_sign(self, successor: Authority) -> x509.Certificate:
-        """A certificate for the authority of the next secret (RFC 4210, 4.4, "new with old"). Who trusts this one then trusts both."""
+        """Cross-sign the next secret's authority (RFC 4210, 4.4, "new with old"), so that clients which trust this one trust both."""
         name, key = self.certificate.subject, successor.certificate.public_key()
         assert isinstance(key, ec.EllipticCurvePublicKey)
         builder = _builder(name, name, key, x509.random_serial_number(), *ALWAYS)

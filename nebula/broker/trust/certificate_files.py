@@ -27,14 +27,14 @@ ENCRYPTED = (
 
 
 class UnusableFile(ValueError):
-    """A file from which no certificate or key can be taken. It says why, and what to do."""
+    """A file contains no usable certificate or key. The message gives the cause and the remedy."""
 
 
 class Contents(NamedTuple):
     """The parsed contents of a certificate or key file."""
 
     certificates: list[Any]
-    """As `cryptography` has them, in the file's order."""
+    """The certificates as `cryptography` objects, in the file's order."""
     keys: list[Any]
 
 
@@ -112,7 +112,7 @@ def _opened(load: Callable[..., Any], data: bytes, password: bytes | None) -> An
     """A private key, which may be encrypted."""
     try:
         return load(data, None)
-    except TypeError:  # so the library says that it is encrypted
+    except TypeError:  # this is how the library reports an encrypted key
         if password is None:
             raise UnusableFile(ENCRYPTED) from None
     try:

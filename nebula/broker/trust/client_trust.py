@@ -26,7 +26,7 @@ from nebula.model import StartRefused
 
 HTTP = b"http/1.1"
 MAX_CHAIN_LENGTH = 3
-"""So many replaced secrets ago a client may have got the certificate that it trusts."""
+"""The number of secret rotations for which a client's trusted certificate keeps working."""
 ALWAYS = ("localhost", "127.0.0.1", "::1")
 """Names under which clients on the same machine reach it."""
 
@@ -92,7 +92,7 @@ class ClientTrust:
             self._watched.tick()
 
     def use(self, secrets: Sequence[Secret]) -> None:
-        """Show certificates by the authority of the first secret from now on. Clients that trust the one before go on to work."""
+        """Present certificates from the first secret's authority from now on. Clients that trust the previous authority keep working."""
         before, self._authority = self._authority, Authority(secrets[0], "clients")
         mine = self._authority.certificate.public_key()
         if before is not None and before.certificate.public_key() != mine:
@@ -101,7 +101,7 @@ class ClientTrust:
         if self._chain and self._chain[0].public_key() != mine:
             self._chain = []
         self._options: dict[str, tuple[datetime, CertificateOptions]] = {}
-        """For each of the node's addresses: when to renew, and what to use until then."""
+        """For each of the node's addresses, the renewal time and the TLS options to use until then."""
 
     @property
     def former(self) -> str:
@@ -109,7 +109,7 @@ class ClientTrust:
         return b"".join(each.public_bytes(Encoding.PEM) for each in self._chain).decode()
 
     def adopt(self, former: str) -> None:
-        """Take those of another node, if this one has none. What is no certificate is left."""
+        """Adopt another node's cross-signed certificates, if this node has none. Anything that is not a certificate is ignored."""
         found = []
         with suppress(ValueError):
             found = x509.load_pem_x509_certificates(former.encode()) if former else []
@@ -120,7 +120,7 @@ class ClientTrust:
             self._keep()
 
     def _keep(self) -> None:
-        """For the next start. Clients need it only until they have the new certificate, so a full disk is no reason to stop."""
+        """Save the certificates for the next start. Clients need them only until they are updated, so a full disk is not fatal."""
         if self._kept:
             with suppress(OSError), open(self._kept, "wb") as file:
                 file.write(self.former.encode())

@@ -36,7 +36,7 @@ def utc_now() -> datetime:
 
 
 def is_due(renew_at: datetime, now: datetime) -> bool:
-    """Is a certificate to be replaced? After a clock was set back it may not be valid yet."""
+    """Whether a certificate must be renewed. After the clock was set back, it may also be not yet valid."""
     return not timedelta(0) <= renew_at - now <= RENEWED_AFTER
 
 
@@ -53,14 +53,14 @@ class NodeTrust:
     ) -> None:
         self._node = node
         self.stage = stage
-        """Before CLOSED, nodes without the secret are believed as well."""
+        """The security stage. Before CLOSED, nodes without the secret are trusted as well."""
         self.lost: set[NodeName] = set()
         """Nodes that this one has dialled last in vain, because one of the two does not believe the other."""
         self._now = now
         self.use(secrets)
 
     def use(self, secrets: tuple[Secret, ...]) -> None:
-        """Believe whoever has one of these secrets, and show a certificate by the first."""
+        """Trust every peer that has one of these secrets, and present a certificate derived from the first."""
         self.secrets = secrets
         self._authorities = [Authority(secret, "nodes") for secret in secrets]
         self._renew()
@@ -82,7 +82,9 @@ class NodeTrust:
             privateKey=self._mine.privateKey.original, certificate=self._mine.original, trustRoot=self.roots,
             raiseMinimumTo=TLSVersion.TLSv1_3,
         )  # fmt: skip
-        self._listening.requireCertificate = False  # a node that joins has none; `believes` says who is heard
+        self._listening.requireCertificate = (
+            False  # a joining node has none; `believes` decides which peers are trusted
+        )
         self._dialling: dict[NodeName, Any] = {}
 
     def _renew_if_due(self) -> None:
@@ -91,12 +93,13 @@ class NodeTrust:
             self._renew()
 
     def serverConnectionForTLS(self, protocol: Any) -> Connection:
-        """The listener's side of one connection. Whose certificate the other side shows, and whether it does, `believes` says."""
+        """Create the server side of a TLS connection. `believes` later checks the peer's certificate, if it has one."""
         self._renew_if_due()
         return self._listening.serverConnectionForTLS(protocol)
 
     def believes(self, connection: Connection, node: NodeName) -> bool:
-        """Has the other side shown a certificate of `node`, by an authority that counts now? It may have counted at the handshake only."""
+        """Whether the peer presented a certificate for `node` from an authority that is still trusted, which may change after the
+        handshake."""
         certificate = connection.get_peer_certificate(as_cryptography=True)
         if certificate is None or not any(_has_issued(each, certificate) for each in self._authorities):
             return False

@@ -1,4 +1,4 @@
-"""OwnCertificates: what a listener shows whose certificates the operator has, from files that may be replaced while the node runs."""
+"""OwnCertificates: a listener's operator-supplied certificates, from files that may be replaced while the node runs."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from nebula.broker.trust.watched_files import WatchedFiles
 from nebula.text_files import first_line, is_public
 
 ENDINGS = (".pem", ".crt", ".cer", ".der", ".key", ".p7b", ".p12", ".pfx")
-"""Of the files in a directory that are read."""
+"""The extensions of the files that are read from a certificate directory."""
 SOON = timedelta(days=14)
 """How long before a certificate expires warnings begin."""
 
@@ -51,7 +51,7 @@ class CertificateFiles(NamedTuple):
         return sorted(found) + [self.password_file] * bool(self.password_file)
 
     def open_to_all(self) -> list[str]:
-        """Those with a private key or a pass phrase that everybody on this machine may read."""
+        """The world-readable files that contain a private key or a passphrase."""
         readable = filter(is_public, self.all())
         return [path for path in readable if path == self.password_file or _holds_key(path)]
 
@@ -85,7 +85,7 @@ class OwnCertificates:
         """:raises OSError: a file cannot be read. :raises UnusableFile: they hold no certificate with its key."""
         self.files = files
         self.place = files.directory or " and ".join(dict.fromkeys(files.paths))
-        """The files, for people."""
+        """A description of the files, for messages."""
         self._now = now
         self._shown: dict[str, _Shown] = {}
         """The certificates in use, by host name; "" is the default one."""
@@ -138,7 +138,7 @@ class OwnCertificates:
                 raise UnusableFile(f"the certificate for {name_of(new.certificate)}, or one in its chain, {problem}")
 
     def _found(self) -> tuple[list[_Shown], list[str]]:
-        """Each key with its certificate, and what is wrong with files."""
+        """Each key with its certificate, and the problems found in the files."""
         password: bytes | None = None
         if self.files.password_file:
             with open(self.files.password_file, "rb") as file:
@@ -180,7 +180,7 @@ class OwnCertificates:
         return self._by_name.get(name) or self._by_name.get("*." + name.partition(".")[2])
 
     def is_for(self, host: str) -> bool:
-        """Is there a certificate for this name or address?"""
+        """Whether there is a certificate for this host name or address."""
         return self._fitting(host) is not None
 
 
@@ -221,7 +221,7 @@ def _why_no_pair(contents: Contents, place: str) -> str:
 
 
 def _chain(certificate: x509.Certificate, others: list[x509.Certificate]) -> list[x509.Certificate]:
-    """From the one above a certificate up to the last before an authority that vouches for itself: clients have that."""
+    """The intermediate certificates above `certificate`, without the self-signed root, which clients already have."""
     chain = [certificate]
     while above := next((each for each in others if each not in chain and _has_signed(each, chain[-1])), None):
         chain.append(above)
@@ -229,7 +229,7 @@ def _chain(certificate: x509.Certificate, others: list[x509.Certificate]) -> lis
 
 
 def _has_signed(above: x509.Certificate, below: x509.Certificate) -> bool:
-    """Did one certificate sign another one? One that signed itself is no link of a chain."""
+    """Whether `above` signed `below`. A self-signed certificate is not an intermediate."""
     if above.subject != below.issuer or above.subject == above.issuer:
         return False
     try:
@@ -252,7 +252,7 @@ def _untimely(certificate: x509.Certificate, now: datetime) -> str:
 
 
 def _holds_key(path: str) -> bool:
-    """Has a file a private key? Of those that are not text only the endings tell."""
+    """Whether a file contains a private key. Binary files are judged only by their extension."""
     with open(path, "rb") as file:
         data = file.read().replace(b"\0", b"")
     return b"PRIVATE KEY" in data or (b"-----BEGIN" not in data and path.lower().endswith((".key", ".p12", ".pfx")))

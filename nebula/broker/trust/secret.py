@@ -21,9 +21,9 @@ from nebula.platforms import changing_directory, permissions_of_others
 from nebula.text_files import SAVE
 
 MIN_LENGTH = 32
-"""Letters of a secret. Whoever connects to a node can try guesses for as long as they like, so it must be random and long."""
+"""The minimum length of a secret. Anyone who can connect to a node can guess without limit, so it must be random and long."""
 MIN_DISTINCT_CHARACTERS = 8
-"""Different letters in it: "aaaa…" is long and no secret."""
+"""The minimum number of distinct characters, because "aaaa…" is long but easy to guess."""
 MAKE = "generate one with `openssl rand -hex 32`"
 NUMBERED = re.compile(rb"(\d{1,9})-[0-9a-f]{64}")
 """A secret that `nebula secret rotate` has made."""
@@ -47,18 +47,18 @@ class Secret:
 
     @property
     def name(self) -> str:
-        """Eight digits by which people tell secrets apart. They give nothing away."""
+        """An eight-digit fingerprint that identifies the secret without revealing it."""
         return self.derive("name", 4).hex()
 
     @property
     def number(self) -> int:
-        """How many replacements by command led to it; 0 for secrets that people have made."""
+        """The number of rotations that led to this secret; 0 for one that an operator created."""
         found = NUMBERED.fullmatch(self._text)
         return int(found[1]) if found else 0
 
     @property
     def rank(self) -> tuple[int, bytes]:
-        """By this all nodes agree which of several secrets is the newest."""
+        """The sort key by which all nodes agree on the newest of several secrets."""
         return self.number, self._text
 
     def __eq__(self, other: object) -> bool:
@@ -90,7 +90,7 @@ def write_secrets(path: str, secrets: Sequence[Secret]) -> None:
 
 
 def admin_password(secret: Secret) -> str:
-    """The first password of the user `admin`: who has the secret may do everything anyway."""
+    """The initial password of the user `admin`. The secret's holder has full access anyway."""
     return secret.derive("password of admin", 16).hex()
 
 

@@ -1,9 +1,8 @@
-"""SecurityStage: how far a node is on the way from an open cluster to a secured one. A cluster that was born with a secret is at the end of
-it.
+"""SecurityStage: a node's progress from an open cluster to a secured one.
 
-The nodes of an open cluster are given the secret one after the other, each with a restart. Until the last one has it, those that have it
-speak to the others as before. A node goes on to the next stage by itself, as soon as all registered nodes are at its own stage at least: so
-each of them understands what it hears from then on.
+A cluster that was created with a secret starts at the last stage. The nodes of an open cluster get the secret one at a time, each with
+a restart, and communicate as before until the last one has it. A node advances by itself once all registered nodes have reached its own
+stage, so every node understands the messages that it receives.
 """
 
 from __future__ import annotations

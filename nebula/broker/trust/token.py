@@ -30,7 +30,7 @@ class JoinToken(NamedTuple):
     authority: str
     """The public key by which the nodes' certificates are signed."""
     id: str
-    """By which people tell tokens apart. It opens nothing."""
+    """The token's public identifier, which grants no access."""
     secret: str
 
     @classmethod

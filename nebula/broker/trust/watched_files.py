@@ -12,11 +12,11 @@ from twisted.logger import Logger
 from nebula.model import StartRefused
 
 CHECK_INTERVAL_S = 1.0
-"""Between two looks at the files. Each look is a `stat`."""
+"""Seconds between checks of the files. Each check is a `stat`."""
 
 
 class WatchedFiles:
-    """Files that are read again when they have changed. While they cannot be used, what was read before still holds."""
+    """Files that are reloaded when they change. While they are unusable, their previous content stays in effect."""
 
     log = Logger()
 
@@ -27,7 +27,10 @@ class WatchedFiles:
         read: Callable[[], None],
         seconds: Callable[[], float] = monotonic,
     ) -> None:
-        """:param place: the files, for people. :param read: takes what is in them; it is called at once, and its errors are raised."""
+        """:param place: a description of the files, for messages.
+
+        :param read: loads their content. It is called at once, and its errors are raised.
+        """
         self._place = place
         self._paths = paths
         self._read = read
@@ -63,7 +66,7 @@ class WatchedFiles:
         self._stamps = []
 
     def _stamps_now(self) -> list[tuple[str, int, int, int]]:
-        """By this a file that was replaced or written differs from before."""
+        """The metadata of each file that changes when the file is replaced or written."""
         found = []
         for path in self._paths():
             try:

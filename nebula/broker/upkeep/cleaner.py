@@ -31,7 +31,7 @@ class Cleaner(ReplicaListener):
     """Moves the starts of logs. `move` may be called at any time, and again."""
 
     def __init__(self, jobs: JobRunner, call_replica: Guard, alive: Callable[[Replica], bool]) -> None:
-        """`alive` says whether a replica is still this node's to touch."""
+        """`alive` returns whether a replica still belongs to this node."""
         self.jobs = jobs
         self.call_replica = call_replica
         self._alive = alive
@@ -62,11 +62,11 @@ class Cleaner(ReplicaListener):
         self.work(replica, fold_producers(replica, place), lambda s: self._begin_at(replica, place, goal, s))
 
     def is_busy(self, replica: Replica) -> bool:
-        """Does a job run for this replica, or is its start being moved?"""
+        """Whether a job is running for this replica, or its log start is being moved."""
         return replica.group in self._busy or replica.log.beginning.is_moving
 
     def work(self, replica: Replica, job: Job[R], then: Callable[[R], None]) -> None:
-        """Run a job and go on with its result, unless the log was replaced meanwhile."""
+        """Run a job and continue with its result, unless the log was replaced meanwhile."""
         log = replica.log
         life = log.start(), log.generation
 
@@ -82,7 +82,7 @@ class Cleaner(ReplicaListener):
         self._busy[replica.group] = self.jobs.run(job, done)
 
     def _begin_at(self, replica: Replica, place: Position, visible: Offset, producers: bytes) -> None:
-        """Write the start record, then go on. If the log is cut before that, the next look begins again."""
+        """Write the start record, then continue. If the log is truncated before that, the next tick starts over."""
         start = replace(replica.log.record_at(place, visible, producers), tiered=visible < place.offset)
 
         def written(error: BaseException | None) -> None:

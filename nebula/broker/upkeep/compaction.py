@@ -90,7 +90,7 @@ class CompactionPass:
         self._next()
 
     def _next(self) -> None:
-        """Go on with the next segments, or end the pass. If the log's start must move, that goes first, and the log has another pass
+        """Continue with the next segments, or end the pass. Moving the log start takes priority, and the log then gets another pass
         later."""
         log = self._replica.log
         if self._replica.start_goal > log.log_start:
@@ -152,7 +152,7 @@ class CompactionRounds:
         cleaner: Cleaner,
         clock: DatedClock,
     ) -> None:
-        """`every_s`: the longest time between two looks for work; a config of the cluster may make it shorter."""
+        """`every_s`: the maximum interval between searches for work. A cluster config may shorten it."""
         self._every_s = every_s
         self._state = state
         self._me = me
@@ -191,7 +191,7 @@ class CompactionRounds:
                     due.append((found[1].overdue, found[1].dirty, place))
         finally:
             self._looking = False
-        # The log is judged again: it may have changed while the others were looked at.
+        # Assess the log again, because it may have changed while the others were assessed.
         if due and (found := self._gain(max(due, key=lambda each: each[:2])[2], now_ms)):
             self._current, gain, policy = found
             # A pass writes down when tombstones go. That has to be late enough by the latest of the clocks, too.

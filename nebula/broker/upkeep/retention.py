@@ -1,4 +1,4 @@
-"""Rounds of retention: every few minutes each replica here is looked at, and those led here are shortened."""
+"""Retention: every few minutes each local replica is checked, and the logs that this node leads are trimmed."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ class RetentionRounds:
         policies = {topic.name: RetentionConfig.of(topic.configs) async for topic in topics}
         by_id = self._state().topics.by_id
         local = {by_id[each].name: local_retention(by_id[each].configs) for each in self._state().tiered & by_id.keys()}
-        for name in COORDINATED & policies.keys():  # what is too old there is for the coordinators to say
+        for name in COORDINATED & policies.keys():  # the coordinators decide what expires in these topics
             policies[name] = policies[name]._replace(delete=False)
         consumed = await self._consumed(self._question(policies))
         for number, (place, replica) in enumerate(list(self._replicas.by_name.items())):

@@ -79,7 +79,7 @@ class ProducerExpiry:
         self._next = 0.0
         self._left: list[Replica] = []
         self._remembering: list[Replica] = []
-        """Those of this round that have producers."""
+        """The replicas of this round that have producer state."""
 
     def tick(self, partitions: Collection[Replica], now: float, cluster: Mapping[str, str]) -> None:
         """Called about once a second, with the cluster's configs."""
@@ -104,7 +104,7 @@ class ProducerExpiry:
 
 
 def _level(sizes: Collection[int], room: int) -> int:
-    """The size that the largest must shrink to, so that all fit into `room`. The small ones keep theirs."""
+    """The size to which the largest must shrink, so that the total fits into `room`. Smaller ones keep their size."""
     left = len(sizes)
     for size in sorted(sizes):
         if size * left > room:
@@ -114,16 +114,15 @@ def _level(sizes: Collection[int], room: int) -> int:
 
 
 BYTES_PER_TICK = 4 << 20
-"""There is a look every second. So this is a few percent of what a slow disk can read, and 340 GB a day."""
+"""The scrubber's budget per tick of one second: a few percent of a slow disk's read rate, or 340 GB a day."""
 MIN_SEGMENT_COST = 256 << 10
-"""A small segment counts as so many bytes, because opening it is work, too. So 5,000 nearly empty partitions are read in five minutes."""
+"""The minimum cost of a segment in bytes, because opening it takes time too. 5,000 nearly empty partitions take five minutes."""
 BATCH_BYTES = 1 << 10
-"""Each batch counts as so many bytes more, because it takes as long as reading them. Else this would be most of the work of a node
-whose producers send single records."""
+"""The extra cost of a batch in bytes. Without it, scrubbing would dominate a node whose producers send single records."""
 ROUND_S = 30.0
 """A round takes so long at least, or as long as one of retention: a node with few records does not read them every second."""
 SAVED_TICKS = 4
-"""The budget of so many looks may be saved up, so that a segment of the usual size can be read at once."""
+"""The number of ticks whose budget may be saved up, so that a segment of the usual size can be read at once."""
 
 
 class Scrubber:

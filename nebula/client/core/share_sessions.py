@@ -83,7 +83,7 @@ class SharePosition(ReadPosition):
         return False
 
     def settle(self) -> None:
-        """Skip the offsets between this member's records, which other members hold."""
+        """Do nothing: the offsets between this member's records belong to other members."""
 
     def drop(self) -> None:
         """Others may have them now. The program gets no more of them."""

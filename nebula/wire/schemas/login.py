@@ -1,4 +1,4 @@
-"""Messages by which clients say who they are, and by which users get their passwords."""
+"""The messages of SASL authentication and of setting SCRAM credentials."""
 
 TEXT = """
 request 17 SaslHandshake 99

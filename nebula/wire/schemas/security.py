@@ -1,4 +1,4 @@
-"""Messages about who may do what and how much: ACLs, delegation tokens, quotas, SCRAM users; and tools' view of transactions."""
+"""The messages for ACLs, delegation tokens, quotas and SCRAM users, and for describing transactions."""
 
 TEXT = """
 request 29 DescribeAcls 2

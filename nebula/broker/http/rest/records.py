@@ -57,9 +57,9 @@ VERSIONS = {"InitProducerId": 1, "Produce": 9, "ListOffsets": 5, "Fetch": 11}
 CLIENT_ID = "http"
 """The client ID of HTTP requests in quotas and the audit log."""
 RETRY_TIMEOUT_S, CALL_S, AGAIN_S = 20.0, 5.0, 0.05
-"""How long a partition may be without a leader that answers, how long one call may take, and the pause between two."""
+"""The time allowed for finding a responsive leader, the timeout of one request, and the pause between retries."""
 WAIT_MS, QUIET_S = 2000, 10.0
-"""How long a stream's fetch waits for records, and after how many quiet seconds a comment tells proxies that it lives."""
+"""How long a stream's fetch waits for records, and the idle seconds after which a keep-alive comment is sent."""
 PIECE = 256 << 10
 """Bytes that are fetched from a leader at once, and that are written out at once."""
 MAX_READERS = 64
@@ -67,7 +67,7 @@ MAX_READERS = 64
 MAX_STREAM_PARTITIONS = 500
 """Partitions of a stream: its event id must fit into a request header."""
 MAX_TABLE_RESPONSES = 4
-"""Answers at a time that are tables. Each has a process."""
+"""The maximum number of concurrent table responses. Each has its own process."""
 EXACT = 32
 """Partitions up to which each event of a stream has its place. With more only the last of a piece has: it is long."""
 SAMPLED_RECORDS = 200
@@ -108,7 +108,7 @@ class HttpReading:
     """The suffix of event ids."""
 
     def records(self, index: int, row: dict[str, Any]) -> Iterator[Record]:
-        """Those of a fetch that are wanted. Only one batch at a time is unpacked."""
+        """The requested records of a fetch response. Only one batch at a time is decoded."""
         from nebula.client.core.building import AbortedBatches  # few nodes need the client
 
         data, aborted = row["records"], AbortedBatches(row["aborted_transactions"] or ())
@@ -256,12 +256,12 @@ class HttpRecords:
         self._clock, self._caller, self._in_thread, self._schemas = clock, caller, in_thread, schemas
         self._producers: list[PooledProducer] = []
         self._throttled: dict[tuple[str, str], float] = {}
-        """Until when a principal has had enough of a call, by its quota."""
+        """The time until which a principal is throttled for a Kafka API."""
         self._readers = self._turn = 0
         serve("relay", lambda *text: Deferred.fromCoroutine(self._relayed(*text)), (str, str, str))
 
     async def answer(self, call: HttpCall, caller: Caller, still: Callable[[], object]) -> HttpReply:
-        """:param still: fails once the caller's login is not valid any more. :raises RecordRequestRefused: with the reason."""
+        """:param still: fails once the caller's credentials are no longer valid. :raises RecordRequestRefused: with the reason."""
         if len(call.path) != 3 or call.path[2] != "records":
             raise RecordRequestRefused(404, "Records are at /topics/TOPIC/records.")
         if call.method not in ("GET", "POST"):
@@ -293,7 +293,7 @@ class HttpRecords:
     async def _call(
         self, node: NodeName | None, name: str, body: dict[str, Any], caller: Caller
     ) -> dict[str, Any] | None:
-        """The node's answer; None if there is none, and another one may have to be asked."""
+        """The node's response; None if there is none, in which case another node may have to be tried."""
         key, who = wire.NUMBERS[name], [caller.principal, caller.host.removeprefix("/")]
         frame = bytearray(b"".join(wire.encode_request(key, VERSIONS[name], 0, CLIENT_ID, body))[4:])
         if node is None:
@@ -326,7 +326,7 @@ class HttpRecords:
     async def _call_with_retries(
         self, node: Callable[[], NodeName | None], name: str, body: dict[str, Any], caller: Caller, *rows: str
     ) -> dict[str, Any]:
-        """Make a call until it succeeds. Returns the first row of the first row, as `rows` name them."""
+        """Retry a Kafka request until it succeeds. Returns the first row of the first row, by the field names in `rows`."""
         until = self._clock.seconds() + RETRY_TIMEOUT_S
         while True:
             row = await self._call(node(), name, body, caller)
@@ -356,7 +356,7 @@ class HttpRecords:
         return topic
 
     def _may_create(self, name: str, caller: Caller) -> bool:
-        """Does publishing create the topic, as it would for another client?"""
+        """Whether publishing creates the topic automatically, as it would for a Kafka client."""
         places = (Resource.CLUSTER, CLUSTER_NAME), (Resource.TOPIC, name)
         return self._authorizer.auto_create and any(
             self._authorizer.may(caller, Operation.CREATE, *each) for each in places
@@ -394,7 +394,7 @@ class HttpRecords:
                     places[number] = {"partition": index, "offset": row["base_offset"] + at}
 
         for sent, outcome in await _some_at_once([partial(send, index) for index in batches]):
-            if not sent:  # the producer is not used again: nobody knows its sequence numbers
+            if not sent:  # the producer is not reused, because its sequence numbers are unknown
                 outcome.trap(NebulaError)
                 return RecordRequestRefused.reply(outcome.value, **({"records": places} if many else {}))
         if len(producer.sequences) < 1000 and max(producer.sequences.values(), default=0) < 1 << 30:

@@ -43,11 +43,11 @@ from nebula.schemas.store import SCHEMAS_TOPIC, context_of
 from nebula.schemas.values import framing, may_describe
 
 CHANGE_S, LEADER_CHECK_INTERVAL_S = 8.0, 0.2
-"""Seconds for which a change looks for a leader, and between two looks at whether the one that was asked still leads."""
+"""The time allowed for finding a leader for a change, and the interval between checks that it still leads."""
 MAX_PENDING_REQUESTS = 200
 """The maximum number of concurrent requests. Further ones get 503, which clients retry."""
 MAX_CACHE_BYTES = 16 << 20
-"""Bytes of the worker's answers that are kept: each producer that starts sends its schemas again."""
+"""The maximum size of the cached worker results. Every producer sends its schemas again when it starts."""
 AVOID_LEADER_S = 60.0
 NO_LEADER = f"The topic {SCHEMAS_TOPIC} has no leader right now, or it cannot take a change"
 NOT_ON_DISK = "but no majority has it on disk yet; a disk may be full"
@@ -63,7 +63,7 @@ class TaskProcess:
         self._module, self._remembers = module, remembers
         self._process: subprocess.Popen[bytes] | None = None
         self._folder: TemporaryDirectory[str] | None = None
-        """For its temporary files. A process that is killed cannot remove them itself."""
+        """The directory for the process's temporary files, which it cannot remove itself if it is killed."""
         self._lock = threading.Lock()
         self._stopped = False
         self._answers: dict[bytes, bytes] = {}
@@ -233,7 +233,7 @@ class SchemaRegistry:
         while self._clock.seconds() < until:
             if self._schemas.topic is None and await self._schemas.catch_up() and self._schemas.topic is None:
                 call = self._call(request, caller)
-                response = await call.answer()  # whoever is refused has not made a topic
+                response = await call.answer()  # a rejected request must not create the topic
                 if not call.records:
                     return response
                 with suppress(NebulaError):  # another node was first, or no controller leads
@@ -259,7 +259,10 @@ class SchemaRegistry:
         raise RegistryRefusal(50301, why)
 
     async def _pass_on(self, leader: NodeName, said: list[Any]) -> Any:
-        """The leader's answer. :raises NebulaError: there is none. One that hangs is waited for only until another leads."""
+        """Forward a change to the leader, and return its response. A hung leader is awaited only until another is elected.
+
+        :raises NebulaError: there is no response.
+        """
         asked = self._peers.call(leader, "schemas_change", said)
         timer: Timer
 
@@ -337,7 +340,7 @@ class SchemaRegistry:
         return self._schemas.catch_up()
 
     def describes(self, topic: str) -> bool:
-        """Has the topic a subject for its keys or its values?"""
+        """Whether the topic has a subject for its keys or its values."""
         return any(f"{topic}-{part}" in self._schemas.store.subjects for part in ("key", "value"))
 
     def texts(self, topic: str) -> dict[str, SchemaText]:

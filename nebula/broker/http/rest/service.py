@@ -1,4 +1,4 @@
-"""RestService: who asks by HTTP, whether this node answers such requests, and what a refusal looks like."""
+"""RestService: authenticates HTTP requests for records and schemas, dispatches them, and formats their errors."""
 
 from __future__ import annotations
 
@@ -50,7 +50,10 @@ class RestService:
         caller: Callable[[str, str], Caller],
         cluster_id: Callable[[], str | None],
     ) -> None:
-        """:param reader: who sends a header `Authorization` from an address. :param caller: makes one of a principal and an address."""
+        """:param reader: authenticates an `Authorization` header from an address.
+
+        :param caller: creates a `Caller` from a principal and an address.
+        """
         self._cluster, self._authorizer, self._settings, self._reader = cluster, authorizer, settings, reader
         self._cluster_id = cluster_id
         self.registry = SchemaRegistry(
@@ -104,7 +107,7 @@ class RestService:
         ):  # users may be unknown yet, and 401 would end an EventSource for good
             raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
         caller = self._reader(*call.who)
-        # An open node may expose its HTTP port to more people than its client port, for metrics or a read-only console.
+        # An open node may expose its HTTP port more widely than its client port, for metrics or a read-only console.
         as_clients = self._authorizer.enabled or (not s.listen_http and s.console != "off" and s.console_values)
         if s.http_data == "off" or (s.http_data == "auto" and not as_clients):
             raise RecordRequestRefused(

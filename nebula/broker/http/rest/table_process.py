@@ -26,7 +26,7 @@ STATUS: dict[type, int] = {InvalidArgument: 400, RecordSchemaMismatch: 422, Tabl
 
 
 class TableResponse:
-    """Its public methods are the tasks."""
+    """Builds a table response in a worker process. Each public method is a task that the node can send."""
 
     def __init__(self) -> None:
         self._kept: list[Any] | None = []
@@ -102,7 +102,7 @@ class TableResponse:
             self._shape.rows(raw)  # report an invalid record before the response begins
 
     def settle(self) -> tuple[str, bool, list[str]]:
-        """All was looked at. Returns the first bytes, whether the pieces are needed again, and notices for the user."""
+        """End the type inference. Returns the first bytes, whether the pieces must be sent again, and notices for the user."""
         from nebula.tables.writing import TableWriter
 
         if self._kept is not None:

@@ -63,7 +63,8 @@ GroupOfKind = TypeVar("GroupOfKind", bound=AssignedGroup[Any, Any, Any])
 
 @dataclass(eq=False, repr=False)
 class AssignedGroupApi:
-    """Handles those APIs. A heartbeat's response is sent once the changes that it reports are committed."""
+    """Handles the APIs of groups with server-side assignment. A heartbeat's response is sent once the changes that it reports are
+    committed."""
 
     cluster: ClusterView
     authorizer: Authorizer
@@ -541,7 +542,7 @@ class InternalTopics:
         self._coming.discard(name)
         if isinstance(outcome, Failure):
             outcome.trap(NebulaError)
-            if self._cluster.topic(name) is None:  # else somebody was first
+            if self._cluster.topic(name) is None:  # otherwise another request created it first
                 self._refuse(name, patience_s, outcome.getErrorMessage())
 
     def _refuse(self, name: str, patience_s: float, why: str) -> None:

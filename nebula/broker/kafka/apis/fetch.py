@@ -27,14 +27,14 @@ from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import bodies, errors
 
 MAX_RESPONSE_BYTES = 52_428_800
-"""fetch.max.bytes of Kafka's own consumers: one answer never holds more than this (and one first batch)."""
+"""The maximum size of a response, apart from its first batch. It is the default `fetch.max.bytes` of Kafka's consumers."""
 READ_COMMITTED = 1
 """The isolation level of clients that want no records of open and aborted transactions."""
 ENDPOINTS = 16
-"""First version whose answers name the nodes that lead instead."""
+"""The first Fetch version whose responses include the endpoints of new leaders."""
 MOVED = (errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH)
 SLICE_US, QUIET_US, EXAMINE_US, READ_US = 10_000, 1, 10, 40
-"""The approximate budget of an attempt in one turn, and what a partition takes of it: a quiet one, another, and reading its records."""
+"""The approximate budget of an attempt per reactor turn, and the costs of a quiet partition, of examining one, and of reading records."""
 MAX_KEPT_PARTITIONS = 5000
 """A connection keeps the partitions of its latest request without a session up to this number: a few megabytes."""
 NONE: bodies.FetchResponsePartitions = {
@@ -44,11 +44,11 @@ NONE: bodies.FetchResponsePartitions = {
 
 
 AttemptResult = tuple["bodies.FetchResponse", bool]
-"""The answer as of now, and whether it may be given at once."""
+"""The current response, and whether it may be sent without waiting."""
 
 
 class FetchAttempts:
-    """One Fetch request: its response as of now, until that is enough or the request's time is over."""
+    """One Fetch request. Rebuilds the response until it has enough data or the maximum wait has passed."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class FetchAttempts:
         self._incremental = incremental
         self._is_finished = False
         self._expired = False
-        """This is the last attempt."""
+        """Whether the maximum wait has passed, which makes this the last attempt."""
         self._rack = body.get("rack_id", "")
         """The consumer's rack, if it has named one."""
         self._min_bytes = max(0, body["min_bytes"])
@@ -93,7 +93,7 @@ class FetchAttempts:
         return poll.wait([self._session], self._body["max_wait_ms"], first).addErrback(self._failed)
 
     async def _first_in_turns(self, steps: Iterator[AttemptResult | None]) -> AttemptResult:
-        """Finish a long first attempt. Later requests wait, because what is read for a response counts only once that is sent."""
+        """Finish a long first attempt. Later requests wait, because a session advances only once the response is sent."""
         with requests_paused(self._caller.connection):
             return await self._in_turns(steps)
 
@@ -113,7 +113,7 @@ class FetchAttempts:
         return Deferred.fromCoroutine(self._confirmed(response)) if self._bad_news else self._remember(response)
 
     async def _confirmed(self, response: bodies.FetchResponse) -> bodies.FetchResponse:
-        """The answer, once no leader that was replaced tells bad news."""
+        """Return the response once its errors are known not to come from a deposed leader."""
         await all_done(confirm_leadership(replica, row) for replica, row in self._bad_news)
         return self._remember(response)
 
@@ -217,10 +217,8 @@ class FetchAttempts:
         return row, size
 
     def _readable(self, name: str) -> bool:
-        """May the caller read the topic now? Asked each time: the right may be taken away while a session lasts or a request waits.
-
-        An id that no topic has is no secret.
-        """
+        """Whether the caller may read the topic. Checked each time, because an ACL can be removed during a session or a wait. An
+        unknown topic ID needs no permission."""
         if not name or self._api.authorizer.may(self._caller, Operation.READ, Resource.TOPIC, name):
             return True
         self._api.authorizer.denied(self._caller, Operation.READ, Resource.TOPIC, name)
@@ -275,16 +273,17 @@ class FetchAttempts:
         return self._read(replica, part, row, left, first)
 
     def _soon(self, code: int) -> int:
-        """What is not known yet is waited for, if the client waits. Then the error is 0.
+        """Return `code`, or 0 if the client is willing to wait until the replica knows more.
 
-        A leader that has not committed its own marker may not know the high watermark (durability rule 6). A follower hears of a commit
-        a little later than the leader's clients."""
+        A leader that has not committed its term marker may not know the high watermark (durability rule 6). A follower learns of a
+        commit slightly later than the leader's clients.
+        """
         return 0 if self._body["max_wait_ms"] > 0 and not self._expired else code
 
     def _follower_lacks(self, replica: Replica, part: bodies.FetchRequestPartitions) -> int | None:
-        """Why a replica that follows cannot serve a consumer: an error, or 0 if it can soon. None: it can.
+        """Why a follower cannot serve a consumer: an error code, 0 if it soon can, or None if it can now.
 
-        Only the leader may say that a place is not there, or was given up. Whoever is refused here asks it.
+        Only the leader may report that an offset is out of range or truncated. A consumer that is refused here retries at the leader.
         """
         self._api.follower_reads.read(replica)
         if part["fetch_offset"] > replica.high_watermark:
@@ -327,7 +326,7 @@ class FetchAttempts:
             return row, 0, replica
         size = sum(map(len, chunks))
         self._more = self._more or size > limit or (size > 0 and end < below)
-        if size > limit and not first:  # only the answer's first batch may be larger than asked for (KIP-74)
+        if size > limit and not first:  # only the response's first batch may exceed the requested size (KIP-74)
             return row, 0, replica
         if not chunks:
             return row, 0, replica
@@ -344,7 +343,7 @@ class FetchAttempts:
 
 @dataclass(eq=False, repr=False)
 class FetchApi:
-    """Answers consumers' requests for records."""
+    """Handles Fetch requests."""
 
     cluster: ClusterView
     replicas: Replicas
@@ -358,7 +357,7 @@ class FetchApi:
     def fetch(
         self, body: bodies.FetchRequest, version: int, caller: Caller
     ) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
-        """Fetch; `Sessions` says what a session is. It is no coroutine: that would add an eighth to the CPU of a small fetch."""
+        """Handle Fetch; see `Sessions` for fetch sessions. Not a coroutine, which would add an eighth to the CPU time of a small fetch."""
         replica = body["replica_state"]["replica_id"] if "replica_state" in body else body.get("replica_id", -1)
         if replica >= 0:  # CVE-2018-1288: replicas do not speak on the client port
             return {"error_code": errors.INVALID_REQUEST, "responses": [], "session_id": 0}
@@ -368,7 +367,7 @@ class FetchApi:
                 session, incremental = self.sessions.of(body, version, caller.principal)
         except CallRefused as refused:
             return {"error_code": code_of(refused), "responses": [], "session_id": 0}
-        if self.quotas.on and not self.quotas.fetch_bytes(caller):  # `ClientQuotas.charge` says for how long
+        if self.quotas.on and not self.quotas.fetch_bytes(caller):  # `ClientQuotas.charge` sets the throttle time
             return {
                 "error_code": 0,
                 "session_id": session.id if session is not None and incremental else 0,

@@ -210,7 +210,7 @@ class ProduceApi:
 
         :raises NebulaError: it is refused, and was not appended.
         """
-        if (topic.name if topic is not None else name) in INTERNAL:  # it would commit other people's offsets
+        if (topic.name if topic is not None else name) in INTERNAL:  # it could forge any group's committed offsets
             raise CallRefused(errors.INVALID_TOPIC_EXCEPTION, "the topic is the cluster's own")
         try:
             replica = self.partitions.leader(topic, part["index"])
@@ -308,7 +308,7 @@ def _retry_done(
     """Complete a retried batch. As in Kafka, the response has the original's timestamp, whatever the topic's timestamp type."""
     if error is None:
         row["log_append_time_ms"] = header.max_timestamp
-        if header.attributes & LOG_APPEND_TIME and offset >= replica.log_start:  # the retry was stamped anew
+        if header.attributes & LOG_APPEND_TIME and offset >= replica.log_start:  # the retry got a new timestamp
             with suppress(CorruptLog, OSError):
                 original = next(replica.log.headers_from(offset), None)
                 if original is not None and original.base_offset == offset:
@@ -323,7 +323,7 @@ def _moved(responses: list[bodies.ProduceResponseResponses]) -> bool:
 
 def _close_if_refused(responses: list[bodies.ProduceResponseResponses]) -> None:
     if any(row["error_code"] for response in responses for row in response["partition_responses"]):
-        raise CloseConnection  # gotcha 8: the only way to tell an acks=0 producer
+        raise CloseConnection  # gotcha 8: the only way to report an error to an acks=0 producer
 
 
 def checked(

@@ -73,9 +73,9 @@ class ShareSession:
     def __init__(self, key: MemberKey, connection: KafkaConnection, ended: Callable[[], None]) -> None:
         self.key = key
         self.epoch = 1
-        """Of the next request."""
+        """The expected epoch of the next request."""
         self.places: dict[TopicIdIndex, None] = {}
-        """In the order in which they are read."""
+        """The session's partitions, in the order in which they are read."""
         self.connection = connection
         self.ended = ended
         """Called when its connection ends."""

@@ -151,10 +151,10 @@ class _File(WatchedFileHandler):
         return open(self.baseFilename, self.mode, encoding=self.encoding, opener=lambda p, f: os.open(p, f, 0o600))
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write a line. The node goes on if that fails."""
+        """Write a line. A failure does not stop the node."""
         try:
             super().emit(record)
-        except OSError as error:  # the file was moved, and cannot be opened anew
+        except OSError as error:  # the file was moved, and cannot be reopened
             self._lost(error)
 
     def handleError(self, record: logging.LogRecord) -> None:

@@ -358,7 +358,7 @@ class Failures:
                 self._counts[key] += 1
 
     def too_many(self, address: str, tried: Hashable) -> bool:
-        """Has this user to wait?"""
+        """Whether this user is locked out at this address after too many failures."""
         self._renew()
         return self._counts[address, hash(tried)] >= EACH or self._counts[address, 0] >= ALL
 
@@ -393,7 +393,7 @@ class AuthenticationStage(Enum):
 
     NEW = frozenset({API_VERSIONS, HANDSHAKE})
     CHOSEN = frozenset({API_VERSIONS, AUTHENTICATE})
-    """There is a mechanism."""
+    """The APIs that are allowed once a SASL mechanism is chosen."""
     BARE = frozenset[int]()
     """The same for old clients: frames are tokens without a header (SaslHandshake version 0)."""
     SERVED = frozenset({HANDSHAKE})

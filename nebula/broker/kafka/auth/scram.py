@@ -93,7 +93,8 @@ class ScramExchange:
         return Reply(self._server.get_server_first().encode())
 
     def _begin_by_token(self, message: str) -> Deferred[Reply]:
-        """`scramp` takes no extension whose name has several letters. So it sees the message without it, and the proof covers all of it."""
+        """`scramp` rejects extensions with names of several characters. So it gets the message without it, while the proof covers all
+        of it."""
         self._by_token = True
         token_id = message.partition(",n=")[2].partition(",")[0]
         self._credential(token_id, self._mechanism)  # the lockout after repeated failures applies here too

@@ -46,7 +46,7 @@ class TokenKeys:
         self._indexed_with: Mapping[str, bytes] = {}
         self._ids: set[str] = set()
         self._by_password: dict[bytes, str] = {}
-        """The ids of those tokens."""
+        """The IDs of those tokens, by password."""
         self._credentials: dict[tuple[DelegationToken, str], SetCredential] = {}
 
     def keys(self) -> Mapping[str, bytes]:
