@@ -27,7 +27,7 @@ ASSIGNORS: dict[str, Assign] = {
 }
 """Assignors by their names in JoinGroup."""
 SERVER_ASSIGNORS: dict[str, Assign] = {"uniform": uniform_assign, "range": range_assign}
-"""Those that the coordinator runs for groups of the consumer protocol (KIP-848). The first is for groups that ask for none."""
+"""The assignors that the coordinator runs for groups of the consumer protocol (KIP-848). The first is the default."""
 COOPERATIVE = "cooperative-sticky"
 """If all members list only this one, they keep reading in a rebalance (KIP-429)."""
 

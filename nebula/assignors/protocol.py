@@ -20,11 +20,11 @@ class TopicSubscription(NamedTuple):
 
     topics: Collection[str]
     owned: AssignedPartitions
-    """Its partitions before this rebalance."""
+    """The member's partitions before this rebalance."""
     generation: int = -1
     """The generation in which it got them; -1 if it is not known."""
     instance: str | None = None
-    """Its static name (KIP-345). It is not encoded here: JoinGroup's answer has it."""
+    """The instance ID of a static member (KIP-345). It is not encoded here, but in the JoinGroup response."""
 
 
 class ProtocolReader:

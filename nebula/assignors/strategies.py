@@ -1,4 +1,4 @@
-"""The assignors: who reads which partitions of a group. The uniform one is run by the coordinator (KIP-848), the others by members too."""
+"""The assignors, which assign partitions to members. Only the coordinator runs the uniform one (KIP-848); members run the others too."""
 
 from __future__ import annotations
 

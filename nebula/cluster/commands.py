@@ -107,7 +107,7 @@ class FinalizeLevel:
 
 @dataclass(frozen=True, slots=True)
 class AllocateProducerIds:
-    """Give `node` a block of `count` producer ids that nobody else gets."""
+    """Allocate an exclusive block of `count` producer IDs to `node`."""
 
     node: NodeName
     count: int
@@ -132,7 +132,7 @@ class EditConfigs:
     edits: tuple[tuple[str, str, str | None], ...]
     """Config, operation (`config_edits.OPERATIONS`), value."""
     replace: bool = False
-    """Start from nothing instead of from what is set."""
+    """Whether to replace the existing configs instead of editing them."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,7 +25,7 @@ from nebula.levels import Level
 Edit = tuple[str, str, str | None]
 """A config's name, an operation of `OPERATIONS`, and the value; None for a deletion."""
 OPERATIONS = ("set", "delete", "append", "subtract")
-"""In the order of Kafka's numbers."""
+"""The operations of IncrementalAlterConfigs, in the order of their numbers."""
 
 TOPIC_NAMES: dict[str, str] = {
     "compression.gzip.level": "compression.gzip.level",

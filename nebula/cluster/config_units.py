@@ -1,4 +1,4 @@
-"""Numbers with units: people write `retention.ms=3d` and `producer_byte_rate=1m`, and read 259200000 as 3 days."""
+"""Numbers with units: parses `retention.ms=3d` and `producer_byte_rate=1m`, and formats 259200000 as 3 days."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ def plain_number(name: str, value: str) -> str:
 
 
 def plain_rate(name: str, value: str) -> float:
-    """A quota as people write it: `1m` for bytes a second, `0.5` for what has no unit.
+    """Parse a quota: `1m` for bytes per second, or `0.5` for one without a unit.
 
-    :raises BadConfig: it is no number, or may mean two: `1.000` is a thousand to some people, and 1 to others.
+    :raises BadConfig: it is not a number, or is ambiguous: `1.000` is a thousand in some locales, and 1 in others.
     """
     thousands = re.fullmatch(r"\d{1,3}(\.\d{3})+", value.strip())
     try:
@@ -50,7 +50,7 @@ def plain_rate(name: str, value: str) -> float:
 
 
 def _counted(name: str, value: str, units: Mapping[str, int], units_help: str) -> int:
-    """A whole number with or without a unit. Small and capital letters are the same, but for M: in a time it may mean months."""
+    """Parse an integer with an optional unit. Case is ignored, except for M, which in a time might mean months."""
     found = re.fullmatch(r"([+-]?\d[\d_]*)\s*([A-Za-z]*)", value.strip())
     unit = found[2] if found else ""
     if found is None or (unit and unit.lower() not in units) or (unit == "M" and units is TIMES):

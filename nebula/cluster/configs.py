@@ -2,8 +2,8 @@
 
 Any other name is refused. A config without effect says so in its doc.
 
-People and programs write a value in several ways: `True`, `compact, delete`, `+5000`. Each is stored in its plain form, the one that the
-docs use, so whoever reads a stored value may compare it.
+A value can be written in several ways: `True`, `compact, delete`, `+5000`. Each is stored in its plain form, the one that the
+docs use, so stored values can be compared directly.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class BadConfig(NebulaError):
 class Definition:
     name: str
     type: str
-    """As Kafka names it: boolean, string, int, long, double or list."""
+    """Kafka's name of the type: boolean, string, int, long, double or list."""
     default: str
     """The default as text, as DescribeConfigs shows it."""
     doc: str
@@ -44,7 +44,7 @@ class Definition:
     high: float = INT64_MAX
     choices: tuple[str, ...] = ()
     check: Callable[[str], bool] | None = None
-    """Says whether a text is valid that is none of `choices`. It may raise a ValueError that tells why not."""
+    """Returns whether a value outside `choices` is valid. It may raise a ValueError with the reason."""
     since: Level = FIRST
     """The level of the first release that knows it. Older nodes could not apply a command that names it."""
 

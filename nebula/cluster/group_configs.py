@@ -112,7 +112,7 @@ GROUPS: dict[str, Definition] = {
     each.name: each
     for each in (GROUP_SESSION, GROUP_HEARTBEAT, GROUP_INTERVAL, *STREAMS_GROUPS, *INHERITED, LETTERS_TO, LETTERS_COPY)
 }
-"""Configs that can be set for one group, whether it exists yet or not. Those of members have settings of the coordinator as defaults."""
+"""The configs that can be set for one group, whether it exists yet or not. Those about members default to the node's settings."""
 KINDS = ("consumer", "share", "streams")
 
 

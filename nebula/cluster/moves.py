@@ -13,7 +13,8 @@ from nebula.model import NodeName
 
 
 def asked(info: PartitionPlacement, replicas: tuple[NodeName, ...]) -> PartitionPlacement:
-    """Begin to move the partition to `replicas`. A new order of the same nodes holds at once: it only changes who should lead."""
+    """Start reassigning the partition to `replicas`. Reordering the same nodes takes effect at once, and changes only the preferred
+    leader."""
     if set(replicas) == set(info.replicas) and info.settled:
         return replace(info, replicas=replicas)
     left = [name for name in (*info.target, *info.leaving) if name not in info.replicas and name not in replicas]

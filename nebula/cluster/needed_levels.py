@@ -37,7 +37,7 @@ NEWER_CONFIGS: Mapping[str, Mapping[str, Level]] = {
         "producer.id.expiration.ms", "replica.alter.log.dirs.io.max.bytes.per.second",
     ), SECOND),
 }  # fmt: skip
-"""Configs that the first release does not know, by what they can be set for, and the level of the release that has brought them."""
+"""The configs added after the first release, by resource type, each with the level that introduced it."""
 
 
 def needed_level(command: Command) -> Level:

@@ -169,7 +169,7 @@ class ProducerState:
         return number in self.transactions.open and known is not None and PRODUCER.unpack_from(known)[1] == epoch
 
     def next_sequence(self, number: int, epoch: int) -> int:
-        """The sequence number with which a producer goes on in this epoch."""
+        """The next sequence number expected from a producer in this epoch."""
         known = self.rows.get(number)
         if known is None or PRODUCER.unpack_from(known)[1] < epoch:
             return 0
@@ -241,7 +241,7 @@ class ProducerState:
         self.grow(remember(batches, self.rows))
 
     def grow(self, by: int) -> None:
-        """`rows` has grown by so many bytes: forget the longest silent producers if it is too large now."""
+        """Account for `rows` growing by `by` bytes, and evict the longest-idle producers if it is now too large."""
         self.size += by
         if self.size > MAX_BYTES:
             self.forget(max_bytes=MAX_BYTES - EVICTION_BYTES)
@@ -263,7 +263,7 @@ class ProducerState:
             self.transactions.forget(number)
 
     def keep(self, known: Collection[int]) -> None:
-        """Forget all producers but these, and those with an open transaction."""
+        """Forget all producers except these and those with an open transaction."""
         for number in self.rows.keys() - known - self.transactions.open.keys():
             del self.rows[number]
             self.transactions.forget(number)
@@ -364,7 +364,7 @@ def _batches(row: bytes) -> Iterator[tuple[int, int, int, int]]:
     return BATCH.iter_unpack(memoryview(row)[PRODUCER.size :])
 
 
-# The transactions of one partition, as its log tells of them: which are open since which offset, and which were aborted.
+# The transactions of one partition, according to its log: which are open since which offset, and which were aborted.
 #
 # Every replica follows its own log, so a new leader knows what the old one knew. Records of an open transaction, and all behind them, are
 # not for consumers that want committed records only (`isolation.level=read_committed`). Those of an aborted one are sent to them, together
@@ -379,7 +379,7 @@ class AbortedTransaction(NamedTuple):
 
     producer_id: int
     first: Offset
-    """Of its first record."""
+    """The offset of the transaction's first record."""
     end: Offset
     """The offset of its abort marker."""
 
@@ -422,7 +422,7 @@ class AbortedTransactions:
         return sorted(found, key=lambda each: each.first)
 
     def forget(self, before: Offset) -> None:
-        """Forget those that ended before this offset: none of their records are left."""
+        """Forget the transactions that ended before this offset, since none of their records are left."""
         count = bisect_left(self._ends, before)
         if count:
             for column in self._columns():
@@ -447,7 +447,7 @@ class PartitionTransactions:
         """Producer id → offset of its transaction's first record, the oldest first."""
         self.aborted = AbortedTransactions()
         self.last_ends: dict[int, LastEnd] = {}
-        """By producer id."""
+        """The end of each producer's last transaction, by producer ID."""
         self._ended: deque[tuple[Offset, Offset]] = deque()
         """(offset of the end, first offset) of transactions whose ends may not be committed yet."""
 

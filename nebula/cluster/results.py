@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 Result = dict[str, Any]
-"""JSON values only (rule 4). A refusal has an `error`, which is a text for people, and a `kind`, which is a word for programs."""
+"""A command's result, of JSON values only (rule 4). A refusal has a readable message in `error` and an identifier in `kind`."""
 
 
 def refused(kind: str, text: str) -> Result:

@@ -62,7 +62,7 @@ class NodeInfo:
 
     name: NodeName
     node_id: int
-    """Kafka's broker id: an int32 from 1, given at the first registration and kept for ever. n2 becomes node 2 if that is free."""
+    """Kafka's broker ID: a positive int32, assigned permanently at the first registration. n2 becomes node 2 if that is free."""
     incarnation: str
     host: str
     port: int
@@ -70,7 +70,7 @@ class NodeInfo:
     clients: tuple[tuple[str, int], ...] = ()
     """Where clients reach it: one address for each of its listeners."""
     raft: tuple[str, int] | None = None
-    """Where its Raft listens, if the node said so when it registered."""
+    """The node's Raft address, if it registered one."""
     rack: str = ""
     """The node's rack; empty if none is set."""
 
@@ -114,7 +114,7 @@ class ClusterState:
         self.cluster_id = cluster_id
         self.nodes: dict[NodeName, NodeInfo] = {}
         self.former: dict[NodeName, int] = {}
-        """Nodes that were unregistered, and their ids, which they get again if they come back. Few, because only people unregister."""
+        """The IDs of unregistered nodes, which they get again if they return. There are few, because only operators unregister nodes."""
         self.drained: set[NodeName] = set()
         """Registered nodes that get no new replicas and no vote for the controller, until they are put back or unregistered."""
         self.topics = TopicManager()
@@ -165,7 +165,7 @@ class ClusterState:
         return self.carry_out(decode(command))
 
     def carry_out(self, command: Command) -> Result:
-        """As `apply`, for a command that is decoded already."""
+        """Like `apply`, for a command that is already decoded."""
         match command:
             case CreateTopic() as create:
                 return self._create(create)
@@ -249,7 +249,7 @@ class ClusterState:
         return self.mirrors.refusal(command.configs) or self._refuse_placement(command.partitions)
 
     def departed(self, name: NodeName, groups: list[GroupID]) -> list[GroupID]:
-        """Those of `groups` that `name` need not hold any more. A group that is yet to be numbered is none of them."""
+        """Those of `groups` that the node `name` no longer needs to store. Groups that are not allocated yet are never included."""
         return [group for group in groups if group and group < self.next_group and not self._holds(name, group)]
 
     def _holds(self, name: NodeName, group: GroupID) -> bool:

@@ -18,8 +18,8 @@ MAX_NAME = 249
 INTERNAL = frozenset(("__consumer_offsets", "__transaction_state", "__share_group_state"))
 """The cluster's own topics. Users may have other names with two underscores too; Debezium does."""
 COORDINATED = INTERNAL
-"""Those in which coordinators keep groups, transactional ids and share groups' states. What belongs to which partition follows from the
-number of partitions."""
+"""The topics in which coordinators store groups, transactional IDs and share state. Their partition counts determine each key's
+partition."""
 _LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 
 
@@ -30,7 +30,7 @@ class BadTopicName(NebulaError):
 
 
 def validate_name(name: str) -> None:
-    """Check a topic's name. :raises BadTopicName: it is not legal; the text says which rule it breaks."""
+    """Validate a topic name. :raises BadTopicName: it is illegal; the message names the rule that it breaks."""
     if not name:
         raise BadTopicName("Topic name is invalid: the empty string is not allowed")
     if name in (".", ".."):
@@ -62,7 +62,7 @@ class PartitionPlacement:
     leaving: tuple[NodeName, ...] = ()
     """Nodes that an abandoned reassignment brought in, and that still have to go."""
     term: Term = 0
-    """Its first leader has a higher term than this."""
+    """The term that the partition's first leader must exceed."""
 
     @property
     def goal(self) -> tuple[NodeName, ...]:

@@ -58,20 +58,21 @@ class GossipSettings:
 
     probe_interval: float = 0.3
     calm_interval: float = 0.0
-    """Between two probes while all is well, if that is longer."""
+    """The interval between probes while the cluster is healthy, if that is longer than the normal one."""
     probe_timeout: float = 0.15
-    """After this time without an ack, other members are asked to ping; after three times as long, the target is suspect."""
+    """The time without an ack after which other members are asked to ping. After three times as long, the target is suspect."""
     indirect: int = 3
     suspicion_min: float = 1.0
     suspicion_max: float = 2.0
-    """How long a suspect has while only one member suspects it. With two members there is nobody to confirm: then the minimum."""
+    """The suspicion timeout while only one member suspects. With two members no third can confirm, so the minimum applies."""
     worst_health: int = 4
     """The highest health score: a cluster that lost most of its members must still notice the next death within seconds."""
     gossip_interval: float = 0.1
     fanout: int = 3
     retransmit: int = 3
     join_interval: float = 2.0
-    """Between pings to seeds without a live member, and to a dead one. A node without live members uses the probe interval."""
+    """The interval between pings to seeds without a live member, and to a dead member. A node without live members uses the probe
+    interval."""
     pull_first: float = 1.0
     """Wait before the first pull. It finds members that were missed when all started at once. Each later wait is twice as long."""
     pull_interval: float = 10.0
@@ -197,7 +198,7 @@ class GossipCluster:
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def tick(self, now: float) -> None:
-        """Do what is due at `now`. Call it about every 0.1 s, or after `rest`."""
+        """Run the timers that are due at `now`. Call it about every 0.1 s, or after `rest`."""
         gap, self._now = now - self._now, now
         if self._left:
             return
@@ -243,7 +244,7 @@ class GossipCluster:
         return due
 
     def _shift(self, gap: float) -> None:
-        """This process was stopped, or its clock was set: move all deadlines, and suspect nobody for the silence."""
+        """Move all deadlines after this process was paused or its clock was set, so that no member is suspected for that silence."""
         self._table.shift(gap)
         self._due = {what: at + gap for what, at in self._due.items()}
         for probe in self._probes.values():
@@ -348,9 +349,9 @@ class GossipCluster:
         news: bool = True,
         limit: int = MAX_DATAGRAM,
     ) -> None:
-        """Queue a datagram of at most `limit` bytes, filled up with news if `news`. If its head does not fit, send nothing.
+        """Queue a datagram of at most `limit` bytes, filled with updates if `news`. If its head does not fit, send nothing.
 
-        Without `proved` it does not name the cluster: anybody may have asked.
+        Without `proved` it does not name the cluster: the requester is unverified.
         """
         message = Datagram(
             kind=kind, cluster=self.cluster if proved else "", sender=self._me.member.name, nonce=nonce, target=target,
@@ -404,7 +405,7 @@ class GossipCluster:
                 self._pulled(address)
 
     def _is_foreign(self, message: Datagram) -> bool:
-        """Does the message come from another cluster, or from this node itself?"""
+        """Whether the message comes from another cluster, or from this node itself."""
         return message.cluster not in ("", self._heard or message.cluster) or message.sender == self._me.member.name
 
     def _pinged(self, message: Datagram, address: HostPort, proved: bool, size: int) -> None:
@@ -496,7 +497,7 @@ class GossipCluster:
             self._send(DatagramKind.PULL, source, claims=[encode_claim(self._me)])
 
     def _refute(self, claim: Claim) -> None:
-        """If somebody believes something wrong or outdated about this node, correct it with a higher number."""
+        """Refute a wrong or outdated claim about this node with a higher number."""
         me = self._me
         claimed = claim.member
         if me.member.host in UNSPECIFIED:
@@ -533,7 +534,7 @@ class Broadcasts:
         self._news.clear()
 
     def take(self, room: int, members: int, at_most: int = MAX_CLAIMS) -> list[bytes]:
-        """The news that were sent least often, as many as fit `room` bytes. An item is forgotten after its last time."""
+        """The least-sent updates, as many as fit into `room` bytes. An update is dropped after its last transmission."""
         limit = self._retransmit * max(1, math.ceil(math.log2(members + 1)))
         taken: list[bytes] = []
         for name, (sent, encoded) in sorted(self._news.items(), key=lambda item: item[1][0]):
@@ -551,11 +552,10 @@ class Broadcasts:
 
 
 class Cookies:
-    """They prove that a sender really receives at the address it claims.
+    """Cookies, which prove that a sender receives datagrams at the address that it claims.
 
-    We need not store the cookies that we give out: the other side keeps ours and echoes it.
-
-    Our cookies, computed from the address, and the cookies of others, remembered for addresses that proved themselves.
+    This node's cookies are computed from the address, so they need not be stored: the other side echoes them. Other nodes' cookies are
+    remembered for verified addresses.
     """
 
     def __init__(self, rng: Random, limit: int) -> None:
@@ -592,9 +592,9 @@ class Purpose(Enum):
     PROBE = auto()
     """Without an ack, the target becomes suspect."""
     JOIN = auto()
-    """Sent to a seed, or to a member that is believed dead. A missing answer means nothing."""
+    """Sent to a seed, or to a member that is believed dead. A missing ack means nothing."""
     RELAY = auto()
-    """Sent for another member, which gets an ACK if the target answers and a NACK if it does not."""
+    """Sent for another member, which gets an ACK if the target responds and a NACK if it does not."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -611,7 +611,7 @@ class Probe:
     asker: tuple[HostPort, int] | None = None
     """For a relay: the address of the member that asked, and its nonce."""
     repeated: bool = False
-    """Is this the second try, with the cookie from the first answer? There is no third, or two nodes might ping for ever."""
+    """Whether this is the second attempt, with the cookie from the first response. There is no third, or two nodes might ping forever."""
     helpers: set[NodeName] | None = None
     """The members that were asked to ping for us; None before that."""
     nacks: set[NodeName] = field(default_factory=set)

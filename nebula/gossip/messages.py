@@ -35,7 +35,7 @@ from nebula.model import DecodeError, NodeName
 
 MAGIC = b"NBG\x01"
 MAX_DATAGRAM = 1390
-"""With a seal around it still below any usual MTU, because a fragmented datagram is lost with any of its fragments."""
+"""The maximum size of a datagram. Sealed, it stays below any usual MTU, because losing one fragment loses the whole datagram."""
 LARGEST = 1400
 """Datagrams of the first release may be as large as this."""
 MAX_CLAIMS = 255
@@ -44,7 +44,7 @@ QUESTION_SIZE = 192
 """Pings are padded to this size. A response without claims is shorter, so answering an unverified sender cannot amplify traffic."""
 
 CACHE_SIZE = 256
-"""Claims, and those of so many datagrams: where nothing changes, members say the same again and again."""
+"""The number of encoded claims and datagrams to cache. In a stable cluster, members keep sending the same ones."""
 
 _NUMBERS = struct.Struct(">QQQ")
 _PORT = struct.Struct(">H")
@@ -55,9 +55,9 @@ class DatagramKind(IntEnum):
     PING = 1
     ACK = 2
     PING_REQ = 3
-    """Please ping `target` for me; answered by an ACK or a NACK with my nonce."""
+    """A request to ping `target` on the sender's behalf. The response is an ACK or a NACK with the sender's nonce."""
     NACK = 4
-    """I pinged it, and it did not answer. But I could hear you, so your own network works."""
+    """The target did not respond to the relayed ping. Receiving this shows that the requester's own network works."""
     PULL = 5
     """Please send all you know."""
     STATE = 6
@@ -97,7 +97,7 @@ def encode_claim(claim: Claim) -> bytes:
 
 
 def decode(data: bytes) -> Datagram:
-    """The message in a datagram, which may come from anybody.
+    """Decode a datagram, which is untrusted input.
 
     :raises DecodeError: it is not valid. Nothing else is raised, and the work is bounded by the datagram's size.
     """

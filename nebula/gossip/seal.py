@@ -45,7 +45,7 @@ class HeardSender:
     at: float
 
     def take(self, count: int) -> bool:
-        """Is this the first time that number `count` comes? What is too old to know counts as repeated."""
+        """Whether `count` arrives for the first time. A number that is too old to check counts as a replay."""
         ahead = count - self.highest
         if ahead > 0:
             self.seen = (self.seen << min(ahead, WINDOW) | 1) & (1 << WINDOW) - 1
@@ -59,7 +59,7 @@ class HeardSender:
 
 
 class Seal:
-    """One node's keys, and what it has heard."""
+    """Encrypts and authenticates one node's datagrams, and detects replays."""
 
     def __init__(self, keys: Sequence[bytes], sender: NodeName, began: int, rng: Random) -> None:
         """

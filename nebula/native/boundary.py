@@ -146,7 +146,7 @@ class TopicGrant(NamedTuple):
 
 
 Grants = dict[bytes, TopicGrant]
-"""The topics that a connection may produce to. The dict must not change while the fast path holds it."""
+"""The topics that a connection is authorized for. The dict must not change while the fast path holds it."""
 
 
 class FetchPosition(NamedTuple):

@@ -22,7 +22,7 @@ ROUND = struct.Struct(">qqq")
 BEAT = struct.Struct(">qqqqq")
 BEAT_REPLY = struct.Struct(">qqqqq")
 FIRST_BEAT_REPLY = struct.Struct(">qqqq")
-"""As the first release has it."""
+"""The layout of a heartbeat reply in the first release."""
 REJECTION = struct.Struct(">qqqqq")
 APPEND = struct.Struct(">qqqqqqq")
 PREVOTE, PREVOTE_REPLY, VOTE, VOTE_REPLY, APPEND_, REPLY, REJECT, HEARTBEAT, HEARTBEAT_REPLY, INSTALL, TIMEOUT = range(

@@ -52,7 +52,7 @@ class Campaign:
         self.asking = asking
         """True while it collects pre-votes; False once it collects the votes of its term."""
         self.voters = voters
-        """The voters that said yes."""
+        """The voters that have granted their vote."""
 
 
 class LeaderElector:
@@ -66,21 +66,21 @@ class LeaderElector:
         self.campaign: Campaign | None = None
         self._planned: PlannedChange | None = None
         self._heard_at = NEVER
-        """When a leader was last heard, in the node's monotonic seconds."""
+        """The time of the last message from a leader, in the node's monotonic seconds."""
         self._suspected_at = NEVER
         """When evidence last came that the leader is gone."""
         self._deadline = 0.0
-        """When to stand if nothing is heard until then."""
+        """The time at which to campaign, unless a leader's message arrives first."""
         self.wait()
 
     # ── time and evidence ───────────────────────────────────────────────────────────────────────────────────────────
 
     def wait(self, least: float = 1.0, most: float = 2.0) -> None:
-        """Wait anew from now on, for a random time between `least` and `most` election timeouts."""
+        """Restart the election timer, with a random time between `least` and `most` election timeouts."""
         self._deadline = self._raft.now + self._raft.settings.election_timeout * self._rng.uniform(least, most)
 
     def tick(self, now: float) -> None:
-        """Called while this node does not lead: stand if no leader was heard for too long."""
+        """Campaign if the election timer has expired. Called while this node is not the leader."""
         if now >= self._deadline:
             self._try_again_later()
             self._ask()
@@ -95,7 +95,7 @@ class LeaderElector:
 
     @property
     def is_calm(self) -> bool:
-        """Is a leader known, with no evidence against it, and no election due before some heartbeats are missed?"""
+        """Whether a leader is known, there is no evidence against it, and no election is due before several heartbeats are missed."""
         raft = self._raft
         soon = self._evident or self._deadline < raft.now + raft.settings.election_timeout / 4
         return raft.serving if raft.lead is not None else raft.leader is not None and not soon
@@ -112,7 +112,7 @@ class LeaderElector:
         self.wait()
 
     def allow_for_delay(self, seconds: float) -> None:
-        """This node itself was late by so many seconds. What it did not hear meanwhile may still wait in its own buffers."""
+        """Allow for this node's own delay of `seconds`. Messages that it missed meanwhile may still be in its buffers."""
         self._deadline += seconds
         self._heard_at += seconds
 
@@ -129,7 +129,7 @@ class LeaderElector:
         self.wait()
 
     def _turn(self) -> int:
-        """This voter's turn among those that are left. It depends on the group, so that not one node stands first in all."""
+        """This voter's rank among the remaining ones. It depends on the group, so that no node campaigns first in all groups."""
         raft = self._raft
         left = [voter for voter in raft.members.voters if voter != raft.leader]
         return (left.index(raft.me) + raft.group) % len(left) if raft.me in left else len(left)
@@ -142,7 +142,7 @@ class LeaderElector:
 
     @property
     def eligible(self) -> bool:
-        """A voter whose log is whole: bit rot must be repaired from a leader first (scenario 5)."""
+        """Whether this node is a voter with an intact log. Corruption must first be repaired from a leader (scenario 5)."""
         raft = self._raft
         return raft.me in raft.members.voters and (raft.quarantine is None or raft.end() >= raft.quarantine)
 
@@ -201,7 +201,7 @@ class LeaderElector:
             self._count(self._raft.me)
 
     def _won(self) -> bool:
-        """Has a majority of the *present* voters said yes? The membership may have changed since they were asked."""
+        """Whether a majority of the *current* voters has granted its vote. The membership may have changed since the request."""
         assert self.campaign is not None
         voters = self._raft.members.voters
         change = self.planned_change

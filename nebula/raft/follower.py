@@ -124,7 +124,7 @@ class Follower:
         self._raft.follow_start(start)
 
     def holds(self, place: Position) -> bool:
-        """Does this log reach `place`, where the leader's log begins, so that nothing need be installed?
+        """Whether this log reaches `place`, where the leader's log begins, so that nothing needs to be installed.
 
         Then both logs are equal up to there (log matching). What follows is kept, because a leader may have counted it. As
         in figure 13 (§7): "retain log entries following it and reply".

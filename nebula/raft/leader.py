@@ -31,11 +31,11 @@ class Leader:
         self._began = raft.end().offset
         self.beat_now = True
         self.feed_now = False
-        """A peer has answered that was not sent all that there is: there may be room for more now."""
+        """Whether a peer that has not been sent everything has responded, so that more may be sent now."""
         self.uncommitted = 0
         """Bytes proposed in this term that no majority has yet. Back-pressure depends on it."""
         self.max_uncommitted = MAX_UNCOMMITTED
-        """With more uncommitted bytes than this, nothing more is accepted."""
+        """The maximum uncommitted bytes, beyond which no appends are accepted."""
         self._proposed: deque[tuple[Position, int]] = deque()
         self.config_changed()
 
@@ -49,7 +49,7 @@ class Leader:
 
     @property
     def unused(self) -> bool:
-        """Has this leader appended nothing but its marker, which covers no offset?"""
+        """Whether this leader has appended nothing but its term marker."""
         return self.raft.end().offset == self._began
 
     def append_run(self, start: Position, entry: Entry) -> None:
@@ -110,13 +110,13 @@ class Leader:
             raft.become_follower(raft.term, None)
 
     def reachable(self) -> int:
-        """How many voters were heard within the last election timeout, this node included."""
+        """The number of voters that responded within the last election timeout, including this node."""
         raft = self.raft
         since = raft.now - raft.settings.election_timeout
         return sum(1 for v in raft.members.voters if v == raft.me or self.peers[v].heard >= since)
 
     def silence(self, voter: Voter) -> float:
-        """How long a member was not heard, in election timeouts."""
+        """The time since a member last responded, in election timeouts."""
         return (self.raft.now - self.peers[voter].heard) / self.raft.settings.election_timeout
 
     def streams_to(self, voter: Voter) -> bool:
@@ -205,7 +205,7 @@ class Leader:
 
     @property
     def confirmed(self) -> int:
-        """The newest heartbeat round that a majority has answered."""
+        """The newest heartbeat round that a majority has acknowledged."""
         raft = self.raft
         if not raft.members.voters:
             return 0
@@ -222,7 +222,7 @@ class Leader:
 
     @property
     def agreed_start(self) -> Offset:
-        """At a majority the log begins here for consumers, or later, and that is durable."""
+        """The log start offset for consumers that a majority has durably reached."""
         raft = self.raft
         own = raft.tail.log.log_start
         return int(agreed([own if v == raft.me else self.peers[v].start for v in raft.voters])) if raft.voters else 0
@@ -230,7 +230,7 @@ class Leader:
     # ── handing over ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def successor(self) -> Voter | None:
-        """The other voter with the most complete log, among those heard lately: it is the surest to win an election."""
+        """The recently responsive voter with the most complete log, which is the most likely to win an election."""
         since = self.raft.now - self.raft.settings.election_timeout
         others = [v for v in self.raft.members.voters if v in self.peers and self.peers[v].heard >= since]
         return max(others, key=self.raft.progress, default=None)
@@ -311,16 +311,16 @@ class Progress:
         self.probing = True
         """One message at a time until it agrees on a place."""
         self.waiting = False
-        """A probe was sent and is not answered yet."""
+        """Whether a probe is in flight."""
         self.asking = False
         """Whether the next probe is empty. The last run got no response, so nothing is read from disk until one arrives."""
         self.vain = 0
-        """How many runs it refused and installs it did not answer, in a row. Each doubles the pause before the next."""
+        """The number of consecutive rejected appends and unacknowledged installs. Each doubles the backoff."""
         self.installing = False
         self.unacked: deque[tuple[Position, int]] = deque()
         self.in_flight = 0
         self.heard = now
-        """When it last answered anything."""
+        """The time of the peer's last response."""
         self.moved = now
         """When `match` last grew or a probe was sent. If this stands still, an append was lost on the way."""
         self.stalled: tuple[Position, float] | None = None
@@ -329,7 +329,7 @@ class Progress:
         self.start = 0
         """Where its log begins for consumers, as far as that is known to be durable."""
         self.compacted = 0
-        """How far its log is compacted, as it last said."""
+        """The offset up to which the peer last reported its log compacted."""
 
     def room(self) -> int:
         """Bytes that may be sent now."""
@@ -352,7 +352,7 @@ class Progress:
             self.match, self.moved, self.vain = match, now, 0
         while self.unacked and self.unacked[0][0] <= match:
             self.in_flight -= self.unacked.popleft()[1]
-        if self.probing and (self.installing or match >= self.next):  # else it answers something older
+        if self.probing and (self.installing or match >= self.next):  # otherwise it responds to an older message
             self.probing = self.waiting = self.asking = False
             self.next = self.match
         self.installing = False

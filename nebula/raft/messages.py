@@ -24,7 +24,7 @@ class Ballot:
 
 @dataclass(frozen=True, slots=True)
 class PreVote:
-    """Would you vote for me in `term`? The question changes no state anywhere (dissertation §9.6)."""
+    """Asks whether the receiver would grant its vote in `term`. The request changes no state anywhere (dissertation §9.6)."""
 
     term: Term
     last: Position

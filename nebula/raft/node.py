@@ -71,7 +71,7 @@ class Ready:
     """The effects that the drain carries out, in this order: send, ballot, reset, truncate, append; then sync and call back."""
 
     messages: list[tuple[Voter, RaftMessage]]
-    """They may leave at once: none of them promises anything that is not on disk."""
+    """Messages that may be sent at once, because none promises anything that is not on disk."""
     ballot: Ballot | None
     reset: StartRecord | None
     truncate: Position | None
@@ -99,7 +99,7 @@ class RaftNode:
         self.group = group
         self.settings = settings
         self.quarantine = quarantine
-        """Bit rot was found below this place: this node does not stand until a leader has repaired the log up to it."""
+        """The position below which corruption was found. This node does not campaign until a leader has repaired the log up to it."""
         self.tail = Tail(log)
         self.ballot = ballot
         self.members = Membership(log.configs())
@@ -150,7 +150,7 @@ class RaftNode:
 
     @property
     def role(self) -> str:
-        """The role in one word, for people and traces."""
+        """The role as one word, for logs and traces."""
         if self.lead is not None:
             return "leader"
         campaign = self.elector.campaign
@@ -167,7 +167,7 @@ class RaftNode:
 
     @property
     def serving(self) -> bool:
-        """Does this node lead, with its own marker committed *and applied*?
+        """Whether this node leads, and its term marker is committed *and applied*.
 
         Until then its state may lack what an earlier leader promised (durability rule 6, elected is not ready; etcd #7331).
         """
@@ -238,18 +238,18 @@ class RaftNode:
         return Position(self.term, self.end().offset)
 
     def _takes_back(self, voters: tuple[Voter, ...]) -> bool:
-        """Does this change go back from two voters to this one alone, which was the only voter at the commit?
+        """Whether this change reverts from two voters to this one, which was the only voter at the commit.
 
-        That is allowed even if the second voter never confirmed that it votes. Every majority of the two includes this node, so
-        nobody else can have decided anything.
+        That is allowed even if the second voter never confirmed that it votes. Every majority of the two includes this node, so no
+        other node can have decided anything.
         """
         return voters == (self.me,) == self.members.at(self.commit)[1]
 
     def continue_without(self, lost: Voter, in_marker: bool = False) -> None:
-        """The only other voter will never be heard again, because its disk is gone: go on alone.
+        """Continue alone, because the only other voter's disk is permanently lost.
 
         Each of two voters has everything that both committed. The caller must know that the other voter is lost, and that it
-        made nobody else a voter. With `in_marker` the change takes no offset.
+        added no other voter. With `in_marker` the change takes no offset.
         """
         if self.lead is None and set(self.voters) == {self.me, lost}:
             if self.changing_in_marker:
@@ -269,7 +269,7 @@ class RaftNode:
         return [(successor, m.TimeoutNow(self.term))] if successor is not None else []
 
     def confirm(self) -> int:
-        """Begin a heartbeat round; reads may be answered when `confirmed_round` has reached it."""
+        """Begin a heartbeat round. Reads may be served once `confirmed_round` has reached it."""
         assert self.lead is not None
         self.lead.round += 1
         self.lead.beat_now = True
@@ -290,7 +290,8 @@ class RaftNode:
         self.elector.pre_vote_soon()
 
     def tick(self, now: float) -> None:
-        """`now` is monotonic seconds. A gap longer than the election timeout unseats a leader before it says anything."""
+        """Advance the timers to `now`, in monotonic seconds. A gap longer than the election timeout deposes a leader before it sends
+        anything."""
         gap, self.now = now - self.now, now
         if self.lead is None:
             self.elector.tick(now)
@@ -300,7 +301,7 @@ class RaftNode:
             self.lead.tick(now)
 
     def resume(self, now: float, heard: bool) -> None:
-        """Ticks were left out by agreement, so the silence since the last one is no sign that anybody is gone.
+        """Resume after dormancy. The silence since the last tick was agreed, and does not indicate a failure.
 
         :param heard: the leader counts as heard just now. False if there is evidence that it is gone.
         """
@@ -316,7 +317,7 @@ class RaftNode:
             self.elector.wait()
 
     def follow(self, leader: Voter, term: Term, commit: Position, start: Offset) -> None:
-        """Take up what the leader reports for many groups in one message. Unlike a heartbeat it is not answered."""
+        """Apply the state that the leader reports for many groups in one message. Unlike a heartbeat, it gets no reply."""
         if term < self.term or term - self.term > MAX_TERM_JUMP or (term == self.term and self.lead is not None):
             return
         if term > self.term:
@@ -372,7 +373,7 @@ class RaftNode:
         self.members.forget(start)
 
     def is_settled(self, term: Term) -> bool:
-        """Is this node in `term`, with its ballot on disk, and is its log not about to start over?"""
+        """Whether this node is in `term`, has its ballot on disk, and is not about to replace its log."""
         return term == self.ballot.term and self._durable is self.ballot and self._reset is None
 
     def has_ready(self) -> bool:
@@ -382,7 +383,7 @@ class RaftNode:
 
     @property
     def busy(self) -> bool:
-        """Is there something to send or write, apart from probes? A peer that cannot be reached is probed again and again."""
+        """Whether there is something to send or write, apart from probes, which an unreachable peer gets repeatedly."""
         lead, following = self.lead, self.following
         return bool(
             self._out or self._held or self.tail.entries or self._durable is not self.ballot or self._reset
@@ -587,7 +588,7 @@ class Membership:
 
     @property
     def outlived(self) -> bool:
-        """Was `continue_without` called, and does the log not say so yet?"""
+        """Whether `continue_without` was called, and the log does not record that yet."""
         return self.voters != self._configs[-1][1]
 
     def cut(self, place: Position) -> None:
@@ -614,7 +615,7 @@ class LogView(Protocol):
     def start(self) -> Position: ...
     def end(self) -> Position: ...
     def contains(self, place: Position) -> bool:
-        """Is `place` in the closed offset range of its term in this log? (The consistency check, §5.3.)"""
+        """Whether `place` is in the closed offset range of its term in this log. This is the consistency check of §5.3."""
 
     def last_in_term(self, term: Term) -> Position:
         """Where the entries of `term`, or of the nearest earlier term, end. With it one round trip repairs a follower."""
@@ -685,7 +686,7 @@ class Tail:
 
     @property
     def idle(self) -> bool:
-        """Is there nothing that the drain must cut or write?"""
+        """Whether the drain has nothing to truncate or write."""
         return not (self.entries or self._cut)
 
     def wrote(self, end: Position) -> None:

@@ -31,7 +31,7 @@ from nebula.errors.extras import install_hint
 from nebula.model import NebulaError
 
 KINDS = {"JSON": "json_schemas", "PROTOBUF": "protobuf_schemas", "AVRO": "avro_schemas"}
-"""As Confluent's registry names them, and their modules."""
+"""The module for each schema type, by its name in Confluent's registry."""
 MAX_DEPTH = 200
 """Objects and arrays within each other. The parsers call themselves for each."""
 
@@ -59,7 +59,7 @@ class SchemaText(NamedTuple):
     kind: str
     text: str
     imports: tuple[tuple[str, str], ...] = ()
-    """Names and texts of the schemas that it refers to, each behind those that it needs itself."""
+    """The names and texts of the referenced schemas, each after its own dependencies."""
 
 
 class ParsedSchema(Protocol):
@@ -100,7 +100,7 @@ def parsed(schema: SchemaText) -> ParsedSchema:
         raise RegistryRefusal(50101, text) from None
     with refusing_invalid(schema.kind):
         found: ParsedSchema = module.parse(schema.text, schema.imports)
-        found.canonical(False).encode()  # JSON can spell half a letter, which no record can hold
+        found.canonical(False).encode()  # JSON can encode a lone surrogate, which no record can hold
     return found
 
 

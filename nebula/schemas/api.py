@@ -46,13 +46,13 @@ CONFIGS = {
 JSON_TYPES = {str: "a string", bool: "true or false", dict: "an object"}
 CHOICES = {"compatibility": LEVELS, "compatibilityPolicy": ("STRICT", "LENIENT")}
 RECORD_KEYS = ("subject", "ts", "offset")
-"""In the record of a config or a mode, and no part of it."""
+"""The fields of a config or mode record that are not part of the setting."""
 MAX_CONFIG_LENGTH = 20_000
 """Characters of one subject's config as JSON."""
 USUAL: Mapping[str, dict[str, Any]] = {"CONFIG": {"compatibilityLevel": "BACKWARD"}, "MODE": {"mode": "READWRITE"}}
 MAX_REQUEST_BYTES, MAX_RECORD_BYTES, MAX_SUBJECT_LENGTH = 2 << 20, 1_000_000, 500
 MAX_TOTAL_SCHEMA_BYTES, MAX_SUBJECTS = 128 << 20, 50_000
-"""Of all schemas, and subjects with those that have only a config: each node has them in memory."""
+"""The maximum size of all schemas, and number of subjects including those with only a config. Every node holds them in memory."""
 MAX_LISTED_BYTES = 32 << 20
 """The maximum bytes of schemas in one response, which is built without yielding to the reactor."""
 HIGHEST = (1 << 31) - 1
@@ -70,7 +70,7 @@ ROUTES = {
 }  # fmt: skip
 """The method of `RegistryCall` for each request. It is given what stands for the stars."""
 Parse = Callable[..., Awaitable[Any]]
-"""Has one of the tasks of `nebula.schemas.__main__` done: its name, and its arguments."""
+"""Runs a task of `nebula.schemas.__main__`, given its name and arguments."""
 
 
 class TopicPermissions(Protocol):
@@ -78,7 +78,7 @@ class TopicPermissions(Protocol):
 
     def may(self, operation: str, topic: str | None) -> bool: ...
     def denied(self, operation: str, topic: str | None) -> str:
-        """Write down that this right is missing. Returns what to tell people."""
+        """Record that this permission is missing, and return the error message."""
 
 
 class RegistryRequest(NamedTuple):
@@ -171,7 +171,7 @@ class RegistryCall:
         return qualified(context if said.startswith((":.", ":*:")) else self._context, name)
 
     def _subject(self, said: str, operation: str = "") -> str:
-        """The subject that is meant, once the right is checked."""
+        """Resolve a subject name, and check the permission for it."""
         subject = self._qualified(said)
         if not self._is_about_settings():
             alias = self._store.settings.get(("CONFIG", subject), {}).get("alias")
@@ -189,7 +189,7 @@ class RegistryCall:
         return self._name.rpartition("_")[2] in ("config", "mode")
 
     def _namesakes(self, subject: str) -> list[str]:
-        """Where a version is looked for: a request that names no context also finds the subject in others."""
+        """The subjects in which to search for a version. A request without a context also finds the subject in other contexts."""
         return [subject] if self._named_context else self._store.namesakes(subject)
 
     # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -260,7 +260,7 @@ class RegistryCall:
         return found
 
     def _shown(self, versions: Iterable[SchemaVersion]) -> list[SchemaVersion]:
-        """Those that the caller may see and has asked for."""
+        """The versions that the caller has requested and may see."""
         deleted, only = self._flag("deleted"), self._flag("deletedOnly")
         return [
             each
@@ -702,7 +702,7 @@ class RegistryCall:
             raise RegistryRefusal(42204, f"Invalid mode. Valid values are {', '.join(MODES)}")
         self._check_subject_name(subject)
         if mode == "IMPORT":
-            self._need("ALTER_CONFIGS", "")  # who chooses ids can use up all of them
+            self._need("ALTER_CONFIGS", "")  # a client that chooses IDs could exhaust them
         if mode == "IMPORT" and self._setting("MODE", subject)["mode"] != mode and not self._flag("force"):
             there = (each.subject for each in self._store.everything() if not each.deleted)
             if any(subject in (each, qualified(context_of(each)[0], ""), GLOBAL) for each in there):

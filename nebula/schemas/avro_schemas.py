@@ -40,7 +40,7 @@ JSON_TYPES: dict[str, tuple[type, ...]] = {
     "float": (int, float),
     "double": (int, float),
 }
-"""Of defaults."""
+"""The Python types of a valid default, for each Avro type."""
 PROMOTIONS = {
     "int": ("long", "float", "double"), "long": ("float", "double"), "float": ("double",), "string": ("bytes",), "bytes": ("string",),
 }  # fmt: skip
@@ -201,7 +201,7 @@ class AvroParser:
 
     def __init__(self) -> None:
         self.named: dict[str, AvroType] = {}
-        """By full name. A name may be defined again, if all definitions are alike."""
+        """The named types, by full name. A name may be defined again if all its definitions are equal."""
         self.flaws: list[str] = []
         """Flaws that Java rejects but release 0.2.0 has stored. The parser ignores them."""
         self._types: list[AvroType] = []
@@ -550,7 +550,7 @@ def _uuid(text: str) -> UUID | str:
 
 
 def _duration(data: bytes) -> str:
-    """As in ISO 8601. A month has no fixed length, so no timedelta can hold it."""
+    """Format an Avro duration as ISO 8601. A month has no fixed length, so a timedelta cannot hold it."""
     months, days, milliseconds = unpack("<3I", data)
     return f"P{months}M{days}DT{milliseconds // 1000}.{milliseconds % 1000:03}S"
 
@@ -572,5 +572,5 @@ CONVERTERS: dict[str, Callable[[Any], Any]] = {
     "long local-timestamp-micros": _since(datetime(1970, 1, 1), "microseconds"),
     "string uuid": _uuid,
 }
-"""By type and logical type."""
+"""The converter for each pair of type and logical type."""
 LOGICAL_READERS.update({f"{kind}-nebula": _convert for kind in (*PRIMITIVE, *NAMED)})

@@ -21,7 +21,7 @@ class SchemaComparison(Generic[Part]):
 
     def __init__(self) -> None:
         self._compatible: dict[tuple[Part, Part], None] = {}
-        """In the order in which their comparisons began."""
+        """The pairs that count as compatible, in the order in which their comparisons began."""
         self._incompatible: dict[tuple[Part, Part], list[Incompatibility]] = {}
 
     def compare(self, writer: Part, reader: Part, path: str = "") -> list[Incompatibility]:

@@ -15,7 +15,7 @@ RESERVED = "confluent:reserved"
 """The property that lists names which no field may have, separated by commas."""
 RULE_LISTS = ("migrationRules", "domainRules", "encodingRules")
 RULE_ATTRIBUTES = ("name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure")
-"""In the order in which they enter a GUID."""
+"""The attributes of a rule, in the order in which they are hashed into a GUID."""
 RULE_DEFAULTS = {"kind": "TRANSFORM", "mode": "WRITEREAD", "disabled": False}
 
 

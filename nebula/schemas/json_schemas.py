@@ -28,7 +28,7 @@ from nebula.schemas import jackson_json, read_json
 from nebula.schemas.comparison import Incompatibility, SchemaComparison
 
 DRAFTS = {"draft-04": 4, "draft-06": 6, "draft/2019-09": 2019, "draft/2020-12": 2020}
-"""By a part of `$schema`. Any other schema is of draft 7."""
+"""The draft that each substring of `$schema` selects. Any other schema is draft 7."""
 METASCHEMA = re.compile(r"https?://json-schema\.org/")
 KEYWORDS = {
     "string": ("maxLength", "minLength", "pattern", "format"),
@@ -39,7 +39,7 @@ KEYWORDS = {
                "minProperties", "propertyNames", "dependencies", "dependentRequired", "dependentSchemas"),
     "boolean": (), "null": (),
 }  # fmt: skip
-"""By the type of value that they constrain."""
+"""The keywords, by the type of value that they constrain."""
 COMBINATORS = ("allOf", "anyOf", "oneOf")
 CONDITIONS = ("if", "then", "else")
 REFERENCES = ("$ref", "$dynamicRef", "$recursiveRef")
@@ -143,7 +143,7 @@ class SchemaIndex:
     def __init__(self) -> None:
         self.by_uri: dict[str, Located] = {}
         self.subschemas: dict[int, Subschema] = {}
-        """By the identity of their JSON, so that a comparison notices cycles."""
+        """The subschemas, by the identity of their JSON, so that a comparison detects cycles."""
 
     def add(self, uri: str, document: Any, draft: int, *other_uris: str) -> Located:
         """Index a document. :param draft: applies unless the document names one."""
@@ -291,7 +291,7 @@ class Subschema:
         self.place = place
         self.keywords = keywords
         self.parts = parts
-        """Of a combinator."""
+        """The subschemas of a combinator."""
         self.type = type
         """The type that a value must have; empty if the keywords apply only to values that happen to have it."""
 
@@ -571,7 +571,7 @@ def _values(schema: Subschema) -> set[str]:
 
 
 def _dependencies(schema: Subschema) -> dict[tuple[str, bool], Any]:
-    """By the property's name, and by whether the dependency is a list of names."""
+    """A schema's dependencies, keyed by the property name and by whether the dependency is a list of names."""
     found = (pair for word in DEPENDENCIES for pair in schema.keywords.get(word, {}).items())
     return {(name, isinstance(needs, list)): needs for name, needs in found if needs != []}
 

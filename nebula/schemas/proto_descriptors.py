@@ -45,7 +45,7 @@ class ProtoSymbol(NamedTuple):
     name: str
     """The full name, with a leading dot."""
     proto: Any
-    """Its part of the file's descriptor."""
+    """The symbol's part of the file descriptor."""
     file: Any
 
 
@@ -54,7 +54,7 @@ Resolve = Callable[[str, str, tuple[str, ...]], ProtoSymbol | None]
 
 
 def symbols_of(file: Any) -> Iterator[ProtoSymbol]:
-    """All that a file's descriptor defines."""
+    """All symbols that a file descriptor defines."""
 
     def within(scope: str, messages: Any, owner: Any) -> Iterator[ProtoSymbol]:
         for kind, members in (("message", messages), ("enum", owner.enum_type), ("extension", owner.extension)):
@@ -528,13 +528,13 @@ class ProtoPool:
     def __init__(self) -> None:
         self.pool = descriptor_pool.DescriptorPool()
         self.original_names: dict[tuple[str, str], str] = {}
-        """Of fields and enum values that were renamed, by the full name of their owner and their new name."""
+        """The original names of renamed fields and enum values, by the full name of their owner and their new name."""
         self._files: set[str] = set()
         self._taken: set[str] = set()
         """Full names of types and enum values."""
 
     def add(self, original: Any) -> None:
-        """Add a file behind those that it imports. :raises TypeError: the library refuses it all the same."""
+        """Add a file after those that it imports. :raises TypeError: the library still rejects it."""
         file = FileDescriptorProto.FromString(original.SerializeToString())
         file.package = loadable_name(file.package)
         for name in ("service", "dependency", "public_dependency", "weak_dependency"):

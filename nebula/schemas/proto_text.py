@@ -50,7 +50,7 @@ class ProtoField:
 
     label: str
     type: str
-    """For a map the type of its values."""
+    """The field's type; for a map, the type of its values."""
     name: str
     number: int
     options: list[ProtoOption]
@@ -58,14 +58,14 @@ class ProtoField:
     """Only a map has one."""
     group: ProtoBlock | None = None
     position: int = 0
-    """In the text. A descriptor lists messages, groups and map entries in this order."""
+    """The position in the text. A descriptor lists messages, groups and map entries in this order."""
 
 
 @dataclass
 class ProtoMethod:
     name: str
     types: list[str]
-    """Of the request and the response."""
+    """The types of the request and the response."""
     streams: list[bool]
     options: list[ProtoOption]
 

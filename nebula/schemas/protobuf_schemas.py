@@ -45,7 +45,7 @@ NAME = "default"
 """The name of a schema's own file in Confluent's registry."""
 DESCRIPTORS = "google/protobuf/descriptor.proto"
 WRAPPERS = "google/protobuf/wrappers.proto"
-"""Its messages stand for one value that may be absent."""
+"""The file whose messages each wrap one optional value."""
 GOOGLE_FOLDERS = ("google/protobuf", "google/type")
 CONFLUENT = {
     "confluent/type/decimal.proto": "package confluent.type; message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
@@ -87,7 +87,7 @@ class ProtobufSchema:
 
     @cached_property
     def descriptor(self) -> Any:
-        """Of its file, as Google's library has loaded it."""
+        """The descriptor of the schema's file, as Google's library has loaded it."""
         return self._loaded.pool.FindFileByName(NAME)
 
     def canonical(self, normalize: bool) -> str:
@@ -97,7 +97,7 @@ class ProtobufSchema:
         return self.canonical(True) if normalize else printed(self._source)
 
     def serialized(self) -> str:
-        """Its descriptor in base64."""
+        """The file descriptor in base64."""
         if self._builder.custom_options:
             self._builder.set_custom_options(self._files.resolve, self._loaded.pool)
         return base64.b64encode(self._file.SerializeToString()).decode()
@@ -257,7 +257,7 @@ class ProtoFiles:
 
     def __init__(self) -> None:
         self.by_name: dict[str, Any] = {}
-        """Each behind those that it imports."""
+        """The files by name, each after those that it imports."""
         self.symbols: dict[str, ProtoSymbol] = {}
         self._add_built_in(DESCRIPTORS)
 

@@ -21,7 +21,7 @@ GLOBAL = ":.__GLOBAL:"
 LAST_ID = "__last_id"
 """The subject of a record that other registries pass over. It keeps the highest id when its schema is deleted for good."""
 MAX_IMPORTS, MAX_IMPORTED_LENGTH = 200, 8 << 20
-"""Schemas that one refers to, directly or not, and their letters."""
+"""The maximum number of schemas that one may reference, directly or not, and their total length in characters."""
 SchemaRecord = tuple[bytes, bytes | None]
 """Key and value."""
 
@@ -52,7 +52,7 @@ class SchemaVersion(NamedTuple):
     content: dict[str, Any]
     """The schema's defining fields: `schema`, and `schemaType`, `references`, `metadata` and `ruleSet` if present."""
     timestamp: int = 0
-    """Of its record, in milliseconds; 0 if that is not known."""
+    """The timestamp of the version's record, in milliseconds; 0 if it is unknown."""
 
     @property
     def kind(self) -> str:
@@ -64,7 +64,7 @@ class SchemaVersion(NamedTuple):
         return 2000 + sum(len(each) if isinstance(each, str) else 10 * len(str(each)) for each in self.content.values())
 
     def value(self) -> dict[str, Any]:
-        """As its record has it."""
+        """The version as the value of its record."""
         head = {"subject": self.subject, "version": self.version, "id": self.id, "guid": self.guid}
         return head | self.content | {"deleted": self.deleted}
 
@@ -103,7 +103,8 @@ def guid_of(content: dict[str, Any]) -> str:
 
 
 def _lookup_keys(version: SchemaVersion) -> set[tuple[str, int | str]]:
-    """Its context with its id and with its GUID. Release 0.2.0 stored other GUIDs for schemas with metadata or rules: both find it."""
+    """The keys that find a version: its context with its ID and with its GUID. Release 0.2.0 stored other GUIDs for schemas with
+    metadata or rules, and both find it."""
     names: set[int | str] = {
         version.id,
         version.guid,
@@ -118,7 +119,7 @@ class SchemaStore:
     def __init__(self) -> None:
         self.subjects: dict[str, dict[int, SchemaVersion]] = {}
         self.settings: dict[tuple[str, str], dict[str, Any]] = {}
-        """By CONFIG or MODE and the subject, which is empty for the whole registry; and by CONTEXT and its name."""
+        """Configs and modes, keyed by CONFIG or MODE and the subject (empty for the whole registry); contexts, by CONTEXT and name."""
         self.last_ids: dict[str, int] = {}
         """The highest that each context ever had."""
         self.size = 0
@@ -202,7 +203,7 @@ class SchemaStore:
     # ── questions ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def versions(self, subject: str, deleted: bool = False) -> list[SchemaVersion]:
-        """Oldest first. `deleted`: with those that are softly deleted."""
+        """A subject's versions, oldest first. `deleted` includes the soft-deleted ones."""
         return [each for _, each in sorted(self.subjects.get(subject, {}).items()) if deleted or not each.deleted]
 
     def everything(self) -> Iterator[SchemaVersion]:

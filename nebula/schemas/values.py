@@ -155,7 +155,7 @@ class SchemaDecoder:
         return decoded(schema, framed[1])
 
     def why_foreign(self, name: int | str, subject: str) -> str:
-        """After `schema` has found none: the explanation if only other topics have the id, and otherwise nothing."""
+        """After `schema` has found nothing, explain that only other topics have this ID, if that is the reason."""
         if not self._store.named(name, subject):
             return ""
         return f"schema {name} belongs to other topics. If it describes this one too, register it under the subject {subject}"
@@ -165,7 +165,7 @@ def decoded(schema: ParsedSchema, payload: bytes) -> Any:
     """:raises UndecodableValue: the bytes do not fit the schema."""
     try:
         return schema.decode(payload)
-    except Exception as wrong:  # each library has errors of its own, and lets those of Python through
+    except Exception as wrong:  # each library raises its own errors as well as Python's
         raise UndecodableValue(f"the bytes do not fit their schema: {wrong!r}") from None
 
 

@@ -22,7 +22,7 @@ class BackgroundJob(Protocol):
 
 
 class Background(Protocol):
-    """Does one job after the other, in the order in which they were submitted."""
+    """Runs jobs one at a time, in the order in which they were submitted."""
 
     def submit(self, work: Work, done: ErrorCallback) -> BackgroundJob:
         """Run `work` in the background. Then call `done` on the caller's thread, with None or the exception that `work` raised.
@@ -33,7 +33,7 @@ class Background(Protocol):
 
 class FinishedJob:
     def withdraw(self) -> None:
-        """Nothing is left to withdraw."""
+        """Do nothing: the job has already run."""
 
 
 class ImmediateBackground:
@@ -76,7 +76,7 @@ class LogJobs:
             self._running[number] = job, withdrawn
 
     def settle(self) -> None:
-        """Withdraw all jobs. When this returns, nobody else touches the log's files."""
+        """Cancel all jobs. When this returns, no other thread touches the log's files."""
         for job, _ in self._running.values():
             job.withdraw()
         for number, (_, withdrawn) in list(self._running.items()):

@@ -24,7 +24,7 @@ from nebula.storage.layout import NodeLayout
 
 HEAD = struct.Struct(">II")
 COMPACT_ABOVE = 1 << 20
-"""After so many appended bytes the journal is rewritten: about ten thousand elections."""
+"""The number of appended bytes after which the journal is rewritten: about ten thousand elections."""
 
 
 class BallotJournal:
@@ -41,7 +41,7 @@ class BallotJournal:
 
     @classmethod
     def open(cls, disk: Disk, directory: str) -> BallotJournal:
-        """Read the journal, and begin it anew. :raises StartRefused: the snapshot in it is corrupt."""
+        """Read the journal, and rewrite it. :raises StartRefused: the snapshot in it is corrupt."""
         journal = cls(disk, NodeLayout(directory).ballots)
         if disk.exists(journal._path):
             journal._load(disk.read_file(journal._path))
@@ -65,7 +65,7 @@ class BallotJournal:
             )
 
     def append(self, ballots: Sequence[tuple[GroupID, Term, Voter | None]]) -> None:
-        """Write ballots. What they promise may be sent only after the present `file` was synced."""
+        """Write ballots. Messages that depend on them may be sent only after the current `file` is synced."""
         for group, term, vote in ballots:
             self.ballots[group] = (term, vote)
         if self._size > self._compact_at:

@@ -46,7 +46,7 @@ from nebula.storage.segment import (
 MAX_SLACK_BYTES = 1 << 20
 """Reserved space that may stay behind a sealed segment's end. Releasing it is a metadata update, which the next sync has to wait for."""
 CURSORS = 32
-"""How many places are remembered up to which somebody has just read. A reader that goes on there need not search."""
+"""The number of recent read positions to remember. A reader that continues from one need not search."""
 UnsyncedRange = tuple[File, Segment, int]
 """A segment's file and row, and the byte from which on no sync was requested."""
 
@@ -159,7 +159,7 @@ class Chain:
             self.report_corruption(f"the segment at {segment.base} breaks off at {end}")
 
     def remember(self, what: str, key: Position | Offset, base: Position, at: int, place: Position) -> None:
-        """Remember that somebody has read up to here and will go on."""
+        """Remember where a read ended, because the reader will continue there."""
         if len(self.cursors) >= CURSORS:
             del self.cursors[next(iter(self.cursors))]
         self.cursors[what, key] = base, at, place
@@ -236,7 +236,7 @@ class Chain:
 
     @property
     def is_handed_out(self) -> bool:
-        """Was a sync requested for all that was written or named?"""
+        """Whether a sync was requested for everything that was written or created."""
         return self._unsynced.is_empty
 
     def roll(self) -> None:
@@ -309,7 +309,7 @@ class Chain:
         """Cut off everything behind `place`."""
         number = self.at(place)
         at, inside = self.locate(number, place)
-        if inside is not None:  # a filler stands for what is committed, and that is never given up
+        if inside is not None:  # a filler stands for committed entries, which are never truncated
             raise InvariantBroken(f"cannot truncate to {place}: inside a filler")
         self.fence()
         if number < len(self.rows) - 1:
@@ -531,7 +531,7 @@ class LogReader:
                 if not size:
                     number, at = found, batch.at
                     mark = self._chain.view(number).sparse.reach(at, max_bytes, below, batch.end.term)
-                    if mark is not None and mark.at > at + width:  # no need to look at every batch up to there
+                    if mark is not None and mark.at > at + width:  # no need to scan every batch up to there
                         size, place = mark.at - at, mark.place
                         break
                 size, place = size + width, batch.end

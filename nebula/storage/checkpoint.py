@@ -27,7 +27,7 @@ from nebula.storage.layout import LogLayout
 from nebula.storage.segment import LastBatch, Segment
 
 OWN_ROWS = 64
-"""Most rows in the checkpoint itself, 4 kB. With segments of 8 MiB a new list is due after half a GiB."""
+"""The maximum number of rows in the checkpoint itself, 4 kB. With segments of 8 MiB a new list is due after half a GiB."""
 AT_ONCE = 1000
 """Rows that are encoded in one call, which no other thread can interrupt: three milliseconds."""
 _row = attrgetter("base", "end", "size", "newest_ms", "last")

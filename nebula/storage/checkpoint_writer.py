@@ -48,7 +48,7 @@ class CheckpointWriter:
         behind: int,
         level: FinalizedLevel,
     ) -> None:
-        """`place` is the position of the checkpoint on disk, and so many bytes of the log lie `behind` it."""
+        """`place` is the position of the checkpoint on disk, and `behind` the number of bytes in the log after it."""
         self._files = files
         self._jobs = jobs
         self._chain = chain
@@ -65,7 +65,7 @@ class CheckpointWriter:
 
     @property
     def behind(self) -> int:
-        """How many bytes came since the checkpoint last moved: what the next start reads of the log, nearly."""
+        """The bytes written since the checkpoint last moved, which is about what the next start must read."""
         return self._chain.appended - self._counted
 
     # ── in place ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -80,7 +80,7 @@ class CheckpointWriter:
             self.renew(place)
 
     def renew(self, place: Position) -> None:
-        """Write the checkpoint anew, at `place`, even if that is lower than before."""
+        """Rewrite the checkpoint at `place`, even if that is lower than before."""
         self._write(self._make(place, NOWHERE), needed=True)
 
     def start_over(self, place: Position) -> None:
@@ -143,7 +143,7 @@ class CheckpointWriter:
         return True
 
     def renew_soon(self, then: Callable[[], None]) -> None:
-        """Write the checkpoint anew, with the present segments, and call `then` after that."""
+        """Rewrite the checkpoint with the current segments, and then call `then`."""
         place = max(self.written, self._durability.sure)
         made = self._make(place, NOWHERE)
         if made is None:

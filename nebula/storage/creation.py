@@ -24,12 +24,12 @@ def create_log(disk: Disk, path: str, start: StartRecord, had: Position | None =
 
 
 def log_exists(disk: Disk, path: str) -> bool:
-    """Is there a log in this directory, whole or half made?"""
+    """Whether this directory has a log, complete or not."""
     return disk.exists(start_file(path))
 
 
 def is_half_made(disk: Disk, path: str, mark: tuple[int, Position] | None) -> bool:
-    """Did a power cut interrupt the creation of this log? Then its start file is torn, and there are no records.
+    """Whether a power failure interrupted the creation of this log. Then its start file is torn, and there are no records.
 
     `mark` is the group's mark: (generation, place). If it is above the start, there are two cases. Either it belongs to this
     log, and the start file has been corrupted, which an operator must decide about. Or it belongs to an earlier log in the same

@@ -60,7 +60,7 @@ class CutOffSegments:
     def let_go(self, jobs: LogJobs, persisted: Position) -> None:
         """The log is durable up to `persisted` again: remove, in the background, the segments that end there or earlier.
 
-        So a repair takes the room of a few segments more, and not of the whole log once more.
+        So a repair needs disk space for a few extra segments, and not for a second copy of the log.
         """
         if self._left is None:
             self._left = self._bases()

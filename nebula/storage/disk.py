@@ -18,7 +18,7 @@ class File(Protocol):
 
     def pread(self, size: int, at: int) -> bytes: ...
     def pwritev(self, buffers: Sequence[Buffer], at: int) -> int:
-        """Write all buffers, even if that takes several calls of the system. :raises OSError: it failed."""
+        """Write all buffers, even if that takes several system calls. :raises OSError: the write failed."""
 
     def truncate(self, size: int) -> None: ...
     def size(self) -> int: ...
@@ -70,14 +70,14 @@ class Disk(Protocol):
     def together(self, path: str) -> AbstractContextManager[None]:
         """Make all names and replaced files of this block durable together at its end, instead of one by one.
 
-        This is for many new files that nobody relies on yet. A crash within the block may leave any of them torn.
+        This is for many new files that nothing depends on yet. A crash within the block may leave any of them torn.
         """
 
 
 NONE_LEFT = frozenset({errno.EMFILE, errno.ENFILE})
 """Errors that say that this process, or the system, can open no more files at the moment."""
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT}) | NONE_LEFT
-"""Errors for want of room. They do not end the node, because there may be room again later."""
+"""The errors that mean that a resource is exhausted. They do not stop the node, because it may become available again."""
 
 
 def is_full(error: BaseException) -> bool:
@@ -86,7 +86,7 @@ def is_full(error: BaseException) -> bool:
 
 
 def has_none_left(error: BaseException | None) -> bool:
-    """Does this error only say that no more files can be opened at the moment?"""
+    """Whether this error only means that no more files can be opened at the moment."""
     return isinstance(error, OSError) and error.errno in NONE_LEFT
 
 

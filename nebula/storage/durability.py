@@ -16,7 +16,7 @@ from nebula.storage.disk import Disk, is_full
 
 
 class Durability:
-    """Two places in one log: what is committed, and what is persisted. What lies before both is final, so a checkpoint may cover it."""
+    """The committed and the persisted position of one log. Everything before both is final, so a checkpoint may cover it."""
 
     def __init__(self, committed: Position, persisted: Position, mark: SyncMark | None) -> None:
         self.committed = committed
@@ -147,7 +147,7 @@ class SyncMarks:
         except OSError as error:
             if sync or not is_full(error):
                 raise
-            return  # the disk is full, and the log goes on without a mark
+            return  # the disk is full, so the log continues without a mark
         self._unsynced = True
         if sync:
             self._file.sync()
@@ -182,7 +182,7 @@ class SyncMarks:
             try:
                 self._file.pwritev([slots], first * _SLOT.size)
             except OSError as error:
-                if not is_full(error):  # on a full disk the logs go on with their older marks
+                if not is_full(error):  # on a full disk the logs continue with their older marks
                     raise
             self._unsynced = True
 

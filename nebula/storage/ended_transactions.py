@@ -40,7 +40,7 @@ class EndedTransactions:
         """Producers whose present transaction has records left."""
 
     def is_aborted(self, header: Header) -> bool:
-        """Do the records of this batch belong to an aborted transaction?"""
+        """Whether the records of this batch belong to an aborted transaction."""
         firsts = self._firsts.get(header.producer_id)
         if firsts is None or not header.is_transactional:
             return False

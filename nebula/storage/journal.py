@@ -339,7 +339,7 @@ class NodeJournal:
             self.checkpoint()
 
     def expect_logs(self, count: int) -> None:
-        """Let the ring grow to the size for so many logs."""
+        """Let the ring grow to the size needed for `count` logs."""
         wanted = min(count * self._settings.bytes_per_log, self._settings.max_bytes)
         self._wanted_bytes = max(self._wanted_bytes, wanted)
 
@@ -391,7 +391,7 @@ class NodeJournal:
         return taken
 
     def _goes_on(self, error: BaseException | None, is_temporary: bool) -> bool:
-        """Decide whether a checkpoint goes on after a step. After a temporary error a later one tries again; any other is raised."""
+        """Decide whether a checkpoint continues after a step. After a temporary error a later one retries; any other error is raised."""
         if error is None:
             return not self._stopped
         if not is_temporary:

@@ -27,10 +27,9 @@ from nebula.platforms import FILES
 
 # syncfs(2), which Python does not have: everything written to one file system, durable at once.
 #
-# One call for hundreds of small files costs what a few fdatasyncs cost. But what it promises is the file system's own
-# business, and many promise nothing: FUSE answers "done" and tells whoever keeps the bytes nothing at all, a network's or
-# a stacked one's may leave failures out. So it is used only where it is known to be true. Everywhere else each file is
-# synced by itself.
+# One call for hundreds of small files costs as much as a few fdatasyncs. But its guarantee depends on the file system, and many
+# give none: FUSE reports success without informing its server, and network or stacked file systems may omit errors. So it is used
+# only where it is known to be reliable. Everywhere else each file is synced individually.
 
 TRUSTED_FROM = (5, 17)
 """Linux 5.8 began to report failed writes of data to syncfs; a journal that could not be written went unreported until 5.17."""

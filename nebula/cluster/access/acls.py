@@ -30,7 +30,7 @@ ANYBODY, ANYWHERE, EVERY = "User:*", "*", "*"
 CLUSTER_NAME = "kafka-cluster"
 """The only resource of the kind CLUSTER."""
 MAX_RULES = 50_000
-"""Of a cluster. Every node has them in memory, and every snapshot of the cluster's state."""
+"""The maximum number of ACLs in a cluster. Every node holds them in memory, and every snapshot contains them."""
 
 
 class Operation(IntEnum):
@@ -83,11 +83,11 @@ IMPLIED_BY = {
     Operation.DESCRIBE: (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER),
     Operation.DESCRIBE_CONFIGS: (Operation.ALTER_CONFIGS,),
 }
-"""Operation -> those that include it, if they are allowed."""
+"""For each operation, the other operations whose permission implies it."""
 
 
 class Requester(NamedTuple):
-    """Somebody who wants to do something."""
+    """The identity for which an operation is authorized."""
 
     principal: str
     """User:alice."""
@@ -225,7 +225,7 @@ class _Covered:
         self._lengths = {len(prefix) for prefix in self._names[Pattern.PREFIXED]}
 
     def has(self, rule: Rule) -> bool:
-        """Does one of them fit every resource that `rule` fits?"""
+        """Whether one of these rules matches every resource that `rule` matches."""
         literal = rule.pattern is Pattern.LITERAL
         if EVERY in self._names[Pattern.LITERAL] or (literal and rule.name in self._names[Pattern.LITERAL]):
             return True
@@ -237,22 +237,22 @@ class _Covered:
 
 
 VERSIONS = count(1)
-"""Of all rules in this process: those of a snapshot are no older version of others."""
+"""Version numbers that are unique in this process, so that ACLs loaded from a snapshot never reuse an older version."""
 
 
 class Acls:
-    """All rules of the cluster, found by whom and what they are about. No question looks at those of other principals."""
+    """All ACLs of the cluster, indexed by principal and by resource. No lookup scans the ACLs of other principals."""
 
     def __init__(self) -> None:
         self.rules: set[Rule] = set()
         self._places: dict[RulePlace, dict[str, set[Rule]]] = {}
-        """By what they are about, and then by principal."""
+        """The rules by resource pattern, and then by principal."""
         self._deeds: dict[str, dict[tuple[Resource, Operation, bool], set[Rule]]] = {}
-        """By principal, and then by what they allow or deny."""
+        """The rules by principal, and then by the operation that they allow or deny."""
         self._lengths: dict[Resource, Counter[int]] = {}
         """How many rules there are with a prefix of each length."""
         self.version = next(VERSIONS)
-        """Another one after each change of a rule. What was concluded from an older version has to be looked up again."""
+        """Changes with every change of a rule, which invalidates cached decisions."""
 
     # ── changes ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -308,7 +308,7 @@ class Acls:
         return sorted({rule for rule in self._candidates(wanted) if wanted.fits(rule)})
 
     def _candidates(self, wanted: Filter) -> Iterable[Rule]:
-        """Those among which the rules are that a filter fits."""
+        """A superset of the rules that match the filter."""
         if wanted.principal is not None:
             return chain.from_iterable(self._deeds.get(wanted.principal, {}).values())
         if wanted.name is None:
@@ -339,12 +339,12 @@ class Acls:
         return (self._places[place] for place in places if place in self._places)
 
     def somewhere(self, who: Requester, operation: Operation, resource: Resource) -> bool:
-        """Is there a resource, known or not, to which they may do that?"""
+        """Whether the requester may perform the operation on any resource of this type, existing or not."""
         denied = _Covered(self._about(who, operation, resource, allow=False))
         return any(not denied.has(rule) for rule in self._about(who, operation, resource, allow=True))
 
     def _about(self, who: Requester, operation: Operation, resource: Resource, allow: bool) -> Iterator[Rule]:
-        """The rules that allow somebody to do that, or deny it, wherever."""
+        """The rules that allow, or deny, the operation to the requester on any resource of this type."""
         deeds = (operation, Operation.ALL, *(IMPLIED_BY.get(operation, ()) if allow else ()))
         for principal in (who.principal, ANYBODY):
             mine = self._deeds.get(principal, {})

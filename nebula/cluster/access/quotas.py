@@ -78,7 +78,7 @@ class Quotas:
         return {}
 
     def find(self, key: str, user: str, client: str) -> tuple[float, Entity] | None:
-        """The quota `key` of a client, and who shares it: all clients of the same user, say. None if it has none."""
+        """A client's quota `key`, and the entity that shares it, such as all clients of one user. None if there is no quota."""
         for named in (
             ((CLIENT, client), (USER, user)), ((CLIENT, None), (USER, user)), ((USER, user),),
             ((CLIENT, client), (USER, None)), ((CLIENT, None), (USER, None)), ((USER, None),),

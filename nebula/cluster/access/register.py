@@ -1,4 +1,4 @@
-"""Access: all that says who may do what, as one part of the cluster's state."""
+"""Access: the users, ACLs, quotas and tokens in the cluster's state."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from nebula.cluster.access.users import DropCredential, UserCommand, Users
 from nebula.cluster.results import Result
 
 AccessCommand = UserCommand | AclCommand | AlterQuotas | TokenCommand | JoinTokenCommand
-"""Commands that change who may do what."""
+"""The commands that change users, ACLs, quotas or tokens."""
 
 
 class Access:
@@ -31,7 +31,7 @@ class Access:
         self.tokens = DelegationTokens()
         self.join_tokens = JoinTokens()
         self.version = 0
-        """Grows with every change. What was concluded from an older version has to be looked up again."""
+        """Increases with every change, which invalidates cached decisions."""
 
     def apply(self, command: AccessCommand) -> Result:
         if isinstance(command, MakeToken | EndToken):

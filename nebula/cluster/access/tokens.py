@@ -16,7 +16,7 @@ from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
 
 MAX_TOKENS, MAX_EACH = 10_000, 1000
-"""Of a cluster, and of one owner. Every node has them in memory, and every snapshot of the cluster's state."""
+"""The maximum number of tokens per cluster and per owner. Every node holds them in memory, and every snapshot contains them."""
 
 
 class DelegationToken(NamedTuple):
@@ -36,13 +36,13 @@ class DelegationToken(NamedTuple):
     """The name of the secret that its password is computed from."""
 
     def concerns(self, principal: str) -> bool:
-        """Is it theirs to renew, to end and to see?"""
+        """Whether `principal` may renew, expire and describe the token."""
         return principal in (self.owner, self.requester, *self.renewers)
 
 
 @dataclass(frozen=True, slots=True)
 class MakeToken:
-    """Add a token. Those that have ended by then are forgotten."""
+    """Add a token, and remove those that have expired."""
 
     token: DelegationToken
 

@@ -1,4 +1,4 @@
-"""Users: what their passwords are checked with. No password is kept, and none can be computed from what is (RFC 5802)."""
+"""Users and their SCRAM credentials. No password is stored, and none can be computed from the credentials (RFC 5802)."""
 
 from __future__ import annotations
 
@@ -43,8 +43,7 @@ class Users:
     def __init__(self) -> None:
         self.credentials: dict[str, dict[str, SetCredential]] = {}
         self.secret = b""
-        """Known to all nodes and to nobody else: what made-up answers to unknown users are computed from. It comes from the first
-        credential that there was."""
+        """A secret of all nodes, from which fake challenges for unknown users are computed. It derives from the first credential."""
 
     def apply(self, command: UserCommand) -> Result:
         if isinstance(command, SetCredential):

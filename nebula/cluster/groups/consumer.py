@@ -88,7 +88,7 @@ def by_topic(places: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:
 
 @dataclass(slots=True, kw_only=True)
 class ConsumerHeartbeat(MemberHeartbeat[ConsumerMember, TopicIdPartition]):
-    """A ConsumerGroupHeartbeat request. What is None has not changed."""
+    """A ConsumerGroupHeartbeat request. Fields that are None have not changed."""
 
     topics: frozenset[str] | None = None
     pattern: str | None = None
@@ -114,7 +114,7 @@ class ConsumerHeartbeat(MemberHeartbeat[ConsumerMember, TopicIdPartition]):
 
 
 def check_heartbeat(ask: ConsumerHeartbeat, assignors: Iterable[str]) -> None:
-    """Check what can be checked without the group. :raises GroupError: the request is not valid; the text says what is wrong."""
+    """Validate a heartbeat as far as possible without the group. :raises GroupError: the request is invalid."""
     check_names(ask)
     if ask.epoch == JOINS:
         _check_join(ask)
@@ -207,7 +207,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         self._topics: frozenset[str] = frozenset()
         """The list that a member has named last."""
         self._named: tuple[object, dict[bytes, str]] = None, {}
-        """The names of its topics by their ids, and for which topics and epoch they were looked up."""
+        """A cache of topic names by ID, with the topics and epoch for which it was built."""
 
     @property
     def settings(self) -> ConsumerGroupSettings:
@@ -236,7 +236,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         return TopicIdPartition(found.topic_id, number) if found is not None else None
 
     def identified(self, places: Iterable[TopicPartition]) -> frozenset[TopicIdPartition]:
-        """Partitions by the ids of their topics, as far as those exist."""
+        """Convert partitions to use topic IDs, omitting topics that do not exist."""
         found = ((self._host.topic(place.topic), place.partition) for place in places)
         return frozenset(TopicIdPartition(topic.topic_id, number) for topic, number in found if topic is not None)
 
@@ -294,7 +294,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     @property
     def only_classic(self) -> bool:
-        """Has it members, and do all speak the classic protocol?"""
+        """Whether the group has members, and all use the classic protocol."""
         return bool(self.live) and all(member.classic is not None for member in self.roster)
 
     def _goes_on_as_it_is(self) -> bool:
@@ -304,7 +304,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         return True
 
     def begin(self, members: Iterable[ConsumerMember], epoch: int) -> None:
-        """Begin with members that another protocol has led until now. They keep what they read."""
+        """Start with the members of a group that used another protocol until now. They keep their partitions."""
         self.epoch = self.goal_epoch = epoch
         self._note_group()
         self._journal.note(RecordName(KINDS.goal))
@@ -333,7 +333,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         return PartitionAssignment(self.epoch, self.assignor, topics, members)
 
     def resolved(self, pattern: str, topics: frozenset[str], now: float) -> None:
-        """These are the topics that a member's regular expression matches now."""
+        """Record the topics that a member's regular expression matches now."""
         if self.patterns.get(pattern) == topics or all(member.pattern != pattern for member in self.roster):
             return
         self.patterns[pattern] = topics
@@ -449,9 +449,9 @@ def _reached(body: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class ConsumerRoster(AssignedRoster[ConsumerMember, TopicIdPartition]):
-    """The members of a group of the consumer protocol, and who has which partition.
+    """The members of a group of the consumer protocol, and the owner of each partition.
 
-    A partition has one owner at most: who may read it, or has not given it up yet.
+    A partition has at most one owner: the member that is assigned it, or has not revoked it yet.
     """
 
     def __init__(self) -> None:
@@ -459,7 +459,7 @@ class ConsumerRoster(AssignedRoster[ConsumerMember, TopicIdPartition]):
         self._owners: dict[TopicIdPartition, str] = {}
 
     def free(self, member: ConsumerMember, place: TopicIdPartition) -> bool:
-        """Has no other member this partition?"""
+        """Whether no other member owns this partition."""
         return self._owners.get(place, member.member_id) == member.member_id
 
     def _take(self, member: ConsumerMember, places: Iterable[TopicIdPartition]) -> None:
@@ -471,7 +471,7 @@ class ConsumerRoster(AssignedRoster[ConsumerMember, TopicIdPartition]):
                 del self._owners[place]
 
 
-# Assignment: who shall read what, computed from a copy of the group, so that this can happen beside the reactor.
+# The target assignment is computed from a copy of the group, so that this can run outside the reactor thread.
 
 Goal = frozenset[TopicIdPartition]
 Goals = dict[str, Goal]
@@ -497,7 +497,7 @@ class PartitionAssignment:
         return len(self.members) + sum(topic.partitions for topic in self.topics.values()) + names // 10
 
     def run(self) -> Goals:
-        """Compute who shall read what. Members keep what they have as far as the assignor lets them."""
+        """Compute the target assignment. Members keep their partitions as far as the assignor allows."""
         names = {topic.topic_id: name for name, topic in self.topics.items()}
         subscriptions = {}
         for member_id, (instance_id, topics, goal) in self.members.items():

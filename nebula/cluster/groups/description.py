@@ -20,8 +20,10 @@ def awaited_members(group: AssignedGroup[Any, AnyMember, Any]) -> list[AnyMember
 def describe_assigned_group(
     group: AssignedGroup[Any, AnyMember, Any], rebalances: Iterable[Rebalance], now: float, wall_s: float
 ) -> dict[str, Any]:
-    """The group as JSON can have it, with the fields of `describe_group`. A rebalance is over when all members have reached the group's
-    epoch; meanwhile they read what they keep."""
+    """Describe the group as JSON, with the fields of `describe_group`.
+
+    A rebalance ends when all members have reached the group's epoch. Meanwhile they consume the partitions that they keep.
+    """
     missing = awaited_members(group)
     return {
         "group": group.name, "protocol": group.protocol_type, "state": group.state, "generation": group.epoch,
@@ -58,7 +60,7 @@ def describe_group(group: Group, rebalances: Iterable[Rebalance], now: float, wa
 
 
 def awaited(group: Group) -> list[GroupMember]:
-    """The members without which a rebalance does not go on."""
+    """The members that a rebalance is waiting for."""
     if group.state == PREPARING:
         return [member for member in group.roster if member.on_joined is None]
     leader = group.members.get(group.leader or "")
@@ -66,7 +68,7 @@ def awaited(group: Group) -> list[GroupMember]:
 
 
 def _until(group: Group, missing: list[GroupMember]) -> float:
-    """When the group goes on without those who are missing."""
+    """The time at which the group proceeds without the missing members."""
     return min(group.patience, max((member.expires_at for member in missing), default=group.patience))
 
 
@@ -81,7 +83,7 @@ def _classic_member(group: Group, member: GroupMember, missing: bool, now: float
 
 
 def describe_rebalance(row: Rebalance, now: float, wall_s: float) -> dict[str, Any]:
-    """A rebalance that goes on, or that another one replaced, has no `seconds`."""
+    """Describe a rebalance. One that is in progress, or was superseded, has no `seconds`."""
     return {
         "at": round(wall_s - (now - row.began), 3), "seconds": None if row.over is None else round(row.over - row.began, 3),
         "cause": row.cause.value, "text": row.text, "notes": list(row.notes), "members": row.members,

@@ -1,4 +1,4 @@
-"""Migration: a running group goes from the classic protocol to the consumer protocol and back, and its members keep what they read."""
+"""Migrates a running group between the classic protocol and the consumer protocol. Its members keep their partitions."""
 
 from __future__ import annotations
 
@@ -22,10 +22,7 @@ from nebula.wire import errors
 
 
 def upgraded_members(before: Group, group: ConsumerGroup, now: float) -> list[ConsumerMember]:
-    """The members of a classic group, as `group`, which is to replace it, knows them.
-
-    :raises GroupError: the coordinator cannot read what they tell each other.
-    """
+    """Convert a classic group's members for `group`, which replaces it. :raises GroupError: their metadata cannot be decoded."""
     members = []
     for old in before.roster:
         topics = topics_of(old.metadata(before.protocol) or old.protocols[0][1])
@@ -133,7 +130,7 @@ def sync_classic(
     now: float,
     reply: GroupReply[SyncResult],
 ) -> None:
-    """Handle a SyncGroup: tell the member what it reads. :raises GroupError: it is not of this generation."""
+    """Handle SyncGroup: send the member its assignment. :raises GroupError: the member is not in this generation."""
     member = _known(group, member_id, instance_id, generation)
     member.heard_at = now
     mine = group.reads(member)

@@ -51,7 +51,7 @@ class WaitingOffsets:
         return iter(self._rows)
 
     def forget(self, place: PartitionKey) -> None:
-        """The offset was deleted after these were committed: they will not count, and nobody waits for them."""
+        """Discard the pending offsets of a partition whose offset was deleted after they were written."""
         for producer_id, row in self._rows.pop(place, {}).items():
             self.nbytes -= size_of(row)
             self._places[producer_id].discard(place)
@@ -101,9 +101,9 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         """Offsets that are being committed or deleted right now. Deleting a group or a topic must consider them too."""
 
         self.waiting = WaitingOffsets()
-        """Those that belong to open transactions. Nobody reads them, and they do not expire."""
+        """The offsets of open transactions. They are not visible, and do not expire."""
         self.wanted = False
-        """Somebody has tried to set some. So the group stays until the next sweep, as in Kafka, also if nothing came of it."""
+        """Whether a commit was attempted. The group then stays until the next sweep, as in Kafka, even if the commit failed."""
 
     @property
     def nbytes(self) -> int:
@@ -111,13 +111,13 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         return sum(map(size_of, self.values())) + self.waiting.nbytes
 
     def move(self, grown: Callable[[int], None]) -> None:
-        """Another group has them from now on, and `grown` hears of its memory."""
+        """Transfer the offsets to another group, whose `grown` is told about changes of their size from now on."""
         self._grown(-self.nbytes)
         self._grown = grown
         self._grown(self.nbytes)
 
     def growth(self, rows: Mapping[PartitionKey, Committed]) -> int:
-        """By how many bytes `rows` would make the group grow."""
+        """The number of bytes by which `rows` would grow the group."""
         return sum(size_of(row) - size_of(self.get(place)) for place, row in rows.items())
 
     def keep(self, rows: Mapping[PartitionKey, Committed]) -> None:
@@ -151,11 +151,11 @@ class GroupOffsets(dict[PartitionKey, Committed]):
                 self._change_waiting(partial(self.waiting.forget, place))
 
     def in_use(self, place: PartitionKey) -> bool:
-        """Is it being committed or deleted right now, or may an open transaction replace it?"""
+        """Whether the offset is being committed or deleted, or an open transaction may replace it."""
         return self.flying[place] > 0 or place in self.waiting
 
     def land(self, places: Collection[PartitionKey]) -> None:
-        """These are no longer in flight: the log has them, or never will."""
+        """Mark these offsets as no longer in flight: the log has them, or never will."""
         for place in places:
             if (left := self.flying.pop(place, 0) - 1) > 0:
                 self.flying[place] = left
@@ -165,7 +165,7 @@ class OffsetsOwner(ABC):
     """The base class of groups of every protocol: a name, offsets, and memory accounting."""
 
     commits = True
-    """Do its members commit offsets?"""
+    """Whether the group's members commit offsets."""
 
     def __init__(self, name: str, grown: Callable[[int, str], None]) -> None:
         """`grown` is called with each change in memory use and, if it concerns a member, that member's address."""
@@ -182,14 +182,14 @@ class OffsetsOwner(ABC):
         self._heard_growth(nbytes, client_host)
 
     def inherit(self, before: OffsetsOwner) -> None:
-        """Take over the offsets of the group of the same name that this one replaces. Commits that are on their way go on."""
+        """Take over the offsets of the group of the same name that this one replaces. Commits in flight continue."""
         self.offsets, self.since_ms = before.offsets, before.since_ms
         self.offsets.move(self._grown)
 
     @property
     @abstractmethod
     def live(self) -> bool:
-        """Has it members?"""
+        """Whether the group has members."""
 
     @abstractmethod
     def read_since(self, since_ms: int) -> frozenset[str] | None:
@@ -208,7 +208,7 @@ class OffsetLimits:
     """offsets.retention.check.interval.ms."""
 
 
-# Expiry: which of a group's offsets are deleted because nobody has needed them for long (Kafka's offsets.retention.minutes).
+# Expiry: which of a group's offsets are deleted because they have long been unused (Kafka's offsets.retention.minutes).
 #
 # Frameworks make a new group for each start of a process. Without expiry every limit on groups would be reached one day. All times
 # come from records in the groups' log, so that each coordinator decides the same.

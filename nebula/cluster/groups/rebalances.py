@@ -1,4 +1,4 @@
-"""Why groups rebalanced: the latest rebalances and their causes, for people who ask what happened last night."""
+"""A history of recent rebalances and their causes, for diagnosis."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from nebula.cluster.groups.assigned.member import AssignedMember
 MAX_REBALANCES = 2_000
 """Rebalances kept of all groups together. They take about 1 MB, and cover some hours of a cluster with a thousand groups."""
 OF_ONE_GROUP = 50
-"""Rebalances kept of one group, so that a group that rebalances all the time leaves room for the others."""
+"""The maximum rebalances kept per group, so that one group that rebalances constantly does not evict the others' history."""
 NOTES = 5
 """Notes kept of one rebalance."""
 TEXT_MAX = 300
@@ -56,7 +56,7 @@ class Rebalance:
     joined: float | None = None
     """When all members had joined, and the leader was asked for an assignment."""
     over: float | None = None
-    """When the members got their assignments, or the group was empty. None if it still goes on, or another one began instead."""
+    """When the members got their assignments, or the group became empty. None while in progress, or if another rebalance superseded it."""
     ended_with: int = 0
     """How many members the new generation has."""
 
@@ -67,7 +67,7 @@ class Rebalance:
 
 
 class RebalanceLog:
-    """The latest rebalances of one coordinator's groups. `heard` is called when a rebalance begins and when it is over."""
+    """The latest rebalances of one coordinator's groups. `heard` is called when a rebalance begins and when it ends."""
 
     def __init__(self, heard: Callable[[Rebalance], None] = lambda _rebalance: None) -> None:
         self._rows: deque[Rebalance] = deque()
@@ -75,7 +75,7 @@ class RebalanceLog:
         self._heard = heard
 
     def begin(self, group: str, generation: int, members: int, cause: Cause, text: str, now: float) -> Rebalance:
-        """Log the begin of a rebalance. The caller fills in the returned entry as the rebalance goes on."""
+        """Record the start of a rebalance. The caller fills in the returned entry as the rebalance proceeds."""
         if self._counts[group] >= OF_ONE_GROUP:
             self._drop(next(row for row in self._rows if row.group == group))
         elif len(self._rows) >= MAX_REBALANCES:
@@ -108,7 +108,7 @@ Reason = tuple[Cause, str]
 
 @dataclass(slots=True)
 class SeenEpoch:
-    """A group as it was when it was last looked at."""
+    """A group's state when it was last observed."""
 
     epoch: int
     members: frozenset[AssignedMember[Any]]
@@ -170,5 +170,5 @@ def _gone(group: AnyAssignedGroup, member: AssignedMember[Any], now: float) -> R
 
 
 def _named(member: AssignedMember[Any]) -> str:
-    """A member as people know it."""
+    """A member's display name."""
     return member.instance_id or member.client_id or member.member_id

@@ -1,9 +1,9 @@
-"""Share groups (KIP-932): their members read partitions together, like a queue. The coordinator says who reads where.
+"""Share groups (KIP-932): their members read partitions together, like a queue. The coordinator assigns the partitions.
 
-Several members may read one partition, and nobody has to give one up for others. So a member is led to its goal in one step.
+Several members may read one partition, so none has to be revoked, and a member reaches its target assignment in one step.
 
-The group begins with a partition before members hear of it: only then has it a state there, and the partition's leader may give records
-out (`nebula.cluster.shares`). `nebula.cluster.groups.assigned` explains what this kind shares with others.
+The group initializes a partition's share state before it assigns the partition; only then may the partition's leader deliver records
+(`nebula.cluster.shares`). `nebula.cluster.groups.assigned` explains what this kind shares with others.
 """
 
 from __future__ import annotations
@@ -61,13 +61,13 @@ class ShareMember(AssignedMember[TopicIdPartition]):
 
 @dataclass(slots=True, kw_only=True)
 class ShareHeartbeat(MemberHeartbeat[ShareMember, TopicIdPartition]):
-    """A ShareGroupHeartbeat request. What is None has not changed."""
+    """A ShareGroupHeartbeat request. Fields that are None have not changed."""
 
     topics: frozenset[str] | None = None
     from_start: bool = False
     """The group reads topics that are new to it from their start."""
     owned: frozenset[TopicIdPartition] | None = NOTHING
-    """Nobody waits for what a member reads."""
+    """Always empty, because no member waits for another's partitions."""
 
     @property
     def full(self) -> bool:
@@ -82,7 +82,7 @@ class ShareHeartbeat(MemberHeartbeat[ShareMember, TopicIdPartition]):
 
 
 def check_share_heartbeat(ask: ShareHeartbeat) -> None:
-    """Check what can be checked without the group. :raises GroupError: the request is not valid; the text says what is wrong."""
+    """Validate a heartbeat as far as possible without the group. :raises GroupError: the request is invalid."""
     check_names(ask)
     if ask.epoch < LEAVES:
         raise GroupError(errors.INVALID_REQUEST, f"MemberEpoch is {ask.epoch}; it must be -1 or more.")
@@ -159,7 +159,7 @@ def _places(rows: Iterable[Mapping[str, Any]]) -> list[TopicIdPartition]:
 SIMPLE = "simple"
 """The only assignor."""
 PAIRS = 256
-"""Up to so many members times partitions, every member reads every partition. Beyond, fewer do: each record wakes all its readers."""
+"""The maximum members times partitions at which every member reads every partition. Each record wakes all of a partition's readers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +172,7 @@ class ShareGroupSettings(AssignedGroupSettings):
         "share.assignment.interval.ms": ("interval_s", 1000),
     }
     interval_s: float = 0.0
-    """Nobody has to give anything up, so members need not wait for others that come at the same time."""
+    """No delay between assignments: nothing is revoked, so a member need not wait for others that join at the same time."""
     max_size: int = 200
 
 
@@ -210,7 +210,7 @@ class ShareRoster(AssignedRoster[ShareMember, TopicIdPartition]):
         """Others may have them, too."""
 
     def _release(self, member: ShareMember, places: Iterable[TopicIdPartition]) -> None:
-        """Nobody has waited for them."""
+        """Do nothing: no member waits for these partitions."""
 
 
 class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
@@ -224,7 +224,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         self.begun: dict[bytes, BegunTopic] = {}
         """The partitions that have a state for this group, by the ids of their topics."""
         self._beginning: set[TopicIdPartition] = set()
-        """Those that will have one soon."""
+        """The partitions whose share state is being initialized."""
         self._complete_at = -1
         """The version of the topics for which it has begun with all that members want, or is about to."""
         self._waiting: list[tuple[ShareHeartbeat, GroupReply[MembershipResult[TopicIdPartition]]]] = []
@@ -241,12 +241,12 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     @property
     def idle(self) -> bool:
-        """Has it no members and no partitions? Then it may be deleted."""
+        """Whether the group has no members and no partitions, so that it may be deleted."""
         return super().idle and not self.begun
 
     @property
     def unused(self) -> bool:
-        """Has it no members, and will it have none soon?"""
+        """Whether the group has no members, and none about to join."""
         return super().unused and not self._beginning
 
     def subscribed(self) -> frozenset[str]:
@@ -266,7 +266,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
     # ── members ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def heartbeat(self, ask: ShareHeartbeat, now: float, reply: GroupReply[MembershipResult[TopicIdPartition]]) -> None:
-        """Handle a heartbeat. Who wants to read topics that are new to the group waits until it has begun with them."""
+        """Handle a heartbeat. A member that subscribes to topics new to the group waits until their share state is initialized."""
         if not self._refusal and not leaves(ask):
             topics, version = ask.topics or frozenset(), self._host.topics_version()
             if version != self._complete_at:
@@ -300,7 +300,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
     # ── partitions ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _missing(self, topics: Iterable[str], from_start: bool) -> list[NewState]:
-        """Partitions with which the group has not begun yet. Those that a topic has got since then are read from their start."""
+        """The partitions without share state yet. Those that were added to a known topic are read from their start."""
         found = []
         for name in topics:
             topic = self._host.topic(name)
@@ -340,7 +340,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         self._host.begin_states(self, rows, done)
 
     def set_begun(self, rows: Iterable[NewState]) -> None:
-        """These partitions have a state for this group now. Members may read them."""
+        """Record that these partitions have share state now, so that members may read them."""
         numbers: dict[tuple[str, bytes], list[int]] = {}
         for name, (topic_id, number), _start, _spans in rows:
             numbers.setdefault((name, topic_id), []).append(number)
@@ -359,7 +359,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         return [TopicIdPartition(topic_id, number) for topic_id, row in self.begun.items() for number in row.partitions]
 
     def end_topics(self, topic_ids: Iterable[bytes]) -> None:
-        """The group has nothing to do with these topics any more. If a member wants to read one, it begins anew."""
+        """Forget these topics. If a member subscribes to one again, its share state is initialized afresh."""
         for topic_id in topic_ids:
             gone = self.begun.pop(topic_id, None)
             if gone is not None:
@@ -437,7 +437,7 @@ class ShareAssignment:
         return len(self.members) + sum(map(len, self.topics.values()))
 
     def run(self) -> dict[str, Goal]:
-        """Compute who reads where. Topics with the same readers are shared out together."""
+        """Compute the assignment. Topics with the same subscribers are assigned together."""
         alike: dict[frozenset[str], list[str]] = {}
         for member, topics in self.members.items():
             alike.setdefault(topics, []).append(member)
@@ -448,7 +448,7 @@ class ShareAssignment:
         circles = list(alike.values())
         for kinds, places in together.items():
             who = sorted((member for at in kinds for member in circles[at]), key=lambda each: (len(goals[each]), each))
-            if who and places:  # who has least begins
+            if who and places:  # start with the least loaded member
                 pairs = max(len(who), len(places) * min(len(who), max(1, PAIRS // len(places))))
                 for number in range(pairs):
                     goals[who[number % len(who)]].add(places[number * len(places) // pairs])

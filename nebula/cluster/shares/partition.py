@@ -31,7 +31,7 @@ class RecordState(IntEnum):
 
     @property
     def settled(self) -> bool:
-        """Is nothing more to be done for it?"""
+        """Whether the state is final."""
         return self in (RecordState.ACKNOWLEDGED, RecordState.ARCHIVED)
 
 
@@ -42,9 +42,9 @@ class AcknowledgeType(IntEnum):
     """There is no record at this offset."""
     ACCEPT = 1
     RELEASE = 2
-    """Somebody else shall have it."""
+    """Make the record available for redelivery."""
     REJECT = 3
-    """Nobody can do anything with it."""
+    """Never deliver the record again."""
     RENEW = 4
     """The member needs more time."""
 
@@ -56,11 +56,11 @@ class ShareOutcome(StrEnum):
     """Given to a member."""
     ACCEPTED = "accepted"
     RELEASED = "released"
-    """By their member, or because it has gone."""
+    """Released by the member, or because it left."""
     REJECTED = "rejected"
     RENEWED = "renewed"
     EXPIRED = "expired"
-    """Their member did not answer in time."""
+    """The acquisition lock expired before the member acknowledged them."""
     GIVEN_UP = "given_up"
     """Rejected, or given out as often as they may be."""
 
@@ -83,7 +83,7 @@ class RecordSpan(NamedTuple):
     member: str = ""
     """The member that holds the records while they are acquired."""
     until: float = 0.0
-    """When they are taken from that member. Of those that were given back with a delay: when they may be given out again."""
+    """The time at which the member's lock expires or, for records released with a delay, at which they become available."""
 
     def part(self, first: Offset, end: Offset) -> RecordSpan:
         """The part of the span between two offsets."""
@@ -162,9 +162,9 @@ class MemberAcknowledgements(NamedTuple):
     first: Offset
     last: Offset
     kinds: Sequence[int]
-    """Of `AcknowledgeType`: one for all, or one for each."""
+    """The `AcknowledgeType` values: one for all records, or one for each."""
     delay_ms: int = 0
-    """For so long nobody gets those of them that are released."""
+    """The time for which released records are withheld from all members."""
 
 
 class Portion(NamedTuple):
@@ -173,11 +173,11 @@ class Portion(NamedTuple):
     first: Offset
     end: Offset = ENDLESS
     suspect: bool = False
-    """They have failed often, so few others go with them."""
+    """Whether the records have failed repeatedly, so that few others are delivered with them."""
     last_try: bool = False
     """Whether this is a single record that is abandoned if it fails again. It must be delivered alone."""
     halvings: int = 0
-    """Of suspects that are not on their last try: how often the size of their batch is halved."""
+    """The number of times that the batch size is halved, for suspect records before their last delivery."""
     last_try_at: Offset = ENDLESS
 
     def within(self, batch_end: Offset, count: int) -> tuple[Offset, int]:
@@ -190,7 +190,7 @@ class Portion(NamedTuple):
 
 
 class SharePartition:
-    """Its spans cover all offsets from `start` to `end`, without gaps."""
+    """The state of one partition for one share group. Its spans cover all offsets from `start` to `end`, without gaps."""
 
     def __init__(
         self,
@@ -208,7 +208,7 @@ class SharePartition:
         self.version = 0
         """Rises whenever `stored` is something else."""
         self._halves: dict[int, tuple[Offset, int]] = {}
-        """By deliveries: where the span of suspects ends that is being given out in halves, and how large a half is."""
+        """By delivery count: the end of the span of suspect records that is being delivered in halves, and the size of a half."""
         for first, end, state, deliveries, due_ms in stored:
             if end > self.end:
                 self._extend(first)
@@ -223,7 +223,7 @@ class SharePartition:
 
     @property
     def held(self) -> int:
-        """Records between `start` and `end`, settled or not. What is no record for the group does not count."""
+        """The number of records between `start` and `end`, settled or not. Offsets without a record for the group do not count."""
         return sum(
             end - first
             for first, end, state, deliveries, _member, _until in self._spans
@@ -251,7 +251,7 @@ class SharePartition:
 
     @property
     def quiet(self) -> bool:
-        """Is nothing out?"""
+        """Whether no records are acquired."""
         return all(span.state is not RecordState.ACQUIRED for span in self._spans)
 
     def stored(self, now: float = 0.0, wall_ms: int = 0) -> list[StoredSpan]:
@@ -308,7 +308,7 @@ class SharePartition:
     def acquire(
         self, member: str, first: Offset, end: Offset, limit: int, now: float, settings: ShareSettings
     ) -> list[Acquired]:
-        """Give a member what is available between two offsets, `limit` records at most."""
+        """Acquire up to `limit` available records between two offsets for a member."""
         self._extend(end)
         found: list[Acquired] = []
         for span in self._between(first, end):
@@ -330,7 +330,7 @@ class SharePartition:
         return found
 
     def skip(self, first: Offset, end: Offset) -> None:
-        """Between these offsets are no records that the group may have: compaction has removed them, or their transaction is aborted."""
+        """Skip a range without deliverable records, because compaction has removed them or their transaction was aborted."""
         self._extend(end)
         for span in self._between(first, end):
             if span.state is RecordState.AVAILABLE:
@@ -341,9 +341,9 @@ class SharePartition:
     # ── what comes of them ──────────────────────────────────────────────────────────────────────────────────────────
 
     def answer(self, member: str, rows: Iterable[MemberAcknowledgements], now: float, settings: ShareSettings) -> None:
-        """Take a member's answers. If one of them is wrong, none counts. What lies before `start` is settled already.
+        """Apply a member's acknowledgements, all or none. Offsets before `start` are already settled.
 
-        :raises ShareRefused: the records are not out to this member, or the request is not valid.
+        :raises ShareRefused: this member has not acquired the records, or the request is invalid.
         """
         before, outcomes = (self.start, list(self._spans), self.version), Counter(self.outcomes)
         try:
@@ -399,7 +399,7 @@ class SharePartition:
             at += count
 
     def release(self, member: str, settings: ShareSettings) -> bool:
-        """The member is gone: others may have what is out to it. Returns whether there was any."""
+        """Release the records of a member that has left. Returns whether it had any."""
         return self._take_back(lambda span: span.member == member, ShareOutcome.RELEASED, settings)
 
     def expire(self, now: float, settings: ShareSettings) -> bool:
@@ -473,7 +473,7 @@ class SharePartition:
         self._spans[low : at + 2] = joined(around)
 
     def _advance(self) -> None:
-        """Nothing has to be remembered of the settled records at the beginning."""
+        """Advance `start` past the settled records, whose state is no longer needed."""
         count = 0
         while count < len(self._spans) and self._spans[count].state.settled:
             count += 1
@@ -518,7 +518,7 @@ def _answered(kind: int, now: float, due: float, settings: ShareSettings, span: 
 LATEST, EARLIEST, BY_DURATION = "latest", "earliest", "by_duration:"
 READ_COMMITTED = "read_committed"
 _DURATION = re.compile(r"P(?:(\d+)D)?(?:T(?=\d)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,3})\d*)?S)?)?", re.IGNORECASE)
-"""As Java reads it, without signs."""
+"""An ISO 8601 duration as Java parses it, without signs."""
 
 
 def duration_ms(text: str) -> int:
@@ -550,11 +550,11 @@ class ShareSettings(NamedTuple):
     renews: bool = True
     """share.renew.acknowledge.enable: may members ask for more time?"""
     letters_to: str = ""
-    """errors.deadletterqueue.topic.name: the topic that gets what is given up; empty: none."""
+    """errors.deadletterqueue.topic.name: the dead letter topic; empty for none."""
     letters_copy: bool = False
     """errors.deadletterqueue.copy.record.enable: with key, value and headers?"""
 
     @property
     def committed_only(self) -> bool:
-        """Are records of open and aborted transactions kept from members?"""
+        """Whether records of open and aborted transactions are withheld from members."""
         return self.isolation == READ_COMMITTED

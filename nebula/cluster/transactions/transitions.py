@@ -34,11 +34,11 @@ class TransactionRefused(NebulaError):
 
 
 class ProducerIdNeeded(Exception):
-    """The transition needs a producer id that nobody had: take one, and try again with it."""
+    """The transition needs a fresh producer ID. The caller allocates one and retries."""
 
 
 class TransactionStatus(IntEnum):
-    """Where a transactional id stands. The numbers are those in Kafka's log."""
+    """The state of a transactional ID. The numbers are those in Kafka's log."""
 
     EMPTY = 0
     ONGOING = 1
@@ -51,7 +51,7 @@ class TransactionStatus(IntEnum):
 
     @property
     def ending(self) -> bool:
-        """Is it decided how the transaction ends, and some partition has no marker yet?"""
+        """Whether the outcome is decided, but some partition has no marker yet."""
         return self in (TransactionStatus.PREPARE_COMMIT, TransactionStatus.PREPARE_ABORT)
 
     @property
@@ -60,7 +60,7 @@ class TransactionStatus(IntEnum):
 
     @property
     def label(self) -> str:
-        """As Kafka's tools show it: "PrepareCommit"."""
+        """The state's name in Kafka's tools, such as "PrepareCommit"."""
         return self.name.title().replace("_", "")
 
 
@@ -81,13 +81,13 @@ class Transaction:
     """How long a transaction may be open."""
     status: TransactionStatus = TransactionStatus.EMPTY
     partitions: frozenset[TransactionPartition] = frozenset()
-    """Those that have records of the open transaction, and still need their markers."""
+    """The partitions that are part of the open transaction, and still need their markers."""
     started_ms: int = -1
     """Wall clock: when the latest transaction began."""
     changed_ms: int = -1
     """Wall clock: when this row was written."""
     previous_id: int = NO_ID
-    """The producer id before this one, for a client that did not hear of the change and asks again."""
+    """The previous producer ID, for a client that missed the response with the new one and retries."""
     next_id: int = NO_ID
     """The producer id that replaces this one when the transaction is complete."""
     last_epoch: int = NO_ID
@@ -100,11 +100,11 @@ class Transaction:
 
     @property
     def spent(self) -> bool:
-        """Has this producer id no epoch left to give?"""
+        """Whether this producer ID's epochs are exhausted."""
         return self.epoch >= LAST_EPOCH
 
     def expired(self, before_ms: int) -> bool:
-        """Was it not used since that time (wall clock)? An open transaction never expires."""
+        """Whether the ID is unused since `before_ms` (wall clock). An open transaction never expires."""
         return self.status is not TransactionStatus.ONGOING and not self.status.ending and self.changed_ms <= before_ms
 
 
@@ -131,7 +131,7 @@ def begin(
         return fence(row, now_ms)
     row = replace(row, status=EMPTY, timeout_ms=timeout_ms, started_ms=-1, changed_ms=now_ms, partitions=frozenset())
     if asker is not None and asker != row.producer and row.epoch <= LAST_EPOCH:
-        return row  # it did not hear of the epoch that it got already
+        return row  # it missed the response with its new epoch
     last = asker.epoch if asker is not None else NO_ID
     if row.spent:
         return replace(row, producer_id=_taken(fresh_id), epoch=0, previous_id=row.producer_id, last_epoch=last)
@@ -222,7 +222,7 @@ def end(
 
 
 def _ended_before(row: Transaction, asker: ProducerEpoch) -> bool:
-    """Does the producer ask for the end of a transaction that has given it the next epoch already?"""
+    """Whether the request retries the end of a transaction that has already advanced the producer's epoch."""
     if row.status in (EMPTY, ONGOING):
         return False
     if row.producer_id == asker.producer_id:
@@ -251,7 +251,7 @@ def _decide(row: Transaction, commit: bool, fresh_id: int, now_ms: int, next_epo
 
 
 def fence(row: Transaction, now_ms: int) -> Transaction:
-    """Abort an open transaction in a higher epoch than its producer has. It may go on with that epoch once it has heard of it."""
+    """Abort an open transaction under a higher epoch than its producer's. The producer may continue once it has learned that epoch."""
     return replace(
         row, status=TransactionStatus.PREPARE_ABORT, epoch=row.epoch + 1, last_epoch=row.epoch, changed_ms=now_ms
     )

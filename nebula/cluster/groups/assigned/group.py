@@ -53,13 +53,13 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         self.goals: dict[str, frozenset[AnyPlace]] = {}
         self.roster = roster
         self.topics_hash = 0
-        """Of the topics that members need, as they were for the group's epoch."""
+        """The hash of the members' topics in the current group epoch."""
         self.wake_at = NEVER
         """`tick` has nothing to do before this time. It may be too early, never too late."""
         self._changed = False
-        """Is the group's epoch over?"""
+        """Whether the group needs a new epoch."""
         self._seen_version = -1
-        """The version of the topics that `topics_hash` is of; -1 if it has to be looked at again."""
+        """The version of the topics from which `topics_hash` was computed; -1 if it must be recomputed."""
         self._computing = False
         self._assign_at = 0.0
         """When the next assignment may be computed."""
@@ -72,7 +72,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
     @property
     @abstractmethod
     def settings(self) -> AssignedGroupSettings:
-        """Its limits, as they are configured now."""
+        """The group's settings, with its current configs applied."""
 
     @abstractmethod
     def subscribed(self) -> frozenset[str]:
@@ -88,7 +88,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     @abstractmethod
     def _restore(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
-        """Take from a record what is special to the kind of group. :raises ValueError, IndexError: it contradicts itself."""
+        """Restore the fields that are specific to the kind of group. :raises ValueError, IndexError: the record is inconsistent."""
 
     @abstractmethod
     def _member_body(self, member: AnyMember, current: bool) -> dict[str, Any]:
@@ -125,22 +125,22 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     @property
     def blank(self) -> bool:
-        """Has it no members, no offsets and no record, so that it can be forgotten without loss?"""
+        """Whether the group has no members, offsets or record, so that it can be dropped without loss."""
         return self.idle and self.epoch == FIRST_EPOCH and not self.offsets.wanted
 
     @property
     def idle(self) -> bool:
-        """Has it no members and no offsets? Then it may be deleted."""
+        """Whether the group has no members and no offsets, so that it may be deleted."""
         return self.unused and not self.offsets
 
     @property
     def unused(self) -> bool:
-        """Has it no members, and no offsets that are being committed or deleted?"""
+        """Whether the group has no members, and no offsets that are being committed or deleted."""
         return not (self.live or self._refusal or self.offsets.flying or self.offsets.waiting)
 
     @property
     def state(self) -> str:
-        """Its state as Kafka's tools call it."""
+        """The group's state, by the name that Kafka's tools use."""
         if self._refusal:
             return "Dead"
         if not self.live:
@@ -152,7 +152,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         return "Stable" if arrived else "Reconciling"
 
     def ends_at(self, member: AnyMember) -> float:
-        """When a member is removed, if nothing is heard of it until then."""
+        """The time at which a member is removed unless it sends a heartbeat."""
         return min(member.heard_at + self.settings.session_s, member.revoke_until)
 
     def read_since(self, since_ms: int) -> frozenset[str] | None:
@@ -210,7 +210,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         return MembershipResult(member.member_id, member.epoch, assigned)
 
     def expect(self, member: AnyMember, now: float) -> None:
-        """Others wait for what the member has to give up. It has its rebalance timeout for that."""
+        """Start the rebalance timeout, within which the member must revoke what others are waiting for."""
         member.revoke_until = now + member.rebalance_ms / 1000
         self._wake(member.revoke_until)
 
@@ -229,7 +229,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         return member or static
 
     def _replaceable(self, static: AnyMember, ask: Ask) -> bool:
-        """May another member with its instance id take the place of a static one?"""
+        """Whether a new member with the same instance ID may replace this static member."""
         return static.epoch == PAUSES
 
     def _known(self, ask: Ask) -> AnyMember:
@@ -248,7 +248,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         return member
 
     def _check_size(self, ask: Ask, member: AnyMember | None) -> None:
-        """:raises GroupError: the member says more of itself than the coordinator can keep."""
+        """:raises GroupError: the member's metadata is larger than the coordinator can store."""
         if ask.nbytes > self.settings.member_bytes_max:
             raise GroupError(errors.INVALID_REQUEST, f"A subscription of {ask.nbytes} characters is too long.")
         more = ask.nbytes - (member.nbytes if member is not None and ask.nbytes else 0)
@@ -278,7 +278,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         self._note(member_id, *self.kinds.of_member)
 
     def _update(self, member: AnyMember, ask: Ask) -> bool:
-        """Take over what the member says of itself. Returns whether any of it is new."""
+        """Update the member from its heartbeat. Returns whether anything changed."""
         said, size, host = member.said, member.nbytes, member.client_host
         ask.apply_to(member)
         if said == member.said:
@@ -292,7 +292,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     def _leave(self, ask: Ask, now: float) -> MembershipResult[AnyPlace]:
         member = self._known(ask)
-        if ask.epoch == PAUSES:  # its place is kept until its session ends, but nobody waits for what it had to give up
+        if ask.epoch == PAUSES:  # it keeps its assignment until its session expires, but what it was revoking is freed
             member.epoch, member.heard_at, member.revoke_until = PAUSES, now, NEVER
             member.state = ReconciliationState.STABLE
             self.roster.free_revoked(member)
@@ -370,7 +370,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
             self._coordinator.alarm(self, at)
 
     def tick(self, now: float) -> None:
-        """Do what is due: remove members that are silent or do not give up their places, and compute assignments."""
+        """Remove members whose session or rebalance timeout has expired, and compute assignments that are due."""
         if now < self.wake_at or self._refusal:
             return
         self.wake_at = NEVER
@@ -389,7 +389,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         return True
 
     def abandon(self, code: int) -> None:
-        """Another node coordinates the group now: answer its members with `code`."""
+        """Fail all pending requests with `code`, because another node coordinates the group now."""
         self._refusal, self.wake_at = code, NEVER
 
     def seal(self) -> bool:
@@ -463,7 +463,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         self._grown(PLACE_BYTES * len(goal))
 
     def restore_member(self, member_id: str, fields: Mapping[str, Any], now: float) -> None:
-        """Some fields of a member were read from the log. It has a whole session to be heard again."""
+        """Restore some of a member's fields from the log. The member gets a full session timeout to send a heartbeat."""
         member = self.roster.get(member_id)
         if member is None:
             member = self._new_member(member_id)
@@ -507,7 +507,7 @@ class Journal:
         return {*self._changed, *(name for names in self._sent.values() for name in names)}
 
     def note(self, *names: RecordName) -> None:
-        """These records are out of date."""
+        """Mark these records as needing to be rewritten."""
         self._changed.update(dict.fromkeys(names))
 
     def write(self, then: OnSaved) -> None:
@@ -549,7 +549,7 @@ class AssignedGroupSettings:
     """Limits of a kind of group."""
 
     CONFIGS: ClassVar[Mapping[str, tuple[str, int]]] = {}
-    """Configs of single groups -> what they set here, and what they are divided by for it."""
+    """For each per-group config, the setting that it overrides and the divisor that converts its unit."""
     session_s: float = 45.0
     """How long a member may be silent."""
     heartbeat_s: float = 5.0
@@ -558,14 +558,14 @@ class AssignedGroupSettings:
     max_size: int = 2_000
     """Members. Kafka sets no limit by default; every new member changes the records of all others here too."""
     member_bytes_max: int = 2 << 20
-    """Characters that a member says of what it wants: enough for 20,000 topics by name."""
+    """The maximum size of a member's subscription, in characters: enough for 20,000 topic names."""
 
 
 AnySettings = TypeVar("AnySettings", bound=AssignedGroupSettings)
 
 
 class AssignmentTask(Protocol[AnyPlace]):
-    """One computation of who shall have what. It shares nothing with the group that can change."""
+    """One computation of an assignment. It shares no mutable state with the group."""
 
     @property
     def epoch(self) -> int:
@@ -586,7 +586,7 @@ class AssignedGroupHost(Protocol):
         """The time in seconds, by the clock of all `now` arguments."""
 
     def wall_ms(self) -> int:
-        """The wall clock, for records that people read."""
+        """The wall-clock time, for timestamps in records."""
 
     def topic(self, name: str) -> ConsumedTopic | None:
         """The topic of this name, if it exists."""
@@ -595,7 +595,7 @@ class AssignedGroupHost(Protocol):
         """Another number whenever topics were created, deleted or got partitions."""
 
     def configured(self, group: str, settings: AnySettings) -> AnySettings:
-        """The settings with what was set for this group alone."""
+        """The settings, overridden by this group's configs."""
 
     def assign(self, task: AssignmentTask[AnyPlace], then: Callable[[dict[str, frozenset[AnyPlace]]], None]) -> None:
         """Call `then` with `task.run()`, now or later."""
@@ -610,7 +610,7 @@ class AssignedGroupHost(Protocol):
         """The group's memory has changed by `nbytes`, for a member at `client_host` or for offsets."""
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:
-        """May the groups take `nbytes` more of memory, for a member at `client_host` or for offsets?"""
+        """Whether the groups may use `nbytes` more memory, for a member at `client_host` or for offsets."""
 
 
 class RecordKinds(NamedTuple):
@@ -628,7 +628,7 @@ class RecordKinds(NamedTuple):
 
     @property
     def of_member(self) -> tuple[int, int, int]:
-        """Those that each member has."""
+        """The kinds of records that each member has."""
         return self.member, self.member_goal, self.current
 
 
@@ -718,8 +718,11 @@ def committing_member(
 
 
 def may_commit(member: AssignedMember[AnyPlace], place: AnyPlace | None, epoch: int) -> bool:
-    """May the member commit an offset of this place, by the epoch that it names? With its present one it may commit any, as in Kafka.
-    With an old one it may if it has had the place since then: a commit that crosses a rebalance is not lost."""
+    """Whether the member may commit an offset for `place` with the given epoch.
+
+    With its current epoch it may commit any, as in Kafka. With an older one it may if it has owned the partition since then, so that a
+    commit which overlaps a rebalance is not lost.
+    """
     if epoch == member.epoch:
         return True
     since = member.held_since(place) if place is not None else None
@@ -727,10 +730,7 @@ def may_commit(member: AssignedMember[AnyPlace], place: AnyPlace | None, epoch: 
 
 
 def check_reader(group: AssignedGroup[Any, AnyMember, Any], member_id: str | None, epoch: int) -> None:
-    """Check who asks for the group's offsets. Tools name no member.
-
-    :raises GroupError: this member is unknown, or has another epoch.
-    """
+    """Validate the member that fetches the group's offsets; tools name none. :raises GroupError: it is unknown, or has another epoch."""
     if not member_id and epoch < 0:
         return
     member = _member(group, member_id or "")

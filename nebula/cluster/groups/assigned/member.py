@@ -1,4 +1,4 @@
-"""The members of a group whose coordinator assigns: what is known of each, what it asks, and its next step towards its goal."""
+"""The members of groups with server-side assignment: their state, their heartbeats, and reconciliation with their target assignment."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ NEVER = float("inf")
 JOINS, LEAVES, PAUSES = 0, -1, -2
 """Epochs that a heartbeat names to join, to leave, and for a static member to leave for a while."""
 MEMBER_BYTES = 1_500
-"""About what a member takes beside its names, and its places."""
+"""The approximate memory of a member, apart from its names and its assignment."""
 PLACE_BYTES = 250
-"""About what an assigned place takes: in the goal, at its member, and in the table of owners."""
+"""The approximate memory of an assigned partition or task: in the target assignment, in its member, and in the table of owners."""
 AnyPlace = TypeVar("AnyPlace", bound=tuple[Any, ...])
 
 
@@ -72,7 +72,7 @@ class AssignedMember(Generic[AnyPlace]):
 
     @property
     def speaks_classic(self) -> bool:
-        """Does it speak the classic protocol, in a group that is being upgraded?"""
+        """Whether the member uses the classic protocol, in a group that is being upgraded."""
         return False
 
     @property
@@ -96,7 +96,7 @@ class AssignedMember(Generic[AnyPlace]):
         return self.assigned.get(place, self.revoking.get(place))
 
     def held(self) -> AbstractSet[AnyPlace]:
-        """All that it has, and all that it has to give up."""
+        """Everything that the member is assigned or still has to revoke."""
         return self.assigned.keys() | self.revoking.keys()
 
 
@@ -104,10 +104,8 @@ AnyMember = TypeVar("AnyMember", bound=AssignedMember)  # type: ignore[type-arg]
 
 
 class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
-    """The members of a group whose coordinator assigns, and who has which place.
-
-    What a member has to give up is still its own.
-    """
+    """The members of a group with server-side assignment, and the owner of each partition or task. A member owns one until it revokes
+    it."""
 
     def __init__(self) -> None:
         self.members: dict[str, AnyMember] = {}
@@ -147,7 +145,7 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
         self.add(member)
 
     def free_revoked(self, member: AnyMember) -> None:
-        """Others may have what the member had to give up."""
+        """Make what the member has revoked available to other members."""
         self._release(member, member.revoking)
         member.revoking = {}
 
@@ -163,7 +161,7 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
 
     @abstractmethod
     def free(self, member: AnyMember, place: AnyPlace) -> bool:
-        """May the member have this place, as far as others have it?"""
+        """Whether `place` is available to the member, given what other members own."""
 
     @abstractmethod
     def _take(self, member: AnyMember, places: Iterable[AnyPlace]) -> None:
@@ -174,7 +172,7 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
         """The member does not have these places any more."""
 
 
-# Reconciliation: the next step of a member from what it has to what it shall have.
+# Reconciliation: a member's next step from its current assignment to its target.
 
 
 def reconcile(
@@ -242,10 +240,10 @@ class MemberHeartbeat(ABC, Generic[AnyMember, AnyPlace]):
 
     @abstractmethod
     def _apply_subscription(self, member: AnyMember) -> None:
-        """Write into a member's entry what is special to the kind of group."""
+        """Copy the fields that are specific to the kind of group into the member's entry."""
 
     def apply_to(self, member: AnyMember) -> None:
-        """Write into a member's entry what it says of itself."""
+        """Copy the heartbeat's fields into the member's entry."""
         member.client_id, member.client_host = self.client_id, self.client_host
         member.rack = self.rack if self.rack is not None else member.rack
         member.rebalance_ms = self.rebalance_ms if self.rebalance_ms >= 0 else member.rebalance_ms
@@ -263,7 +261,7 @@ class MembershipResult(NamedTuple, Generic[AnyPlace]):
 
 
 def check_names(ask: MemberHeartbeat[Any, Any]) -> None:
-    """Check who asks, and its epoch. :raises GroupError: the request is not valid; the text says what is wrong."""
+    """Validate the member's IDs and epoch. :raises GroupError: the request is invalid; the message gives the reason."""
     for name, value in (("MemberId", ask.member_id), ("InstanceId", ask.instance_id), ("RackId", ask.rack)):
         if value is not None and not value.strip():
             raise GroupError(errors.INVALID_REQUEST, f"{name} can't be empty.")
@@ -274,7 +272,7 @@ def check_names(ask: MemberHeartbeat[Any, Any]) -> None:
 
 
 def leaves(ask: MemberHeartbeat[Any, Any]) -> bool:
-    """Is it the member's last heartbeat, for now at least?"""
+    """Whether the member leaves with this heartbeat, permanently or temporarily."""
     return ask.epoch in (LEAVES, PAUSES)
 
 
@@ -286,7 +284,7 @@ class ConsumedTopic(NamedTuple):
 
 
 def hash_topics(names: Iterable[str], find: Callable[[str], ConsumedTopic | None]) -> int:
-    """A number of 64 bits for those of the topics that exist; 0 if there are none. It stands in the log, so it is the same on all nodes."""
+    """A 64-bit hash of those topics that exist; 0 if none does. It is stored in the log, so it must be the same on all nodes."""
     digest, found = blake2b(digest_size=8), False
     for name in sorted(names):
         topic = find(name)

@@ -49,7 +49,7 @@ class GroupTransition(Enum):
 
 
 class Group(OffsetsOwner):
-    """A group whose members agree on who reads what."""
+    """A group with the classic protocol, in which one of the members computes the assignment."""
 
     def __init__(self, name: str, settings: GroupSettings, host: Host) -> None:
         super().__init__(name, partial(host.grown, self))
@@ -70,7 +70,7 @@ class Group(OffsetsOwner):
         self._initial_until = 0.0
         self._ids_until = 0.0
         self._deadline = 0.0
-        """In PreparingRebalance: when the rebalance goes on without the members that did not join."""
+        """In PreparingRebalance, the time at which the rebalance proceeds without the members that have not joined."""
         self._sync_until = NEVER
         """When members are removed that joined and never asked for their assignment."""
         self._rebalance: Rebalance | None = None
@@ -85,22 +85,22 @@ class Group(OffsetsOwner):
 
     @property
     def blank(self) -> bool:
-        """Has it no members, no offsets and no record, so that it can be forgotten without loss?"""
+        """Whether the group has no members, offsets or record, so that it can be dropped without loss."""
         return self.idle and self.generation == 0 and not self.offsets.wanted
 
     @property
     def idle(self) -> bool:
-        """Has it no members, nobody about to join, and no offsets? Then it may be deleted."""
+        """Whether the group has no members, pending members or offsets, so that it may be deleted."""
         return self.unused and not self.offsets
 
     @property
     def unused(self) -> bool:
-        """Has it no members, nobody about to join, and no offsets that are being committed or deleted?"""
+        """Whether the group has no members, no pending members, and no offsets that are being committed or deleted."""
         return self.state == EMPTY and not (self.roster.pending or self.offsets.flying or self.offsets.waiting)
 
     @property
     def patience(self) -> float:
-        """When a rebalance goes on without the members that it waits for."""
+        """The time at which a rebalance proceeds without the members that it is waiting for."""
         return self._sync_until if self.state == COMPLETING else max(self._initial_until, self._deadline)
 
     def _move(self, transition: GroupTransition) -> None:
@@ -213,7 +213,7 @@ class Group(OffsetsOwner):
         self._host.persist(self, answer_if_saved(reply, response, new_id))
 
     def _asks_the_same(self, member: GroupMember, ask: JoinRequest) -> bool:
-        """Would a rebalance have the same result? Only topics are compared, because a restarted member owns no partitions."""
+        """Whether a rebalance would have the same result. Only topics are compared, because a restarted member owns no partitions."""
         old, new = self._topics(member.protocols), self._topics(ask.protocols)
         own = next((name for name, _ in ask.protocols if name == self.protocol), None)
         return own is not None and old == new
@@ -375,7 +375,7 @@ class Group(OffsetsOwner):
     def _stored(self, generation: int, failed: GroupError | None) -> None:
         """The assignment is committed, or could not be."""
         if self.state != COMPLETING or self.generation != generation:
-            return  # another rebalance began meanwhile, and all waiting members were answered then
+            return  # another rebalance began meanwhile, which responded to all waiting members
         now = self._host.now()
         if failed is not None:
             self.roster.assign({})
@@ -441,7 +441,7 @@ class Group(OffsetsOwner):
             self._host.alarm(self, at)
 
     def tick(self, now: float) -> None:
-        """Do what is due: remove silent members and unused ids, and end waits whose time is up."""
+        """Remove expired members and unused member IDs, and end the waits that have timed out."""
         if now < self.wake_at:
             return
         self.wake_at = NEVER
@@ -458,7 +458,7 @@ class Group(OffsetsOwner):
         self._set_wake(now)
 
     def _drop_unsynced(self, now: float) -> None:
-        """Remove members that joined and never asked what to read. Otherwise nobody would read their partitions."""
+        """Remove members that joined but never sent SyncGroup. Otherwise their partitions would not be consumed."""
         self._sync_until = NEVER
         late = [member for member in self.roster if not member.synced]
         for member in late[1:]:
@@ -479,7 +479,7 @@ class Group(OffsetsOwner):
             self._wake(at)
 
     def abandon(self, code: int) -> None:
-        """Another node coordinates the group now: answer all waiting members with `code`."""
+        """Fail all pending requests with `code`, because another node coordinates the group now."""
         self._move(GroupTransition.ABANDONED)
         for member in list(self.roster):
             member.refuse(code)
@@ -535,7 +535,7 @@ class Group(OffsetsOwner):
     # ── what the log holds ──────────────────────────────────────────────────────────────────────────────────────────
 
     def restored(self, now: float) -> None:
-        """The members were read from a record. Each has a whole session to be heard again."""
+        """Give each member that was restored from a record a full session timeout to send a heartbeat."""
         self._move(GroupTransition.MEMBERS_LOADED if self.members else GroupTransition.NOBODY_LOADED)
         self._rebalance_at = now + max((member.session_ms for member in self.roster), default=0) / 1000
         self._set_wake(now)
@@ -553,7 +553,7 @@ class GroupSettings(OffsetLimits):
     initial_delay_s: float = 3.0
     """group.initial.rebalance.delay.ms: how long a first generation waits for more members."""
     max_size: int = 2_000
-    """group.max.size: every JoinGroup answer to a leader names all of them."""
+    """group.max.size. The JoinGroup response to the group's leader lists all members."""
     member_bytes_max: int = 2 << 20
     """Bytes of a new member's metadata under all its protocols: enough for 20,000 topics by name under two protocols. It is sent
     to the leader, and stored with the group."""
@@ -591,7 +591,7 @@ class Host(Protocol):
         """The group's memory has changed by `nbytes`, for a member at `client_host` or for offsets."""
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:
-        """May the groups take `nbytes` more of memory, for a member at `client_host` or for offsets?"""
+        """Whether the groups may use `nbytes` more memory, for a member at `client_host` or for offsets."""
 
 
 MEMBER = 900
@@ -641,7 +641,7 @@ class Roster:
         return self.members.get(self._static.get(instance_id, "")) if instance_id is not None else None
 
     def same(self, member: GroupMember) -> bool:
-        """Does the id of `member` still belong to it?"""
+        """Whether `member` still holds its member ID."""
         return self.members.get(member.member_id) is member
 
     # ── changing ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -669,7 +669,7 @@ class Roster:
             self._grown(len(member.assignment) - before, member.client_host)
 
     def update(self, member: GroupMember, ask: JoinRequest) -> None:
-        """Take over what a member says about itself in a new JoinGroup."""
+        """Update a member from its new JoinGroup request."""
         before = member.nbytes
         self._grown(-(MEMBER + before + len(member.assignment)), member.client_host)
         self._count(member.protocols, -1)
@@ -700,13 +700,13 @@ class Roster:
     # ── protocols ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def agrees(self, ask: JoinRequest, asker: GroupMember | None = None) -> bool:
-        """Would all members still have a protocol in common if this request were accepted?"""
+        """Whether all members would still have a protocol in common if this request were accepted."""
         own = {name for name, _ in asker.protocols} if asker is not None else set()
         others = len(self.members) - (asker is not None)
         return any(self._knowing[name] - (name in own) == others for name, _ in ask.protocols)
 
     def vote(self) -> str:
-        """Of the protocols that all members know, the one that most of them prefer. Never called without members."""
+        """The protocol that most members prefer, among those that all support. Never called without members."""
         common = {name for name, count in self._knowing.items() if count == len(self.members)}
         votes = Counter(next(name for name, _ in member.protocols if name in common) for member in self)
         return max(sorted(votes), key=votes.__getitem__)
@@ -716,7 +716,7 @@ class Roster:
 
 
 def record(group: Group, now_ms: int) -> bytes:
-    """The group as its record's value. `now_ms` is the wall clock, which people and tools that read the topic will see."""
+    """Encode the group as the value of its record. `now_ms` is the wall-clock time, for tools that read the topic."""
     rows = [
         {
             "member_id": m.member_id, "group_instance_id": m.instance_id, "client_id": m.client_id,

@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 from nebula.cluster.groups.group_error import GroupError, GroupReply
 
 LIVENESS_CHECK_S = 1.0
-"""Seconds between two looks at whether a member that waits for longer than its session is still there."""
+"""Seconds between connection checks of a member whose request has waited for longer than its session timeout."""
 RANDOM = re.compile(r"(?<=-[0-9a-f]{6})[0-9a-f]{26}$")
 
 
@@ -31,7 +31,7 @@ def _size(instance_id: str | None, client_id: str, protocols: Protocols) -> int:
 class MemberConnection(Protocol):
     @property
     def open(self) -> bool:
-        """Is it still there?"""
+        """Whether the connection is still open."""
 
 
 class JoinRequest(NamedTuple):
@@ -94,9 +94,9 @@ class GroupMember:
     on_synced: GroupReply[SyncResult] | None = None
     """Sends the SyncGroup response; set only while the member waits for it."""
     synced: bool = True
-    """Has it asked for its assignment in this generation?"""
+    """Whether the member has requested its assignment in this generation."""
     line: MemberConnection | None = None
-    """The connection of its latest request; None if it was not heard since this node coordinates the group."""
+    """The connection of the member's latest request; None if it has sent none since this node became the coordinator."""
 
     @property
     def nbytes(self) -> int:
@@ -121,7 +121,7 @@ class GroupMember:
         return self.expires_at <= now and (self.gone or not self.waiting)
 
     def look_at(self, now: float) -> float:
-        """When it may be silent, and has to be looked at next."""
+        """The time of the member's next liveness check."""
         return self.expires_at if self.expires_at > now else now + LIVENESS_CHECK_S
 
     def answered(self, now: float) -> None:
@@ -130,17 +130,17 @@ class GroupMember:
             self.heard_at = max(self.heard_at, now)
 
     def metadata(self, protocol: str | None) -> bytes:
-        """Its subscription under `protocol`."""
+        """The member's subscription under `protocol`."""
         return next((metadata for name, metadata in self.protocols if name == protocol), b"")
 
     def answer_join(self, joined: JoinResult | GroupError) -> None:
-        """Answer its JoinGroup, if it waits for that."""
+        """Respond to the member's pending JoinGroup, if there is one."""
         reply, self.on_joined = self.on_joined, None
         if reply is not None:
             reply(joined)
 
     def answer_sync(self, synced: SyncResult | GroupError) -> None:
-        """Answer its SyncGroup, if it waits for that."""
+        """Respond to the member's pending SyncGroup, if there is one."""
         reply, self.on_synced = self.on_synced, None
         if reply is not None:
             reply(synced)
@@ -152,7 +152,7 @@ class GroupMember:
             self.answer_sync(GroupError(code))
 
 
-# Reads what members of consumer groups tell each other: the topics of a subscription, and the partitions of an assignment.
+# Decodes the consumer protocol's embedded messages: the topics of a subscription, and the partitions of an assignment.
 #
 # This is only for groups of type ``consumer``. Other groups have metadata of their own: Connect and Schema Registry do.
 

@@ -1,11 +1,11 @@
-"""Streams groups (KIP-1071): the coordinator decides which instance of an application of Kafka Streams runs which task.
+"""Streams groups (KIP-1071): the coordinator assigns the tasks of a Kafka Streams application to its instances.
 
-`nebula.cluster.groups.assigned` explains how such groups live. What is special here: members say what the application is made of. Tasks
-follow from that and from the topics that it reads, and they run when all its own topics are there, which the coordinator has created.
+`nebula.cluster.groups.assigned` explains how such groups work. In addition, the members send the application's topology. Tasks
+follow from that and from the topics that it reads, and they run once the coordinator has created all its internal topics.
 
-- `group`: the state machine, who shall have which task, and the records of such a group.
-- `topology`: what an application is made of. Does it fit the topics that there are, and which are missing?
-- `member`: what is known of one member, what a task is, and what a member asks.
+- `group`: the state machine, task assignment, and the records of such a group.
+- `topology`: an application's topology, and its check against the existing topics.
+- `member`: members, tasks and heartbeats.
 """
 
 from nebula.cluster.groups.streams.group import StreamsGroup, StreamsGroupSettings

@@ -139,7 +139,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         self.topology: StreamsTopology | None = None
         """The topology that the first member sent. It applies until the group is empty."""
         self._brought: StreamsTopology | None = None
-        """That of a member that is joining, if it replaces the group's."""
+        """The topology of a joining member, if it replaces the group's."""
         self.topics = TopicCheck()
         """The result of the last check of the topology against the topics."""
         self.validated = -1
@@ -147,7 +147,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         self.standbys = 0
         """How many standbys each task had to have then."""
         self.endpoint_epoch = 0
-        """Rises when an instance that answers queries gets other tasks. It begins anew with each coordinator."""
+        """Increases when the tasks of an instance that serves interactive queries change. Each coordinator restarts it."""
         self._delay = "assignment interval"
         """Why tasks are not assigned yet, if they are not."""
         self._shutdown_by = ""
@@ -230,7 +230,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         return response
 
     def _joining(self, ask: StreamsHeartbeat) -> StreamsMember | None:
-        """A member that finds nobody brings its own topology. The next ones must run the same."""
+        """The first member of an empty group sets the topology. Later members must run the same one."""
         alone, topology = not self.live, ask.topology
         if topology is None or self.topology is None or alone:
             check_topics(topology or StreamsTopology(0, ()), lambda _name: 1)
@@ -268,7 +268,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         return True
 
     def adopt(self, topology: StreamsTopology) -> None:
-        """This is what the members run."""
+        """Set the topology that the members run."""
         self._grown(topology.nbytes - (self.topology.nbytes if self.topology is not None else 0))
         self.topology, self._brought, self._seen_version = topology, None, -1
 
@@ -455,9 +455,9 @@ def _reached(body: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class StreamsRoster(AssignedRoster[StreamsMember, StreamsTask]):
-    """The members of a streams group, and who has which task.
+    """The members of a streams group, and the owners of each task.
 
-    A task is active at one member at most. And a process has it once, whatever the role, for its members share one folder of state.
+    A task is active on at most one member. A process has it only once, in any role, because its members share a state directory.
     """
 
     def __init__(self) -> None:
@@ -466,7 +466,7 @@ class StreamsRoster(AssignedRoster[StreamsMember, StreamsTask]):
         """(subtopology, partition) -> ids of the members that have it, with its role there."""
 
     def free(self, member: StreamsMember, place: StreamsTask) -> bool:
-        """May the member have this task in this role?"""
+        """Whether the member may have this task in this role."""
         for member_id, role in self._holders.get(place[1:], ()):
             other = self.members.get(member_id)
             if other is None or other is member:
@@ -487,7 +487,7 @@ class StreamsRoster(AssignedRoster[StreamsMember, StreamsTask]):
                 self._holders.pop(place[1:], None)
 
 
-# The sticky assignor of tasks, with the outcome of Kafka's: members keep what they have, and all have about equally much.
+# The sticky task assignor, with the same outcome as Kafka's: members keep their tasks, and loads are about equal.
 #
 # Active tasks come first, in three rounds: back to who had them, to who had a copy of their state, and to who has least to do. Copies
 # follow in the same way. No process gets a task twice: its members share a disk.
@@ -501,11 +501,11 @@ class TaskClient(NamedTuple):
 
     process_id: str
     had: frozenset[StreamsTask]
-    """Its goal until now."""
+    """The member's previous target assignment."""
 
 
 class _Process:
-    """An instance: its members, and what they have got."""
+    """An application instance: its members and their load."""
 
     def __init__(self) -> None:
         self.members: dict[str, int] = {}
@@ -523,7 +523,7 @@ class _Process:
 
 
 class _Quota:
-    """How many tasks a member may get. When one has as many, the others share what is left."""
+    """The number of tasks that a member may get. Once one has that many, the others share the rest."""
 
     def __init__(self, tasks: int, members: int) -> None:
         self._tasks = tasks
@@ -534,7 +534,7 @@ class _Quota:
         return -(-self._tasks // self._members) if self._members else 0
 
     def got(self, number: int) -> None:
-        """A member has so many now."""
+        """Record that a member now has `number` tasks."""
         if number == self.each:
             self._members -= 1
             self._tasks -= number
@@ -601,7 +601,7 @@ class _Assignment:
             self._give_to_idlest(queue, task, TaskRole.ACTIVE)
 
     def assign_copies(self, tasks: Iterable[TaskId], copies: int) -> None:
-        """Give each task so many standbys, or as many as there are other processes."""
+        """Give each task `copies` standbys, or as many as there are other processes."""
         left: list[TaskId] = []
         for task in sorted(tasks, key=lambda task: (task[1], task[0]), reverse=True):
             for number in range(copies):
@@ -625,7 +625,7 @@ class _Assignment:
         return sorted((process.load, at) for at, process in enumerate(self._processes))
 
     def _give_to_idlest(self, queue: list[tuple[float, int]], task: TaskId, role: TaskRole) -> None:
-        """Give a task to the process that has least to do and does not have it. If all have it, nobody gets it."""
+        """Assign a task to the least loaded process that does not have it, if there is one."""
         passed = []
         while queue:
             load, at = heappop(queue)

@@ -1,4 +1,4 @@
-"""The members of streams groups: what is known of each, its tasks, and what it asks."""
+"""The members of streams groups: their state, their tasks and their heartbeats."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class StreamsTask(NamedTuple):
 
 
 class StreamsEndpoint(NamedTuple):
-    """Where an instance answers queries about its state."""
+    """The endpoint at which an instance serves interactive queries."""
 
     host: str
     port: int
@@ -44,12 +44,12 @@ class StreamsMember(AssignedMember[StreamsTask]):
     """A thread of an instance of the application."""
 
     topology_epoch: int = -1
-    """Of the topology that it runs."""
+    """The epoch of the topology that the member runs."""
     process_id: str = ""
-    """Its instance. Members of one instance share a disk, so a task is there once."""
+    """The member's application instance. Members of one instance share a disk, so it holds each task only once."""
     endpoint: StreamsEndpoint | None = None
     tags: tuple[tuple[str, str], ...] = ()
-    """(name, value): where it is, as it says."""
+    """The client tags, as (name, value), which describe the member's location."""
 
     @property
     def wants(self) -> tuple[object, ...]:
@@ -73,7 +73,7 @@ def by_subtopology(tasks: Iterable[StreamsTask], role: TaskRole) -> dict[str, li
 
 @dataclass(slots=True, kw_only=True)
 class StreamsHeartbeat(MemberHeartbeat[StreamsMember, StreamsTask]):
-    """A StreamsGroupHeartbeat request. What is None has not changed."""
+    """A StreamsGroupHeartbeat request. Fields that are None have not changed."""
 
     topology: StreamsTopology | None = None
     """Only members that join say it."""
@@ -81,7 +81,7 @@ class StreamsHeartbeat(MemberHeartbeat[StreamsMember, StreamsTask]):
     endpoint: StreamsEndpoint | None = None
     tags: tuple[tuple[str, str], ...] | None = None
     shutdown: bool = False
-    """Must all instances of the application end?"""
+    """Whether the member requests a shutdown of the whole application."""
 
     @property
     def full(self) -> bool:
@@ -100,7 +100,7 @@ class StreamsHeartbeat(MemberHeartbeat[StreamsMember, StreamsTask]):
 
 
 def check_streams_heartbeat(ask: StreamsHeartbeat) -> None:
-    """Check what can be checked without the group. :raises GroupError: the request is not valid; the text says what is wrong."""
+    """Validate a heartbeat as far as possible without the group. :raises GroupError: the request is invalid."""
     if ask.instance_id is not None:  # Kafka's coordinators do not have static members here either
         raise GroupError(errors.INVALID_REQUEST, "Static membership is not yet supported.")
     check_names(ask)

@@ -1,4 +1,4 @@
-"""StreamsTopology: what an application of Kafka Streams is made of, as its members describe it."""
+"""StreamsTopology: the topology of a Kafka Streams application, as its members describe it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from nebula.cluster.groups.group_error import GroupError
 from nebula.wire import errors
 
 MAX_SUBTOPOLOGIES, MAX_TOPIC_NAMES = 500, 10_000
-"""Subtopologies, and names of topics in them. Comparing so many with the cluster's topics takes some tens of milliseconds."""
+"""The maximum subtopologies, and topic names in them. Checking that many against the cluster's topics takes tens of milliseconds."""
 
 
 class InternalTopic(NamedTuple):
@@ -43,7 +43,7 @@ class Subtopology(NamedTuple):
     sinks: tuple[str, ...]
     """The repartition topics that it writes."""
     repartitions: tuple[InternalTopic, ...]
-    """Those that it reads."""
+    """The repartition topics that the subtopology reads."""
     copartitioned: tuple[Copartitioned, ...]
 
     @property
@@ -139,7 +139,7 @@ def topology_body(topology: StreamsTopology) -> dict[str, Any]:
 
 
 def check_topology(topology: StreamsTopology) -> None:
-    """Check what can be checked without looking at topics. :raises GroupError: it contradicts itself; the text says where."""
+    """Validate a topology as far as possible without the topics. :raises GroupError: it is inconsistent."""
     ids = [part.subtopology_id for part in topology.subtopologies]
     if topology.epoch < 0:
         raise _invalid(f"Topology epoch must be non-negative, not {topology.epoch}.")
@@ -177,7 +177,7 @@ def _invalid(text: str) -> GroupError:
     return GroupError(errors.STREAMS_INVALID_TOPOLOGY, text)
 
 
-# Topic check: how many partitions the internal topics of an application have, how many tasks follow, and what is missing.
+# Topic check: the partition counts of an application's internal topics, the resulting tasks, and the missing topics.
 
 CountPartitions = Callable[[str], int | None]
 """How many partitions a topic has; None if it does not exist."""
@@ -223,9 +223,9 @@ class _TopologyProblem(Exception):
 
 
 def check_topics(topology: StreamsTopology, count: CountPartitions) -> TopicCheck:
-    """Compare what an application needs with the topics that there are.
+    """Compare the topics that an application needs with the existing ones.
 
-    :raises GroupError: no number of partitions follows from the topology, whatever topics there are.
+    :raises GroupError: the topology determines no partition count, whichever topics exist.
     """
     missing = sorted({name for part in topology.subtopologies for name in part.sources if count(name) is None})
     if missing:
@@ -261,7 +261,7 @@ def _some(names: Collection[str]) -> str:
 
 
 def _repartition_counts(topology: StreamsTopology, count: CountPartitions) -> dict[str, int]:
-    """Repartition topics have as many partitions as the topology says, or else as the widest input of who writes them."""
+    """The partition count of each repartition topic: as the topology specifies, or else that of its writer's widest input."""
     counts = {
         topic.name: topic.partitions
         for part in topology.subtopologies
