@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native
 from nebula.broker.network.peers import PeerProtocol
+from nebula.broker.replicas import attached_replicas
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.testing.storm.topics import OperatedTopic
 from tests.native.test_functions import compiled_extension
@@ -136,6 +137,34 @@ class FastPathTests(SynchronousTestCase):
             for _ in range(40):
                 scene.publish(topic, 3)
             self.assertGreater(fast_path_of(leader).produces, before + 20)
+
+    def test_idle_partitions_after_a_lost_node(self) -> None:
+        """If this failed, elections would wait while thousands of idle replicas are attached again, or these would never return."""
+        with self.steady() as (scene, _topic, leader, followers):
+            idle = scene.create("idle", 12)
+            scene.run_for(1.0)
+            partitions = fast_path_of(leader).partitions
+            replicas = [scene.replica(leader.name, idle, number) for number in range(12)]
+            led = {each.group: each for each in replicas if each is not None and each.leads}
+            self.assertTrue(led and led.keys() <= partitions.attached.keys())
+            followers[0].kill()
+            scene.run_for(0.04)
+            self.assertEqual(led.keys() & partitions.attached.keys(), set())
+            group, replica = led.popitem()
+            scene.publish(idle, 1, replicas.index(replica))
+            scene.wait("a record has attached it", lambda: group in partitions.attached, 1.0)
+
+    def test_traffic_sums_leave_followers_alone(self) -> None:
+        """If this failed, the console's graphs would refresh every replica, or miss what the fast path has acknowledged."""
+        self.patch(attached_replicas, "FEW_STALE", 0)
+        with self.steady() as (scene, topic, leader, followers):
+            scene.writer.publish(topic)
+            for member, expected in ((leader, (11, False)), (followers[0], (0, True))):
+                replica = scene.replica(member.name, topic)
+                assert replica is not None
+                scene.wait("it is stale", lambda replica=replica: replica.take_progress, 1.0)
+                records = replica.produced.records + replica.fetched.records
+                self.assertEqual((records, replica.take_progress is not None), expected)
 
     def test_links_that_the_fast_path_cannot_use(self) -> None:
         """If this failed, each publish would wait for a heartbeat where C can read from clients and cannot write to other nodes."""

@@ -156,8 +156,14 @@ class AttachedReplicas:
                 self._commit_changed[group] = replica
 
     def detach_all(self) -> None:
+        """Detach every replica. One without traffic is attached again only after its next change.
+
+        After a node's failure, attaching thousands of idle replicas would delay every step of the elections.
+        """
         for each in list(self.attached.values()):
             self.detach(each.replica)
+            if not self._replicas.activity.has_traffic(each.replica):
+                del self._detached[each.replica.group]
 
     def commit_changed(self, replica: Replica) -> None:
         """Record that a replica's commit offset, its commit waiters, or the range that consumers may read has changed."""

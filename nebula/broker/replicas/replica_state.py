@@ -103,13 +103,18 @@ class ReplicaState:
 
     @property
     def produced(self) -> Traffic:
-        self.refresh()
+        self._refresh_traffic()
         return self._produced
 
     @property
     def fetched(self) -> Traffic:
-        self.refresh()
+        self._refresh_traffic()
         return self._fetched
+
+    def _refresh_traffic(self) -> None:
+        """Refresh only a leader: the fast path serves no client of a follower, so sums over all replicas leave those alone."""
+        if self._raft.lead is not None:
+            self.refresh()
 
     @property
     def known_behind_checkpoint(self) -> int:
