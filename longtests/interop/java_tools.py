@@ -112,7 +112,7 @@ class CommandServer:
                 return code, self._part(), self._part().decode(errors="replace")
             except (OSError, struct.error) as ended:
                 _server.cache_clear()
-                raise AssertionError(f"{name} {arguments}: no answer within {seconds} s") from ended
+                raise AssertionError(f"{name} {arguments}: no response within {seconds} s") from ended
             finally:
                 late.cancel()
 

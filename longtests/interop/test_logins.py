@@ -49,7 +49,7 @@ class LoginTests(Base):
         for mechanism, password, code in (("SCRAM-SHA-512", "secret", 0), ("PLAIN", "wrong", None)):
             config = ("--command-config", self.config(by_password("alice", password, mechanism)))
             out, said = tool("TopicCommand", *server, *config, "--list", expect=code)
-            self.assertEqual("password is wrong" in out.decode() + said, code is None)
+            self.assertEqual("Invalid user name or password" in out.decode() + said, code is None)
         tool(CONFIGS, *server, *admin, "--alter", *alice, "--delete-config", "SCRAM-SHA-512")
         context = ssl.create_default_context(cafile=the_node().trusted)
         with NebulaClient(the_node().bootstrap, user=login[0], password=login[1], ssl_context=context) as client:
@@ -121,4 +121,4 @@ class ToolTests(Base):
         again = self.run_tool("DelegationTokenCommand", "--create", "--max-life-time-period", "-1", by=job, expect=1)
         self.assertIn("DelegationToken", again)
         self.run_tool("DelegationTokenCommand", "--expire", "--expiry-time-period", "-1", "--hmac", password)
-        self.assertIn("password is wrong", self.run_tool("TopicCommand", "--list", by=job, expect=1))
+        self.assertIn("Invalid user name or password", self.run_tool("TopicCommand", "--list", by=job, expect=1))

@@ -189,7 +189,7 @@ class ShapeTests(SynchronousTestCase):
         """If this failed, a field or a fraction that comes late would be lost silently."""
         for late, why in (
             (raw_of([{"n": 1.5}]), "its field 'n' is '1.5'"), (raw_of([{"o": {"b": 1}}]), "it has a field 'o.b'"),
-            (raw_of([{}], b"\xff"), "its key is no text"), (raw_of([{}], headers=[("h", b"\xff")]), "a header is no text"),
+            (raw_of([{}], b"\xff"), "its key is not text"), (raw_of([{}], headers=[("h", b"\xff")]), "a header is not text"),
         ):  # fmt: skip
             shape = Shape("t")
             shape.find([raw_of([{"n": 1, "o": {"a": 1}}], b"k")])

@@ -126,7 +126,7 @@ class ReadingTests(SynchronousTestCase):
         self.assertIn("offset 900 of rare-0", str(self.assertRaises(RecordSchemaMismatch, self.client.table, "rare")))
         with mock.patch("logging.Logger.warning") as warned:
             self.assertEqual(sum(map(len, self.client.table_batches("rare", odd="skip"))), 1499)
-        warned.assert_called_once_with("1 invalid record of rare left out")
+        warned.assert_called_once_with("1 invalid record of rare skipped")
         self.fill("late", [{"n": 0.5 if n == 700 else 0} for n in range(1500)])
         self.assertEqual(self.sql("select sum(n) as n from late", "-o", "json").out, '[{"n":0.5}]\n')
         ran = self.sql("select sum(n) from rare")

@@ -39,7 +39,9 @@ class ProtocolReader:
 
     def take(self, size: int) -> bytes:
         if size < 0 or size > len(self._data) - self._at:
-            raise DecodeError(f"{size} bytes of a group's protocol where {len(self._data) - self._at} are")
+            raise DecodeError(
+                f"the group protocol data needs {size} more bytes, but only {len(self._data) - self._at} remain"
+            )
         self._at += size
         return self._data[self._at - size : self._at]
 
@@ -59,7 +61,7 @@ class ProtocolReader:
         """The number of elements in an array, each of at least `smallest` bytes."""
         count = self.number32()
         if count > (len(self._data) - self._at) // smallest:
-            raise DecodeError(f"an array of {count} in a group's protocol is longer than its bytes")
+            raise DecodeError(f"an array of {count} items exceeds the length of the group protocol data")
         return max(0, count)
 
     def partitions(self) -> AssignedPartitions:

@@ -69,7 +69,7 @@ class Block:
 
     async def _enter(self, blocking: bool) -> None:
         if blocking != self._blocks:
-            raise TypeError(f"this client's blocks begin with `{'with' if self._blocks else 'async with'}`")
+            raise TypeError(f"use this client's context managers with `{'with' if self._blocks else 'async with'}`")
         if self._begin is not None:
             await self._begin()
 
@@ -240,7 +240,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         host = self._host.live
         host.delay_exit()
         if records is not None and not isinstance(records, BaseRecords):
-            raise refused("records", records, "what `consume` has returned")
+            raise refused("records", records, "the result of `consume`")
         steps = TransactionSteps(host, records, timeout)
         return checked(Block(host, steps.begin, steps.end))
 
@@ -411,7 +411,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
 def _policy(on_invalid: str, odd: str | None) -> str:
     """The policy for invalid records, given by its current or its former name."""
     if odd is not None and on_invalid not in ("error", odd):
-        raise TypeError("odd is the former name of on_invalid: give only on_invalid")
+        raise TypeError("odd is the deprecated name of on_invalid: give only on_invalid")
     return on_invalid if odd is None else odd
 
 
@@ -463,7 +463,7 @@ class TransactionSteps:
         core = self._host.core
         transactions = core.producer.transactions
         if transactions is None:
-            raise TransactionMisuse("this client has no transactional_id: make it with transactional_id=…")
+            raise TransactionMisuse("this client has no transactional_id: create it with transactional_id=…")
         if self._records is not None:
             reader = await self._records._opened()
             if not isinstance(reader, GroupConsumer) or reader.coordinator.cluster is not core.cluster:
@@ -501,7 +501,7 @@ class TransactionSteps:
         )
         try:
             if self._host.live is not self._host:
-                raise MadeBeforeFork("the parent process ends the transaction")
+                raise MadeBeforeFork("only the parent process can end the transaction")
             await self._host.run(end, patience)
         except ClientError:
             if failed is None:
@@ -590,7 +590,7 @@ class BaseRecords:
 
     def _reading(self) -> Consumer:
         if self._consumer is None:
-            raise NotAssigned("this consumer has not begun to read")
+            raise NotAssigned("this consumer has not started reading")
         return self._consumer
 
     @call
@@ -620,7 +620,7 @@ class BaseRecords:
         """
         consumer = await self._opened()
         if not isinstance(consumer, GroupConsumer):
-            raise CommitFailed("this consumer belongs to no group")
+            raise CommitFailed("this consumer is not in a group")
         await self._host.run(lambda deadline: consumer.commit(deadline, checked(offsets)), timeout)
 
     @call
@@ -644,9 +644,11 @@ class BaseRecords:
     async def _queue(self, record: Message) -> ShareGroupConsumer:
         consumer = await self._opened()
         if not isinstance(record, Message):
-            raise refused("record", record, "one that this consumer has given")
+            raise refused("record", record, "a record that this consumer returned")
         if not isinstance(consumer, ShareGroupConsumer):
-            raise InvalidArgument("only a queue takes records back: consume(topic, group=…, protocol='share')")
+            raise InvalidArgument(
+                "only a share group consumer can release or reject records: consume(topic, group=…, protocol='share')"
+            )
         return consumer
 
     @call
@@ -693,7 +695,7 @@ class ClosedByAsyncWith:
     if not TYPE_CHECKING:
 
         def __enter__(self):
-            raise TypeError("this client's blocks begin with `async with`")
+            raise TypeError("use this client's context managers with `async with`")
 
         __exit__ = __enter__
 
@@ -713,4 +715,4 @@ class AwaitedRecords(BaseRecords, ClosedByAsyncWith):
     if not TYPE_CHECKING:
 
         def __iter__(self):
-            raise TypeError("this client's records are read with `async for`")
+            raise TypeError("iterate over this client's records with `async for`")

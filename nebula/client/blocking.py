@@ -39,7 +39,7 @@ class ClosedByWith(Blocks):
     if not TYPE_CHECKING:
 
         def __aenter__(self):
-            raise TypeError("NebulaClient takes `with` and `for`; the client for asyncio is nebula.client.aio.Client")
+            raise TypeError("NebulaClient uses `with` and `for`; the asyncio client is nebula.client.aio.Client")
 
         __aexit__ = __aenter__
 

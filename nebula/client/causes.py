@@ -33,17 +33,17 @@ def cause(error: BaseException, address: Address, handshake: bool = False) -> Cl
     kinds = {kind.__name__ for kind in type(error).__mro__}
     number = getattr(error, "errno", None)
     if "gaierror" in kinds:
-        return NameNotResolved(f"{address.host!r} has no address")
+        return NameNotResolved(f"{address.host!r} could not be resolved")
     if "SSLCertVerificationError" in kinds or "VerificationError" in kinds:
         return CertificateRefused(f"{address}: {getattr(error, 'verify_message', '') or error}")
     if "certificate" in str(error).lower():
         return CertificateRefused(f"{address}: {error}")
     if handshake:
-        return PlainTextExpected(f"{address} did not answer the TLS handshake ({error or type(error).__name__})")
+        return PlainTextExpected(f"{address} did not complete the TLS handshake ({error or type(error).__name__})")
     if number == errno.ECONNREFUSED:
-        return ConnectionRefused(f"nothing listens on {address}")
+        return ConnectionRefused(f"nothing is listening on {address}")
     if number == errno.ETIMEDOUT or "TimeoutError" in kinds:
-        return ConnectTimeout(f"{address} did not answer")
+        return ConnectTimeout(f"{address} did not respond")
     if number in UNREACHABLE_ERRNOS:
         return Unreachable(f"{address}: {error}")
-    return ConnectionLost(f"the connection to {address} broke ({error or type(error).__name__})")
+    return ConnectionLost(f"the connection to {address} was lost ({error or type(error).__name__})")

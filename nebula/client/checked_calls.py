@@ -147,13 +147,13 @@ def _is_url(url: str) -> bool:
 
 def _ssl_context(name: str, value: Any) -> Any:
     if not hasattr(value, "wrap_socket"):
-        raise refused(name, value, "an ssl.SSLContext, as ssl.create_default_context(cafile='ca.pem') makes it")
+        raise refused(name, value, "an ssl.SSLContext, such as ssl.create_default_context(cafile='ca.pem')")
     return value
 
 
 def _tracing(name: str, value: Any) -> Any:
     if not isinstance(value, bool) and not hasattr(value, "get_tracer"):
-        raise refused(name, value, "True, False, or a TracerProvider of OpenTelemetry")
+        raise refused(name, value, "True, False, or an OpenTelemetry TracerProvider")
     if value is not False:
         try:
             import_module("opentelemetry.trace")
@@ -251,8 +251,8 @@ def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
     @wraps(method)
     def call(self: Any, /, *args: Any, **more: Any) -> Any:
         if run is at_once and _is_awaited(sys._getframe(1)):
-            hint = "; the client for asyncio is nebula.client.aio.Client" if isinstance(self, Blocks) else ""
-            raise TypeError(f"{method.__name__} gives its result without `await`{hint}")
+            hint = "; the asyncio client is nebula.client.aio.Client" if isinstance(self, Blocks) else ""
+            raise TypeError(f"{method.__name__} returns its result without `await`{hint}")
         try:
             result = method(self, *(args if arguments is None else arguments(args, more)), **more)
             return result if run is None else run(result)
@@ -412,17 +412,17 @@ def cluster(
     """The addresses and settings of a new client. `host` is another name of `brokers`."""
     host = settings.pop("host", None)
     if host is not None and brokers is not None:
-        raise TypeError("host is another name of brokers: give one of them")
+        raise TypeError("host is an alias of brokers: give only one of them")
     brokers = host if brokers is None else brokers
     port = None if port is None else whole("port", port, 1, 65535)
     addresses = addresses_of(HERE if brokers is None else brokers, port)
     if "patience" in settings:
         if "stall_timeout" in settings:
-            raise TypeError("patience is the former name of stall_timeout: give only stall_timeout")
+            raise TypeError("patience is the deprecated name of stall_timeout: give only stall_timeout")
         settings["stall_timeout"] = _span("patience", settings.pop("patience"))
     known = made(Settings, settings, list(OF_CLIENT), OF_CONSUME)
     if known.password and not known.user:
-        raise InvalidArgument("there is a password, and no user: give both")
+        raise InvalidArgument("a password was given without a user: give both")
     return [*addresses, *(address for pair in seeds for address in addresses_of(pair))], known
 
 
@@ -436,7 +436,7 @@ def reading(
 ) -> Consume:
     """Build and validate the options of a `consume` call."""
     if until_end and until is not None:
-        raise TypeError("until_end is until='latest': give one of them")
+        raise TypeError("until_end is the same as until='latest': give only one of them")
     known = {"partitions": partition, "start": offset, "end": until, "until_end": until_end, "group": group}
     given = made(Consume, more, list(OF_CONSUME), OF_CLIENT, **known)
     given.check(topic)
@@ -446,7 +446,7 @@ def reading(
 def rules(topic: str | None, errors: Any, tries: int | None, pause: float) -> Rules:
     kinds = errors if isinstance(errors, tuple) else (errors,)
     if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
-        raise refused("errors", errors, "a type of exceptions, or a tuple of such types")
+        raise refused("errors", errors, "an exception type, or a tuple of exception types")
     return Rules(topic, kinds, tries, pause)
 
 

@@ -98,7 +98,9 @@ def either_order(poll: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate
             if args[0] != args[1]:
                 args = args[0], min(counts)
                 named = f"poll(timeout={args[0]}, max_records={args[1]})"
-                warnings.warn(f"this is taken as {named}: name the arguments", FutureWarning, stacklevel=2)
+                warnings.warn(
+                    f"this call is interpreted as {named}: pass the arguments by name", FutureWarning, stacklevel=2
+                )
         elif len(args) == 2 and isinstance(args[0], int) and args[0]:
             args = args[::-1]
         elif len(args) == 1 and counts and not more:
@@ -176,7 +178,7 @@ class Client(
         """
         if tls is not None and not callable(tls):
             raise refused(
-                "tls", tls, "a function that returns the options for a host's name, such as optionsForClientTLS"
+                "tls", tls, "a function that returns the TLS options for a host name, such as optionsForClientTLS"
             )
         self._host = ReactorHost(reactor, *cluster(brokers, port, seeds, dict(settings)), tls)
 
@@ -305,7 +307,9 @@ class ReactorHost(ClientHost):
         :raises MadeBeforeFork: the connections belong to the parent process.
         """
         if self._process and self._process != os.getpid():
-            raise MadeBeforeFork("this client was used before the process forked: make another in the child process")
+            raise MadeBeforeFork(
+                "this client was used before the process forked: create a new one in the child process"
+            )
         self.loop.now = max(self.loop.now, self._clock())
 
     def turn(self) -> None:
@@ -443,9 +447,9 @@ class ReactorLink:
     def _cause(self, why: Failure) -> ClientError:
         error: Any = why.value
         if isinstance(error, DNSLookupError):
-            return NameNotResolved(f"{self._address.host!r} has no address")
+            return NameNotResolved(f"{self._address.host!r} could not be resolved")
         if isinstance(error, TimeoutError):
-            return ConnectTimeout(f"{self._address} did not answer")
+            return ConnectTimeout(f"{self._address} did not respond")
         # Twisted keeps the system's error number in `osError`.
         number = getattr(error, "osError", None)
         if isinstance(number, int):

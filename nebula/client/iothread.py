@@ -129,7 +129,7 @@ class IOThread:
         :raises GaveUp: it has not settled it. :raises ClientClosed: the client was closed.
         """
         if threading.current_thread() is self._thread:
-            raise RuntimeError("a blocking call from the client's own thread would wait for itself")
+            raise RuntimeError("a blocking call from the client's own thread would deadlock")
         done = threading.Lock()
         done.acquire()
         cell: list[Promise[T]] = []
@@ -157,7 +157,7 @@ class IOThread:
         self.submit(stop, False)
         if done.acquire(timeout=OUTCOME_GRACE_S) and not isinstance(cell[0].error, CancelledByCaller):
             return cell[0].value()
-        raise GaveUp(f"no answer within {timeout:g} s")
+        raise GaveUp(f"no response within {timeout:g} s")
 
     def stop(self) -> None:
         """End the thread once all submitted calls have run."""
@@ -301,7 +301,7 @@ class SocketLink:
         self._receiver.opened()
 
     def _too_late(self) -> None:
-        self._end(ConnectTimeout(f"{self._address} did not answer the connection"))
+        self._end(ConnectTimeout(f"{self._address} did not accept the connection in time"))
 
     # Moving bytes.
 
@@ -407,7 +407,7 @@ def look_up(address: Address, tell: Any) -> None:
         try:
             tell(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM))
         except UnicodeError:
-            tell(socket.gaierror(socket.EAI_NONAME, "not a name"))
+            tell(socket.gaierror(socket.EAI_NONAME, "invalid host name"))
         except OSError as failed:
             tell(failed)
 
@@ -436,7 +436,7 @@ class Dialer:
         self._done = done
         self._trying: list[socket.socket] = []
         self._timer: LoopTimer | None = None
-        self._error = OSError("it has no address")
+        self._error = OSError("it could not be resolved")
         self._next()
 
     def _next(self) -> None:

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 log = logging.getLogger("nebula.client")
-ONE_PROCESS = "a transactional_id is for one process: make a client in the child process, with an id of its own"
+ONE_PROCESS = "a transactional_id belongs to one process: create a client with its own id in the child process"
 TOGETHER_S = 1.0
 """How long lost records are collected for one line of the log."""
 GRACE = 1.0
@@ -163,7 +163,7 @@ class ClientSession(ClientHost):
         self._forked, self._succession = True, threading.Lock()
         calls, core = self.thread.leave_to_parent(), self.core
         if between_turns and not core.cluster.closed:
-            core.producer.close(MadeBeforeFork("the parent process publishes the record, and learns the outcome"))
+            core.producer.close(MadeBeforeFork("the parent process publishes the record, and receives the result"))
             for call, args in calls:
                 if call == core.publisher.publish:
                     call(*args)
@@ -189,7 +189,7 @@ class ClientSession(ClientHost):
         """Write to the log how many records were not stored although the program may think so."""
         lost, self._unheard = self._unheard, []
         if lost:
-            log.error("%s not stored, and nobody looked at the result. %s", counted(len(lost), "record"), lost[-1])
+            log.error("%s not stored, and the result was never checked. %s", counted(len(lost), "record"), lost[-1])
 
     def begin_to_close(self, seconds: float) -> threading.Event:
         """Leave groups and flush the records within `seconds`. The returned event is set when that is done."""
@@ -308,7 +308,9 @@ def _close(seconds: float) -> None:
         if not _all_by(ends, began + NOTICE_S):
             left = counted(_left(sessions), "record")
             log.warning(
-                "the program ends; its clients have %g s more to send %s and to leave groups", seconds - NOTICE_S, left
+                "the program is exiting; its clients have %g s more to send %s and to leave their groups",
+                seconds - NOTICE_S,
+                left,
             )
             _all_by(ends, began + seconds)
     except KeyboardInterrupt:
@@ -318,7 +320,8 @@ def _close(seconds: float) -> None:
     lost = _left(sessions)
     if lost:
         log.error(
-            "the program has ended before the acknowledgement of %s: they may not be stored", counted(lost, "record")
+            "the program exited before the acknowledgement of %s: they may not have been stored",
+            counted(lost, "record"),
         )
 
 

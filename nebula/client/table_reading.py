@@ -86,7 +86,7 @@ class TableBatches:
             count = len((await cluster.topic(topic, deadline)).leaders)
             if partitions and not 0 <= min(partitions) <= max(partitions) < count:
                 raise InvalidArgument(
-                    f"partitions is {list(partitions)}, and {topic} has {counted(count, 'partition')}"
+                    f"partitions is {list(partitions)}, but {topic} has {counted(count, 'partition')}"
                 )
             numbers = sorted(set(partitions or range(count)))
             first, last, stable = [
@@ -163,7 +163,7 @@ class TableBatches:
                     if len(raw):
                         yield raw
                 if at <= begun:
-                    raise CorruptRecords(f"the answer for offset {begun} of {place} has no whole batch")
+                    raise CorruptRecords(f"the response for offset {begun} of {place} has no complete batch")
 
     async def _asked(self, place: TopicPartition, offset: Offset, size: int) -> list[Promise[Fetched]]:
         """Start a fetch. The promise is wrapped in a list, so that returning it does not await it."""
@@ -220,11 +220,11 @@ class TableBatches:
 
     def _warn_skipped(self) -> None:
         if self._shape.skipped:
-            log.warning(f"{counted(self._shape.skipped, 'invalid record')} of {self._topic} left out")
+            log.warning(f"{counted(self._shape.skipped, 'invalid record')} of {self._topic} skipped")
 
     def __iter__(self) -> Iterator[pa.RecordBatch]:
         if not self._host.blocks:
-            raise TypeError("this client's batches are read with `async for`")
+            raise TypeError("iterate over this client's batches with `async for`")
         return _at_once_each(self.__aiter__())
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:

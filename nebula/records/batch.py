@@ -118,12 +118,12 @@ def newest_ms(batch: Buffer) -> int:
 def read_header(buf: Buffer, at: int = 0) -> Header:
     """The header at `at`. :raises InvalidBatch: too few bytes, another magic, or an absurd length."""
     if len(buf) - at < HEADER_SIZE:
-        raise InvalidBatch(f"{len(buf) - at} bytes are less than a batch header")
+        raise InvalidBatch(f"{len(buf) - at} bytes are too few for a batch header")
     header = Header._make(HEADER.unpack_from(buf, at))
     if header.magic != 2:
         raise InvalidBatch(f"magic {header.magic}, not 2")
     if not HEADER_SIZE - LENGTH_FROM <= header.length <= MAX_LENGTH or header.last_offset_delta < -1:
-        raise InvalidBatch(f"absurd batch length {header.length} or width {header.last_offset_delta + 1}")
+        raise InvalidBatch(f"invalid batch length {header.length} or offset range {header.last_offset_delta + 1}")
     return header
 
 
@@ -146,7 +146,7 @@ def walk(buf: Buffer) -> Iterator[tuple[int, Header]]:
     while at < size:
         header = read_header(buf, at)
         if at + header.size > size:
-            raise InvalidBatch(f"a batch of {header.size} bytes in {size - at}")
+            raise InvalidBatch(f"a batch of {header.size} bytes, but only {size - at} remain")
         yield at, header
         at += header.size
 
@@ -196,7 +196,7 @@ def check_produced(buf: Buffer, *, max_bytes: int) -> Header:
     :raises RefusedBatch: the batch must not enter the log.
     """
     if len(buf) < HEADER_SIZE or buf[MAGIC_AT] != 2:
-        raise RefusedBatch("no_batch", "the records are not a batch of Kafka's format v2")
+        raise RefusedBatch("no_batch", "the records are not a batch in Kafka's message format v2")
     try:
         header = read_header(buf)
     except InvalidBatch as bad:
@@ -205,18 +205,16 @@ def check_produced(buf: Buffer, *, max_bytes: int) -> Header:
         raise RefusedBatch("too_large", f"a batch of {header.size} bytes; max.message.bytes is {max_bytes}")
     if header.size != len(buf):
         reason = "no_batch" if 0 < header.size < len(buf) else "corrupt"
-        raise RefusedBatch(reason, "a publish must have exactly one whole batch for each partition")
+        raise RefusedBatch(reason, "a produce request must have exactly one complete batch for each partition")
     if not crc_ok(buf):
-        raise RefusedBatch("corrupt", "the batch is damaged: its CRC-32C does not fit its bytes")
+        raise RefusedBatch("corrupt", "the batch is corrupt: its CRC-32C does not match its contents")
     if header.base_offset != 0 or header.count < 1 or header.last_offset_delta != header.count - 1:
-        raise RefusedBatch(
-            "invalid_record", "the batch's base offset, record count and last offset contradict each other"
-        )
+        raise RefusedBatch("invalid_record", "the batch's base offset, record count and last offset are inconsistent")
     if header.base_sequence < 0 <= header.producer_id:
-        raise RefusedBatch("invalid_record", "a batch of an idempotent producer needs a sequence number")
+        raise RefusedBatch("invalid_record", "a batch from an idempotent producer must have a sequence number")
     limit = min(MAX_RECORDS, PER_BYTE * header.size)
     if header.count > limit:
-        text = f"{header.count} records in a batch of {header.size} bytes; at most {limit} are taken"
+        text = f"{header.count} records in a batch of {header.size} bytes; the maximum is {limit}"
         raise RefusedBatch("too_large", text)
     if header.is_control:
         raise RefusedBatch("invalid_record", "clients cannot write control batches")

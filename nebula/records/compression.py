@@ -88,9 +88,9 @@ def decompress(codec: int, data: bytes, limit: int) -> bytes:
         cramjam.DecompressionError,
         zstandard.ZstdError,
     ) as e:
-        raise InvalidBatch(f"compressed records that do not decompress: {e}") from e
+        raise InvalidBatch(f"the records cannot be decompressed: {e}") from e
     if len(out) > limit:
-        raise InvalidBatch(f"compressed records hold more than {limit} bytes")
+        raise InvalidBatch(f"the decompressed records exceed {limit} bytes")
     return out
 
 
@@ -132,7 +132,7 @@ def _unsnap_block(block: bytes, limit: int) -> bytes:
         if byte < 0x80:
             break
     if size > limit:
-        raise InvalidBatch(f"compressed records hold more than {limit} bytes")
+        raise InvalidBatch(f"the decompressed records exceed {limit} bytes")
     return bytes(cramjam.snappy.decompress_raw(block))
 
 

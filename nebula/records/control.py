@@ -115,7 +115,7 @@ def read_end(batch: Buffer) -> TransactionEnd:
         record = read_records(batch)[0]
         kind, epoch = _KEY.unpack_from(record.key or b"")[1], _VALUE.unpack_from(record.value or b"")[1]
     except (struct.error, IndexError) as bad:
-        raise InvalidBatch(f"not the end of a transaction: {bad}") from bad
+        raise InvalidBatch(f"not a transaction marker: {bad}") from bad
     if kind not in (ABORT, COMMIT):
-        raise InvalidBatch(f"a transaction's end of type {kind}")
+        raise InvalidBatch(f"a transaction marker of unknown type {kind}")
     return TransactionEnd(kind == COMMIT, epoch)

@@ -81,7 +81,7 @@ def checked_body(data: Buffer, what: str) -> bytes:
     """Verify `checksummed` bytes and return the body. :raises DecodeError: they are corrupt; the message calls them `what`."""
     body = bytes(data[4:])
     if len(data) < 4 or int.from_bytes(data[:4], "big") != crc32c(body):
-        raise DecodeError(f"{what} whose checksum does not fit")
+        raise DecodeError(f"{what} with a wrong checksum")
     return body
 
 
@@ -143,4 +143,4 @@ class StartRecord:
                 bool(raw.get("tiered")),
             )
         except (ValueError, KeyError, TypeError) as bad:
-            raise DecodeError(f"a start record that does not decode: {bad}") from bad
+            raise DecodeError(f"a start record that cannot be decoded: {bad}") from bad

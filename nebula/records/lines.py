@@ -119,7 +119,9 @@ def parse_line(line: bytes) -> RecordLine | None:
 
 def _decoded(line: bytes) -> str:
     if b"\0" in line:
-        raise ValueError("it has zero bytes, as UTF-16 without a byte-order mark does; save the file as UTF-8")
+        raise ValueError(
+            "it contains zero bytes, so it may be UTF-16 without a byte-order mark; save the file as UTF-8"
+        )
     try:
         return line.decode().removeprefix("\ufeff")
     except UnicodeDecodeError:

@@ -40,7 +40,7 @@ def read_varint(buf: Buffer, at: int) -> tuple[int, int]:
     result = shift = 0
     while True:
         if at >= len(buf) or shift > 63:
-            raise InvalidBatch("a varint that does not end")
+            raise InvalidBatch("an unterminated varint")
         byte = buf[at]
         at += 1
         result |= (byte & 0x7F) << shift
@@ -134,7 +134,7 @@ def _read_bytes(buf: Buffer, at: int) -> tuple[bytes | None, int]:
 def _read_headers(buf: Buffer, at: int) -> tuple[tuple[HeaderPair, ...], int]:
     count, at = read_varint(buf, at)
     if count < 0 or count > len(buf) - at:
-        raise InvalidBatch("absurd header count")
+        raise InvalidBatch("invalid header count")
     pairs: list[HeaderPair] = []
     for _ in range(count):
         name, at = _read_bytes(buf, at)
@@ -238,7 +238,7 @@ def _each(data: bytes, count: int, base: int) -> Iterator[tuple[int, bool]]:
         size = data[end]
         size, at = (size >> 1 ^ -(size & 1), end + 1) if size < 0x80 else varint(data, end)
         if size < 0:
-            raise InvalidBatch("a record of less than no bytes")
+            raise InvalidBatch("a record with a negative length")
         end = at + size
         time = data[at + 1]  # after an unused attributes byte
         time, at = (time >> 1 ^ -(time & 1), at + 2) if time < 0x80 else varint(data, at + 1)
@@ -246,4 +246,4 @@ def _each(data: bytes, count: int, base: int) -> Iterator[tuple[int, bool]]:
             at += 1
         yield base + time, not data[at + 1] & 1  # the low bit of a zigzag number is its sign
     if end != len(data):
-        raise InvalidBatch(f"{end} bytes of {count} records where {len(data)} are")
+        raise InvalidBatch(f"{count} records take {end} bytes, but the batch has {len(data)}")

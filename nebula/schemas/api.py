@@ -127,7 +127,9 @@ class RegistryCall:
         """JSON; a string is sent as it is. :raises RegistryRefusal: with Confluent's code."""
         found = await getattr(self, f"_{self._name}")(*self._arguments)
         if any(len(value or b"") > MAX_RECORD_BYTES for _key, value in self.records):
-            raise RegistryRefusal(42209, f"The schema is too large: its record may have {MAX_RECORD_BYTES:,} bytes")
+            raise RegistryRefusal(
+                42209, f"The schema is too large: its record may have at most {MAX_RECORD_BYTES:,} bytes"
+            )
         return found
 
     # ── what a request says ─────────────────────────────────────────────────────────────────────────────────────────
@@ -149,7 +151,7 @@ class RegistryCall:
         except ValueError as wrong:
             raise RegistryRefusal(400, f"The request is not valid JSON: {wrong}") from None
         if not isinstance(said, dict):
-            raise RegistryRefusal(422, "The request is no JSON object")
+            raise RegistryRefusal(422, "The request is not a JSON object")
         return said
 
     def _content(self, subject: str, said: dict[str, Any]) -> dict[str, Any]:
@@ -231,7 +233,9 @@ class RegistryCall:
     def _one(self, subject: str, said: str, deleted: bool) -> SchemaVersion:
         number, latest = _number(said), said.lower() in ("latest", "-1")
         if not number and not latest:
-            text = f"The specified version '{said}' is not a valid version id. It is a number from 1 on, or latest."
+            text = (
+                f"The specified version '{said}' is not a valid version id. It must be a positive integer, or latest."
+            )
             raise RegistryRefusal(42202, text)
         found = [each for each in self._all(subject, deleted) if latest or each.version == number]
         if not found:
@@ -256,7 +260,9 @@ class RegistryCall:
         try:
             self._readable(found[0].subject, *found)
         except RegistryRefusal:  # counting through the ids must not list the topics that are hidden
-            raise RegistryRefusal(40301, f"Schema {said} needs the right to describe a topic that has it") from None
+            raise RegistryRefusal(
+                40301, f"Schema {said} requires the DESCRIBE permission on a topic that uses it"
+            ) from None
         return found
 
     def _shown(self, versions: Iterable[SchemaVersion]) -> list[SchemaVersion]:
@@ -284,7 +290,7 @@ class RegistryCall:
         page = self._page(found, 1000)
         if sum(each.size for each in page) > MAX_LISTED_BYTES:
             raise RegistryRefusal(
-                42209, "These schemas are too large for one answer: ask for fewer, with offset and limit"
+                42209, "These schemas are too large for one response: request fewer, with offset and limit"
             )
         aliases: dict[str, list[str]] = {}
         for kind, alias in sorted(self._store.settings) if self._flag("aliases") else ():
@@ -522,7 +528,7 @@ class RegistryCall:
         if any(each.content != new.content for each in store.having(new.id, context)) or max(new[1:3]) > HIGHEST:
             raise RegistryRefusal(42205, f"Overwrite new schema with id {new.id} is not permitted.")
         if store.subjects.get(new.subject, {}).get(new.version, new).id != new.id:
-            raise RegistryRefusal(42205, f"Version {new.version} of subject {new.subject} is another schema.")
+            raise RegistryRefusal(42205, f"Version {new.version} of subject {new.subject} is a different schema.")
         if store.size > MAX_TOTAL_SCHEMA_BYTES:
             raise RegistryRefusal(42205, "The registry is full. Delete subjects with permanent=true.")
         if context != DEFAULT and ("CONTEXT", context) not in store.settings:
@@ -692,7 +698,7 @@ class RegistryCall:
         }
         config = {name: value for name, value in config.items() if value is not None}
         if len(compact_json(config)) > MAX_CONFIG_LENGTH:
-            raise RegistryRefusal(42203, f"Invalid config: it may have {MAX_CONFIG_LENGTH:,} characters")
+            raise RegistryRefusal(42203, f"Invalid config: it may have at most {MAX_CONFIG_LENGTH:,} characters")
         self.records.append(self._store.record("CONFIG", subject, config))
         return _plain(changes)
 
@@ -726,7 +732,7 @@ def _given(body: dict[str, Any], name: str) -> int:
     """An id or a version that a request names; 0 if it leaves that to the registry."""
     said = body.get(name) or 0
     if type(said) is not int or said > HIGHEST:
-        raise RegistryRefusal(42201, f"Invalid schema: its {name} is no number up to {HIGHEST}")
+        raise RegistryRefusal(42201, f"Invalid schema: its {name} must be a number no greater than {HIGHEST}")
     return max(0, said)
 
 
@@ -738,7 +744,7 @@ def _plain(said: dict[str, Any]) -> dict[str, Any]:
 def _config_value(name: str, value: Any) -> Any:
     """A config as it is stored; None removes it. :raises RegistryRefusal: it is unknown, or its value is invalid."""
     if name not in CONFIGS:
-        raise RegistryRefusal(42203, f"Invalid config {name[:100]}: this registry knows {', '.join(CONFIGS)}")
+        raise RegistryRefusal(42203, f"Invalid config {name[:100]}: this registry supports {', '.join(CONFIGS)}")
     if value is None:
         return None
     if name in CHOICES and str(value).upper() not in CHOICES[name]:

@@ -129,7 +129,7 @@ class AvroSchema:
             for each in named.fields:
                 if each.default is not ABSENT and not _fits(each.default, each.type):
                     default = jackson_json(each.default, _java_double)[:100]
-                    raise ValueError(f"the default {default} of the field {each.name} does not fit its type")
+                    raise ValueError(f"the default {default} of the field {each.name} does not match its type")
 
     def field_names(self) -> set[str]:
         return {each.name for each in self._root.fields}
@@ -246,7 +246,7 @@ class AvroParser:
         elif isinstance(source, str):
             found = AvroType(source) if source in PRIMITIVE else AvroType("reference", source, namespace)
         elif not isinstance(source, dict) or not isinstance(kind := source.get("type"), str):
-            raise ValueError(f"{jackson_json(source)[:100]} is no type")
+            raise ValueError(f"{jackson_json(source)[:100]} is not a type")
         elif kind in (*PRIMITIVE, *ELEMENTS, *NAMED):
             reserved = TYPE_ATTRIBUTES | ({"default"} if kind == "enum" else set())
             found = AvroType(kind, properties={name: each for name, each in source.items() if name not in reserved})
@@ -287,7 +287,9 @@ class AvroParser:
             if _text(source, "default") is not None:
                 named.default = source["default"]
                 if named.default not in named.symbols:
-                    raise ValueError(f"the default {named.default!r} of the enum {named.name} is none of its symbols")
+                    raise ValueError(
+                        f"the default {named.default!r} of the enum {named.name} is not one of its symbols"
+                    )
         else:
             named.size = source.get("size", -1)
             if type(named.size) is not int or not 0 <= named.size < 1 << 31:

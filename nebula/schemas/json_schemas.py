@@ -64,7 +64,7 @@ VALUE_TYPES: dict[str, tuple[type, ...]] = {
 }  # fmt: skip
 TYPE_NAMES = {dict: "an object", list: "an array", str: "a string", bool: "a boolean", int: "an integer", Decimal: "a number"}  # fmt: skip
 HINTS = {
-    "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL": ': without "additionalProperties": false it may have written anything there',
+    "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL": ': without "additionalProperties": false, the writer may have written any value there',
 }  # fmt: skip
 
 
@@ -75,7 +75,7 @@ class JsonSchema:
         self.definition = read_json(text)
         """The schema as JSON."""
         if not isinstance(self.definition, dict | bool):
-            raise ValueError("it is no JSON object")
+            raise ValueError("it is not a JSON object")
         self._exact = read_json(text, Decimal)
         self._imports = imports
 
@@ -116,7 +116,8 @@ class JsonSchema:
         """:param lenient: an optional property may be added to an object that allows any others."""
         found = JsonComparison(lenient).compare(writer._root.subschema(), self._root.subschema(), "#")
         return [
-            (kind, f"The reader refuses at {path} what the writer allows{HINTS.get(kind, '')}") for kind, path in found
+            (kind, f"The reader rejects values at {path} that the writer allows{HINTS.get(kind, '')}")
+            for kind, path in found
         ]
 
     def decode(self, payload: bytes) -> Any:
@@ -264,7 +265,7 @@ def _check_keywords(schema: Located, path: str) -> None:
             # Dialects differ in their escapes, so only the structure is checked.
             regex.compile(re.sub(r"\\Q.*?(?:\\E|$)|\\[pPxu]\{[^}]*\}|\\[ceghkEGHRVXZz]|(\\.)", _known_escape, pattern))
         except regex.error as wrong:
-            raise ValueError(f"the pattern {pattern!r} at {path} is no regular expression: {wrong}") from None
+            raise ValueError(f"the pattern {pattern!r} at {path} is not a valid regular expression: {wrong}") from None
 
 
 def _known_escape(found: re.Match[str]) -> str:

@@ -74,19 +74,19 @@ def content_of(source: dict[str, Any]) -> dict[str, Any]:
     content = {name: source[name] for name in ("schemaType", "references", "metadata", "ruleSet") if source.get(name)}
     kind, references = content.get("schemaType", "AVRO"), content.get("references", [])
     if not isinstance(source.get("schema"), str) or not source["schema"].strip():
-        raise ValueError("`schema` is empty, or no string")
+        raise ValueError("`schema` must be a non-empty string")
     if not isinstance(kind, str) or kind not in KINDS:
-        raise ValueError(f"`schemaType` is one of {', '.join(KINDS)}")
+        raise ValueError(f"`schemaType` must be one of {', '.join(KINDS)}")
     form = {"name": str, "subject": str, "version": int}
     if not isinstance(references, list) or not all(
         isinstance(each, dict) and all(type(each.get(name)) is wanted for name, wanted in form.items())
         for each in references
     ):
-        raise ValueError("each of `references` has a name, a subject and a version")
+        raise ValueError("each of `references` must have a name, a subject and a version")
     if not all(isinstance(content.get(name, {}), dict) for name in ("metadata", "ruleSet")):
-        raise ValueError("`metadata` and `ruleSet` are objects")
+        raise ValueError("`metadata` and `ruleSet` must be objects")
     if not isinstance(content.get("metadata", {}).get("properties") or {}, dict):
-        raise ValueError("the `properties` of `metadata` are an object")
+        raise ValueError("the `properties` of `metadata` must be an object")
     if references:
         content["references"] = [{name: each[name] for name in form} for each in references]
     return {name: each for name, each in content.items() if each != "AVRO"} | {"schema": source["schema"]}
@@ -256,7 +256,7 @@ class SchemaStore:
                 found = self.subjects.get(there, {}).get(version)
                 if found is None:
                     raise RegistryRefusal(
-                        42201, f"Invalid schema: no version {version} of subject '{there}' to refer to"
+                        42201, f"Invalid schema: the referenced version {version} of subject '{there}' does not exist"
                     )
                 if name not in entered:
                     entered.add(name)

@@ -23,7 +23,10 @@ from nebula.records import json_text
 from nebula.schemas import ParsedSchema, UndecodableValue, parsed
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore, context_of
 
-UNSEEN = f"no topic {SCHEMAS_TOPIC} is to be seen. If there is one, ask for: nebula acl add {{user}} read topic {SCHEMAS_TOPIC}"
+UNSEEN = (
+    f"the topic {SCHEMAS_TOPIC} does not exist or is not visible to this user. "
+    f"To allow access, run: nebula acl add {{user}} read topic {SCHEMAS_TOPIC}"
+)
 """Why a user's value that seems to name a schema is not decoded. A cluster does not say whether it has a topic that it hides."""
 MAX_REQUESTED_IDS = 1000
 """Ids for which the topic is read. Values of other kinds may begin with a 0 too, and each seems to name another."""
@@ -149,7 +152,7 @@ class SchemaDecoder:
         framed = framing(data, headers, part)
         schema = self.schema(framed[0], f"{topic}-{part}") if framed is not None else None
         if framed is None:
-            raise UndecodableValue(f"the {part} names no schema")
+            raise UndecodableValue(f"the {part} does not refer to a schema")
         if schema is None:
             raise UndecodableValue(self.why_foreign(framed[0], f"{topic}-{part}") or f"schema {framed[0]} is unknown")
         return decoded(schema, framed[1])
@@ -166,7 +169,7 @@ def decoded(schema: ParsedSchema, payload: bytes) -> Any:
     try:
         return schema.decode(payload)
     except Exception as wrong:  # each library raises its own errors as well as Python's
-        raise UndecodableValue(f"the bytes do not fit their schema: {wrong!r}") from None
+        raise UndecodableValue(f"the bytes do not match their schema: {wrong!r}") from None
 
 
 def jsonable(value: Any) -> Any:

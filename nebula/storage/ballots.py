@@ -60,8 +60,8 @@ class BallotJournal:
             at += HEAD.size + length
         if not at:
             raise StartRefused(
-                f"{self._path} is damaged, so this node may have given votes that it does not know any more. "
-                "Delete this node's data directory and let it join the cluster again as a new node."
+                f"{self._path} is corrupt, so this node may have lost votes that it has cast. "
+                "Delete this node's data directory, and let it rejoin the cluster as a new node."
             )
 
     def append(self, ballots: Sequence[tuple[GroupID, Term, Voter | None]]) -> None:

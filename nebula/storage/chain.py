@@ -142,11 +142,11 @@ class Chain:
                 break
             at, end, last = batch.at + batch.header.size, batch.end, batch
         if end < place:
-            self.report_corruption(f"the segment at {segment.base} breaks off at {end}")
+            self.report_corruption(f"the segment at {segment.base} is truncated at {end}")
         if end > place:
             if last is None or not is_filler(last.header) or last.end.term != place.term:
                 self._astray(number, at, end)
-                raise InvariantBroken(f"{place} is no boundary between batches of {self.files.layout.directory}")
+                raise InvariantBroken(f"{place} is not a batch boundary of {self.files.layout.directory}")
             return last.at, last
         return at, None
 
@@ -156,7 +156,7 @@ class Chain:
         for batch in walk(self.view(number).file, at, end, segment.size):
             end = batch.end
         if end != segment.end:
-            self.report_corruption(f"the segment at {segment.base} breaks off at {end}")
+            self.report_corruption(f"the segment at {segment.base} is truncated at {end}")
 
     def remember(self, what: str, key: Position | Offset, base: Position, at: int, place: Position) -> None:
         """Remember where a read ended, because the reader will continue there."""
@@ -483,9 +483,9 @@ class LogReader:
                 data = file.pread(min(header.size, segment.size - at), at)
             size, end = whole(data, place)
         except InvalidBatch as bad:
-            chain.report_corruption(f"no batch behind {place}: {bad}")
+            chain.report_corruption(f"no batch after {place}: {bad}")
         if not size:
-            chain.report_corruption(f"the batch behind {place} is longer than its segment")
+            chain.report_corruption(f"the batch after {place} is longer than its segment")
         chain.remember("place", end, segment.base, at + size, end)
         return Run((memoryview(data)[:size],) if size < len(data) else (data,), end, size)
 
@@ -506,7 +506,7 @@ class LogReader:
                 if end.offset > offset:
                     yield number, batch
             if end < segment.end:
-                self._chain.report_corruption(f"the segment at {segment.base} breaks off at {end}")
+                self._chain.report_corruption(f"the segment at {segment.base} is truncated at {end}")
 
     def read_records_at(self, offset: Offset, max_bytes: int, below: Offset) -> list[Buffer]:
         """Whole batches, from the one that has `offset` on, up to the offset `below`. A read stops before a marker.

@@ -72,7 +72,7 @@ class Checkpoint:
                 *map(tuple, listed),
             )
         except (ValueError, TypeError) as bad:
-            raise DecodeError(f"a checkpoint that does not decode: {bad}") from bad
+            raise DecodeError(f"a checkpoint that cannot be decoded: {bad}") from bad
 
     def whole(self, disk: Disk, layout: LogLayout) -> Checkpoint | None:
         """This checkpoint with the rows of all segments; None if its list is lost or corrupt."""

@@ -57,7 +57,7 @@ class UnsafePath(NebulaError):
 def partition_directory(root: str, name: str) -> str:
     """Directory `name` in `root`. :raises UnsafePath: `name` is not a plain name."""
     if not _PLAIN.fullmatch(name) or name in {".", ".."}:
-        raise UnsafePath(f"{name!r} is no name for a directory of a partition")
+        raise UnsafePath(f"{name!r} is not a valid name for a partition directory")
     return f"{root}/{name}"
 
 
@@ -143,7 +143,7 @@ class LogLayout:
         """`directory` is the log's. :raises UnsafePath: it leads upwards, or its last part is not a plain name."""
         above, _, name = directory.rpartition("/")
         if "\0" in above or "/../" in directory.lstrip("./"):  # a data directory may begin with ../
-            raise UnsafePath(f"{directory!r} leads upwards")
+            raise UnsafePath(f"{directory!r} leads outside the data directory")
         partition_directory(above, name)
         self.directory = directory
         self.parent = above or ("/" if directory.startswith("/") else ".")

@@ -642,6 +642,6 @@ def _headers(
                 if end > start:
                     yield batch.header, transaction_end(file, batch)
             if end != segment.end:
-                raise CorruptLog(f"the segment at {segment.base} breaks off at {end}")
+                raise CorruptLog(f"the segment at {segment.base} is truncated at {end}")
         finally:
             file.close()

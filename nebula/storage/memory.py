@@ -67,7 +67,7 @@ class MemoryLog(Outlined):
         """How many entries lie before `place`. :raises InvariantBroken: it is not between two batches."""
         number = bisect_right(self._entries, place, key=lambda e: e.end)
         if place != (self._entries[number - 1].end if number else self.start()) and place < self.end():
-            raise InvariantBroken(f"{place} is no boundary between batches of this log")
+            raise InvariantBroken(f"{place} is not a batch boundary of this log")
         return number
 
     # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -202,7 +202,7 @@ class Recovery:
         file = self._files.open(last.base)
         try:
             if not _ends_with(file, last):
-                raise CorruptLog(f"the checkpoint's batch at {checkpoint.position} is not there")
+                raise CorruptLog(f"the checkpoint's batch at {checkpoint.position} is missing")
             index = self._sealed.stored(last) or rebuild(file, last)
         except CorruptLog:
             file.close()
@@ -301,8 +301,8 @@ class Recovery:
             if self._is_alone():
                 self._drop_all()
                 raise CorruptLog(
-                    f"{self._layout.directory} is damaged behind {self.end}. It had reached {self._known}, and there is no"
-                    " other replica to fetch the rest from. Nothing was cut"
+                    f"{self._layout.directory} is corrupt after {self.end}. "
+                    f"The log had reached {self._known}, and there is no other replica to fetch the rest from. Nothing was truncated"
                 )
             self.quarantine = self._known
             note = RETURNED if self.returned else ""

@@ -223,7 +223,7 @@ def _batches(file: File, segment: Segment) -> Generator[tuple[FoundBatch, memory
         end = batch.end
         yield batch, memoryview(data)
     if end != segment.end:
-        raise CorruptLog(f"the segment at {segment.base} breaks off at {end}, not at {segment.end}")
+        raise CorruptLog(f"the segment at {segment.base} ends at {end}, not at {segment.end}")
 
 
 class SegmentWriter:

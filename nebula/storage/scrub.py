@@ -46,4 +46,4 @@ def scrub(disk: Disk, path: str, segment: Segment) -> Generator[None, None, Scru
                 yield
     finally:
         file.close()
-    return ScrubResult("" if end == segment.end else f"the segment at {segment.base} is damaged behind {end}", batches)
+    return ScrubResult("" if end == segment.end else f"the segment at {segment.base} is corrupt after {end}", batches)

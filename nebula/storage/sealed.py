@@ -43,7 +43,7 @@ class Sealed:
         try:
             file = self._files.open(segment.base)
         except FileNotFoundError as gone:
-            raise CorruptLog(f"the segment at {segment.base} is gone") from gone
+            raise CorruptLog(f"the segment at {segment.base} is missing") from gone
         try:
             index = self.stored(segment)
             if index is None:

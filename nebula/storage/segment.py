@@ -146,7 +146,7 @@ def rebuild(file: File, segment: Segment) -> SparseIndex:
         index.add(batch.before, batch.at, newest)
         newest, end = max(newest, newest_of(batch)), batch.end
     if end != segment.end:
-        raise CorruptLog(f"the segment at {segment.base} breaks off at {end}, not at {segment.end}")
+        raise CorruptLog(f"the segment at {segment.base} ends at {end}, not at {segment.end}")
     segment.newest_ms = max(segment.newest_ms, newest)
     return index
 

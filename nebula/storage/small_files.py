@@ -30,10 +30,10 @@ def encode_start(generation: int, start: StartRecord) -> bytes:
 def decode_start(data: bytes) -> tuple[int, StartRecord]:
     """The generation and the start record. :raises DecodeError: the file is corrupt."""
     if len(data) < _HEAD.size:
-        raise DecodeError("a start file cut short")
+        raise DecodeError("a truncated start file")
     magic, crc, generation = _HEAD.unpack_from(data)
     if magic != MAGIC or crc32c(data[8:]) != crc:
-        raise DecodeError("a start file whose checksum does not fit")
+        raise DecodeError("a start file with a wrong checksum")
     return generation, StartRecord.decode(data[_HEAD.size :])
 
 
@@ -56,7 +56,7 @@ def decode_quarantine(data: bytes) -> tuple[Position, str]:
         term, offset, *note = json.loads(data)
         return Position(term, offset), note[0] if note else ""
     except (ValueError, TypeError) as torn:
-        raise DecodeError(f"a quarantine file that does not decode: {torn}") from torn
+        raise DecodeError(f"a quarantine file that cannot be decoded: {torn}") from torn
 
 
 # The cleaning file: how far a log is compacted, and whether a compaction pass is in progress.  After a crash during a

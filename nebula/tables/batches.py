@@ -78,7 +78,7 @@ def _of_plain(plain: bytearray, place: TopicPartition, first: Offset, end: Offse
         try:
             some = [record for record in read_records(plain, at) if first <= record.offset < end]
             if any(not -(1 << 63) <= record.timestamp < 1 << 63 for record in some):
-                raise InvalidBatch("a time beyond 64 bits")
+                raise InvalidBatch("a timestamp that exceeds 64 bits")
         except InvalidBatch as corrupt:
             raise CorruptRecords(
                 f"offsets {header.base_offset} to {header.end_offset - 1} of {place}: {corrupt}"

@@ -67,7 +67,7 @@ def _object(converters: dict[str, Converter], prefix: str, ignore_unknown: bool,
     if not ignore_unknown and not value.keys() <= converters.keys():
         if len(value.keys() | converters.keys()) > MAX_COLUMNS:
             raise Mismatch(
-                f"with its fields the table would have more than {MAX_COLUMNS} columns; state those you need"
+                f"with its fields the table would have more than {MAX_COLUMNS} columns; specify the columns that you need"
             )
         new = next(name for name in value if name not in converters)
         raise Mismatch(f"it has a field {f'{prefix}{new}'!r}, unlike the records that were sampled")
@@ -95,7 +95,7 @@ def _checked(kind: pa.DataType, path: str, stated: bool) -> Converter:
 
 
 def _mismatch(path: str, value: Any, kind: pa.DataType) -> Mismatch:
-    return Mismatch(f"its field {path!r} is {as_cell_text(value)[:40]!r}, and the column has the type {kind}")
+    return Mismatch(f"its field {path!r} is {as_cell_text(value)[:40]!r}, but the column has the type {kind}")
 
 
 def _converter(kind: pa.DataType, path: str, stated: bool) -> Converter:

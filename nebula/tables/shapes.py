@@ -102,7 +102,9 @@ class Shape:
             if chosen not in known:
                 raise InvalidArgument(f"{name} is {chosen!r}; it should be one of {', '.join(known)}")
         if types is not None and columns is not None:
-            raise InvalidArgument("columns states all fields with their types, and types some of them: leave out one")
+            raise InvalidArgument(
+                "columns and types cannot be combined: columns specifies all fields, and types only some"
+            )
         self._stated = _stated("types" if columns is None else "columns", types if columns is None else columns)
         given = types if columns is None else columns
         self._any_unit = [
@@ -111,7 +113,7 @@ class Shape:
         """Fields stated as "timestamp" without a unit. They get the coarsest unit that holds their values."""
         self._max_decimal_digits = 76
         if self._stated and values in ("text", "bytes"):
-            raise InvalidArgument(f"with values={values!r} there are no fields: leave out their types")
+            raise InvalidArgument(f"with values={values!r} there are no fields: omit their types")
         self._topic, self._on_invalid, self.registered, self._threads = topic, on_invalid, registered, threads
         self._asked, self._values = values, values
         self._finds = columns is None
@@ -182,7 +184,7 @@ class Shape:
         """A key or value as its schema decodes it. With `widen` also the fields whose types that states, which are noted."""
         framed = framing(data, headers, part)
         if framed is None or self.registered is None:
-            raise ValueError(f"its {part} {data[:20]!r} is no JSON, and no schema is known that it could name")
+            raise ValueError(f"its {part} {data[:20]!r} is not JSON, and does not refer to a known schema")
         schema = self.registered(framed[0], f"{self._topic}-{part}")
         if schema is None:
             raise ValueError(f"schema {framed[0]} is unknown")
@@ -285,8 +287,8 @@ class Shape:
                 notices.append(f"the field {name!r} is the column {column!r}, because its name is reserved")
             if _has_long_numbers(kind):
                 notices.append(
-                    f"numbers in the field {name!r} are text, because int64 and float64 would lose digits; "
-                    "to calculate with them, state a type such as decimal(38,18) or float"
+                    f"numbers in the field {name!r} are text, because int64 and float64 would lose digits; to calculate with them, "
+                    "specify a type such as decimal(38,18) or float"
                 )
         return notices
 
@@ -408,7 +410,7 @@ class Shape:
     def _check_column_count(self, found: dict[str, Any]) -> None:
         if len(self._found) + len(found) > MAX_COLUMNS and len(self._found.keys() | found.keys()) > MAX_COLUMNS:
             raise ValueError(
-                f"with its fields the table would have more than {MAX_COLUMNS} columns; state those you need"
+                f"with its fields the table would have more than {MAX_COLUMNS} columns; specify the columns that you need"
             )
 
     def _learn(self, found: dict[str, Any]) -> None:
@@ -454,7 +456,9 @@ class Shape:
             return column
         if (text := _as_text(column)) is not None:
             return text
-        return _array(column.to_pylist(), TEXT, 0, invalid, f"its {part} is no text, unlike those that were looked at")
+        return _array(
+            column.to_pylist(), TEXT, 0, invalid, f"its {part} is not text, unlike the records that were sampled"
+        )
 
     def _keys(self, raw: pa.RecordBatch, invalid: dict[int, str]) -> pa.Array:
         if not self._keys_have_schemas or self.registered is None:
@@ -473,7 +477,9 @@ class Shape:
         try:
             return raw["headers"].cast(wanted)
         except pa.ArrowInvalid:
-            return _array(_headers(raw), wanted, 0, invalid, "a header is no text, unlike those that were looked at")
+            return _array(
+                _headers(raw), wanted, 0, invalid, "a header is not text, unlike the records that were sampled"
+            )
 
 
 def _headers(raw: pa.RecordBatch) -> list[list[tuple[str, bytes | None]]]:
@@ -524,7 +530,7 @@ def _stated(argument: str, given: Any) -> dict[str, pa.DataType]:
         return dict(zip(given.names, given.types, strict=True))
     if given is not None and not (isinstance(given, Mapping) and all(isinstance(name, str) for name in given)):
         raise InvalidArgument(
-            f"{argument} is {given!r}; it should be a dict such as {{'id': 'int64'}}, or a schema of Arrow"
+            f"{argument} is {given!r}; it should be a dict such as {{'id': 'int64'}}, or an Arrow schema"
         )
     found = {}
     for name, kind in (given or {}).items():
@@ -538,7 +544,7 @@ def _stated(argument: str, given: Any) -> dict[str, pa.DataType]:
             else:
                 found[name] = NAMED.get(kind.lower()) or pa.type_for_alias(kind)
         except (KeyError, ValueError, AttributeError, OverflowError):
-            known = f"{', '.join(NAMED)}, bool, decimal(12,2), or one of Arrow such as int32"
+            known = f"{', '.join(NAMED)}, bool, decimal(12,2), or an Arrow type such as int32"
             raise InvalidArgument(f"the type of {name!r} is {kind!r}; it should be {known}") from None
     return found
 

@@ -56,15 +56,15 @@ class Breaker:
             return self._heal()
         process = self._cluster.processes.get(node)
         if process is None or do not in DEEDS:
-            return {"error": f"There is no {node!r} to {do!r}. The deeds are {', '.join(DEEDS)}."}
+            return {"error": f"Cannot {do!r} {node!r}. Valid actions: {', '.join(DEEDS)}."}
         runs, pid = process.poll() is None, process.pid
         if do == "start" and runs and node in self._frozen:
             do = "thaw"
         if runs == (do == "start"):
-            return {"error": f"{node} {'runs already' if runs else 'does not run'}."}
+            return {"error": f"{node} {'is already running' if runs else 'is not running'}."}
         if do == "start":
             self._cluster.spawn(node)
-            return {"text": f"{node} is started again.", "command": None}
+            return {"text": f"{node} was restarted.", "command": None}
         how, said = {"kill": ("KILL", "killed"), "freeze": ("STOP", "frozen"), "thaw": ("CONT", "thawed")}[do]
         process.send_signal(signal.Signals[f"SIG{how}"])
         (self._frozen.add if do == "freeze" else self._frozen.discard)(node)
@@ -78,4 +78,4 @@ class Breaker:
                 process.send_signal(signal.SIGCONT)
             else:
                 self._cluster.spawn(name)
-        return {"text": "All nodes run.", "command": None}
+        return {"text": "All nodes are running.", "command": None}

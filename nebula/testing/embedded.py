@@ -72,7 +72,7 @@ class EmbeddedCluster:
         from nebula.tap import http_server
 
         if not self.nodes or not self.node.running:
-            raise StartRefused("the cluster does not run: start it before you ask for its registry")
+            raise StartRefused("the cluster is not running: start it before you use its registry")
         if not self._url:
             server = http_server(self.node, self._reactor)
             if server is None:

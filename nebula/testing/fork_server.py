@@ -139,7 +139,7 @@ def prepare() -> None:
     list(getPlugins(IServiceMaker))  # twistd imports them all to find one
     wire.prepare()
     if "twisted.internet.reactor" in sys.modules:
-        raise RuntimeError("nodes cannot be forks of this process: it has a reactor")
+        raise RuntimeError("nodes cannot be forked from this process, because it has a reactor")
     gc.freeze()  # so that the forks go on sharing this memory
 
 

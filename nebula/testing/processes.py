@@ -263,7 +263,9 @@ class ProcessCluster:
     def wait_ready(self, name: str, seconds: float = START_S) -> None:
         def ready() -> bool:
             if self.processes[name].poll() is not None:
-                raise ClusterFailed(f"{name} ended with {self.processes[name].returncode}:\n{self.log(name)[-2000:]}")
+                raise ClusterFailed(
+                    f"{name} exited with status {self.processes[name].returncode}:\n{self.log(name)[-2000:]}"
+                )
             with self.client(name) as client:
                 response = client.metadata(None)  # names no brokers until the node has caught up
                 return len(response["brokers"]) == len(self.names) and response["controller_id"] > 0

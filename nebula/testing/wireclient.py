@@ -66,7 +66,7 @@ class WireClient:
         size = struct.unpack(">i", self._exactly(4))[0]
         serial, answer = wire.decode_response(api_key, version, memoryview(self._exactly(size)))
         if serial != self._serial:
-            raise OSError(f"answer {serial} to request {self._serial}")
+            raise OSError(f"response {serial} does not match request {self._serial}")
         return answer
 
     def _exactly(self, size: int) -> bytes:

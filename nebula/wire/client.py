@@ -63,8 +63,8 @@ class ClientConnection:
         ours_low, ours_high = SERVED.get(api_key, (1, 0))
         chosen = min(high, ours_high, highest)
         if chosen < max(low, LOWEST.get(api_key, ours_low)):
-            theirs = f"has versions {low}-{high}" if low <= high else "does not have it"
-            raise NotServed(f"API {api_key}: the broker {theirs}, this client has {ours_low}-{ours_high}")
+            theirs = f"supports versions {low}-{high}" if low <= high else "does not support it"
+            raise NotServed(f"API {api_key}: the broker {theirs}, this client supports {ours_low}-{ours_high}")
         return chosen
 
     def send(self, api_key: int, version: int, body: dict[str, Any], token: Any, answered: bool = True) -> list[Buffer]:
@@ -74,7 +74,7 @@ class ClientConnection:
         :raises NebulaError: too many requests are in flight.
         """
         if len(self._waiting) >= MAX_WAITING:
-            raise NebulaError(f"{MAX_WAITING} requests wait for an answer on one connection")
+            raise NebulaError(f"{MAX_WAITING} requests are already in flight on one connection")
         return self._send(api_key, version, body, token, answered)
 
     def _send(
@@ -95,10 +95,10 @@ class ClientConnection:
         :raises DecodeError: the frame matches no request, or is malformed.
         """
         if not self._waiting:
-            raise DecodeError("the broker sent an answer without a request")
+            raise DecodeError("the broker sent a response without a request")
         sent = self._waiting.popleft()
         if len(frame) < INT.size or INT.unpack_from(frame)[0] != sent.correlation_id:
-            raise DecodeError(f"the broker sent an answer to another request than {sent.correlation_id}")
+            raise DecodeError(f"the broker's response does not match request {sent.correlation_id}")
         if not self.ready:
             return self._agree(sent, frame)
         return sent.token, sent.version, decode_response(sent.api_key, sent.version, frame)[1]
@@ -110,7 +110,7 @@ class ClientConnection:
             return self.hello(_BEFORE_KIP_511)
         body = decode_response(API_VERSIONS, sent.version, frame)[1]
         if body["error_code"]:
-            raise DecodeError(f"the broker refused ApiVersions with Kafka's error {body['error_code']}")
+            raise DecodeError(f"the broker rejected ApiVersions with Kafka error code {body['error_code']}")
         self.served = {row["api_key"]: (row["min_version"], row["max_version"]) for row in body["api_keys"]}
         self.ready = True
         return None

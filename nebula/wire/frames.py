@@ -38,10 +38,10 @@ def no_frame(size: int, max_bytes: int) -> DecodeError:
     """The error for an invalid length prefix. It names the sender's protocol if that is recognizable."""
     began = LENGTH.pack(size)
     if began in HTTP:
-        return UnexpectedHTTP("it speaks HTTP, and this port does not")
+        return UnexpectedHTTP("it sent HTTP, but this port does not serve HTTP")
     if began.startswith(b"\x16\x03"):
-        return DecodeError("it begins a TLS handshake, and this port has no TLS")
-    return DecodeError(f"a frame of {size} bytes; allowed are 1 to {max_bytes}")
+        return DecodeError("it began a TLS handshake, but this port does not use TLS")
+    return DecodeError(f"a frame of {size} bytes; the size must be between 1 and {max_bytes}")
 
 
 class FrameReader:

@@ -46,9 +46,11 @@ class LogRecords:
         """
         version = self.version(data)
         if version not in forms:
-            raise DecodeError(f"a record of {self._topic} of version {version}; known are {sorted(forms)}")
+            raise DecodeError(
+                f"a record of {self._topic} of version {version}; the supported versions are {sorted(forms)}"
+            )
         try:
             body: dict[str, Any] = self._decode[forms[version]](memoryview(data), _VERSION.size, [MAX_ELEMENTS])[0]
         except (struct.error, IndexError, UnicodeDecodeError) as bad:
-            raise DecodeError(f"a record of {self._topic} that does not decode: {bad}") from bad
+            raise DecodeError(f"a record of {self._topic} that cannot be decoded: {bad}") from bad
         return body

@@ -144,7 +144,7 @@ class BackupTests(SynchronousTestCase):
         """Broken: a restoration ends with an error about sequences, because a majority has no room for what was sent last."""
         self.fill("orders")
         back_up(self.client, self.place)
-        real, waits = ClusterAccess.put_back, OutOfOrderSequence("the log ends at 7, and the batch begins at 0")
+        real, waits = ClusterAccess.put_back, OutOfOrderSequence("the log ends at 7, but the batch begins at 0")
         tries = [waits, waits]
 
         def late(cluster, place, batches):

@@ -89,7 +89,7 @@ class GroupTests(Live):
             ("group", "reset", "late", "-t", "short", "--yes", "--to"), ("consume", "short", "-u"), ("consume", "short", "-e", "-s"),
         ):  # fmt: skip
             ran = await self.ran(*words, "1766300000")
-            self.assertIn("1766300000; the time is written '@1766300000'", ran.err)
+            self.assertIn("1766300000; to give a time, write '@1766300000'", ran.err)
             self.assertEqual((ran.code, ran.out), (1, ""))
         self.assertEqual([row["committed"] for row in await self.rows("group", "lag", "late")], [3])
 

@@ -53,7 +53,7 @@ class ValueTests(SynchronousTestCase):
             with self.assertRaises(InvalidArgument) as caught:
                 check("size", value)
             self.assertIn(f"size is {str(value)[:9]}" if isinstance(value, int) else "size is ", str(caught.exception))
-            self.assertIn(f"of the type {type(value).__name__}; it should be", str(caught.exception))
+            self.assertIn(f"of type {type(value).__name__}; it should be", str(caught.exception))
 
     def test_whole_numbers(self) -> None:
         """Broken: a number from a DataFrame would be refused, or text and truth values would count as numbers."""
@@ -220,9 +220,9 @@ class FaceTests(SynchronousTestCase):
     def test_refused_by_all(self) -> None:
         """Broken: a slip would raise struct.error, hang, or be blamed on the nodes."""
         calls: list[tuple[str, dict[str, Any], str]] = [
-            ("create_topic", {"name": "t", "partitions": "3"}, "partitions is '3', of the type str"),
+            ("create_topic", {"name": "t", "partitions": "3"}, "partitions is '3', of type str"),
             ("add_partitions", {"name": "t", "total": None}, "total is None"),
-            ("delete_topic", {"name": b"t"}, "name is b't', of the type bytes"),
+            ("delete_topic", {"name": b"t"}, "name is b't', of type bytes"),
             ("leader", {"topic": "t", "partition": "1"}, "partition is '1'"),
             ("topics", {"timeout": "5"}, "timeout is '5'"),
             ("reset_group", {"group": "g", "topic": "t", "to": "soon"}, "to is 'soon'"),

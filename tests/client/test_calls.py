@@ -86,36 +86,36 @@ class SlipTests(SynchronousTestCase):
         """Broken: who comes from another Kafka client would have to search for the names of settings."""
         for make in (NebulaClient, twisted):
             self.assertIn("first argument", self.said(TypeError, make, bootstrap_servers=NOBODY))
-            self.assertIn("it is called linger, and is in seconds", self.said(TypeError, make, linger_ms=5))
+            self.assertIn("use linger, which is in seconds", self.said(TypeError, make, linger_ms=5))
             self.assertIn("did you mean 'client_id'?", self.said(TypeError, make, clientid="me"))
-            self.assertIn("known are client_id,", self.said(TypeError, make, xyz=1))
+            self.assertIn("the valid arguments are client_id,", self.said(TypeError, make, xyz=1))
             for name, said in (
-                ("linger.ms", "it is called linger, and is in seconds"), ("ssl.ca.location", "give ssl_context"),
-                ("isolation_level", "it is called isolation"), ("retries", "until delivery_timeout is over"),
-                ("enable.auto.commit", "it is called auto_commit; it is an argument of consume"),
+                ("linger.ms", "use linger, which is in seconds"), ("ssl.ca.location", "pass ssl_context"),
+                ("isolation_level", "use isolation"), ("retries", "until delivery_timeout expires"),
+                ("enable.auto.commit", "use auto_commit; it is an argument of consume"),
             ):  # fmt: skip
                 self.assertIn(said, self.said(TypeError, make, **{name: 1}))
         with NebulaClient(NOBODY) as client:
             for name, said in (
-                ("group_id", 'consume(topic, group="mailers")'), ("since", "it is called offset"),
-                ("isolation_level", "it is called isolation; it is an argument of the client"),
+                ("group_id", 'consume(topic, group="mailers")'), ("since", "use offset"),
+                ("isolation_level", "use isolation; it is an argument of the client"),
                 ("partitions", "did you mean 'partition'?"), ("xyz", "known are partition, offset, until, until_end"),
             ):  # fmt: skip
                 self.assertIn(said, self.said(TypeError, client.consume, "a", **{name: 1}))
             for name, said in (
-                ("timestamp", "it is called timestamp_ms"), ("header", "did you mean 'headers'?"),
+                ("timestamp", "use timestamp_ms"), ("header", "did you mean 'headers'?"),
                 ("callback", "publish_later returns a future"), ("xyz", "known are topic, key, value, partition"),
             ):  # fmt: skip
                 self.assertIn(said, self.said(TypeError, client.publish, "a", "k", "v", **{name: 1}))
-            self.assertIn("it is called replicas", self.said(TypeError, client.create_topic, "a", replication_factor=1))
+            self.assertIn("use replicas", self.said(TypeError, client.create_topic, "a", replication_factor=1))
             self.assertIn("call publish(topic, key, value)", self.said(TypeError, client.publish))
 
     def test_methods_of_other_clients(self) -> None:
         """Broken: who types the name of another client's method would learn only that there is no such method."""
         with NebulaClient(NOBODY) as client:
             for each in (client, aio.Client(NOBODY), twisted()):
-                self.assertIn("here it is publish,", self.said(AttributeError, lambda each=each: each.send))
-                self.assertIn("here it is consume(topic,", self.said(AttributeError, lambda each=each: each.subscribe))
+                self.assertIn("; use publish,", self.said(AttributeError, lambda each=each: each.send))
+                self.assertIn("; use consume(topic,", self.said(AttributeError, lambda each=each: each.subscribe))
                 self.assertFalse(hasattr(each, "xyz"))
 
     def test_what_is_no_kind_of_argument(self) -> None:
@@ -124,15 +124,15 @@ class SlipTests(SynchronousTestCase):
             self.assertIn("it should be an ssl.SSLContext", self.said(InvalidArgument, make, ssl_context="ca.pem"))
         self.assertIn("it should be a function", self.said(InvalidArgument, twisted, tls="ca.pem"))
         for make in (NebulaClient, aio.Client, twisted):
-            self.assertIn("no user", self.said(InvalidArgument, make, password="secret"))
+            self.assertIn("without a user", self.said(InvalidArgument, make, password="secret"))
             for wrong in (7001, b"127.0.0.1:7001", {"bootstrap.servers": NOBODY}):
-                self.assertIn(f"of the type {type(wrong).__name__}", self.said(InvalidArgument, make, wrong))
+                self.assertIn(f"of type {type(wrong).__name__}", self.said(InvalidArgument, make, wrong))
         with NebulaClient(NOBODY) as client:
             for topic, more, said in (
-                (["t"], {}, "topic is ['t'], of the type list"), ("t", {"partition": -1}, "partition is -1"),
+                (["t"], {}, "topic is ['t'], of type list"), ("t", {"partition": -1}, "partition is -1"),
             ):  # fmt: skip
                 self.assertIn(said, self.said(InvalidRecord, client.publish, topic, "k", "v", **more))
-            self.assertIn("records is of the type NoneType", self.said(InvalidRecord, client.publish_many, "t", None))
+            self.assertIn("records is of type NoneType", self.said(InvalidRecord, client.publish_many, "t", None))
 
     def test_nobody_answers(self) -> None:
         """Broken: of three addresses that refuse, the error names one, and people look at the wrong node."""
@@ -142,13 +142,15 @@ class SlipTests(SynchronousTestCase):
         ):
             seeds = [f"127.0.0.1:{port}" for port in range(1, count + 1)]
             with NebulaClient(seeds, first_contact=0.1) as client:
-                self.assertIn(f"nothing listens on {named}", self.said(ConnectionRefused, client.topics))
+                self.assertIn(f"nothing is listening on {named}", self.said(ConnectionRefused, client.topics))
 
     def test_a_short_timeout(self) -> None:
         """If this failed, a web handler would not learn why its publish failed, and would answer 500 in an outage."""
         with NebulaClient(NOBODY) as client:
             error = self.assertRaises(DeliveryTimeout, client.publish, "a", "k", "v", timeout=0.5)
-        self.assertIn("the call's timeout; last error: ConnectionRefused: nothing listens on 127.0.0.1:1", str(error))
+        self.assertIn(
+            "the call's timeout; last error: ConnectionRefused: nothing is listening on 127.0.0.1:1", str(error)
+        )
         self.assertTrue(error.retriable)
 
     def test_with_and_without_await(self) -> None:
@@ -156,12 +158,12 @@ class SlipTests(SynchronousTestCase):
 
         async def slips(blocking: Any, awaited: Any) -> None:
             with self.assertRaisesRegex(
-                TypeError, "publish gives its result without `await`; .* nebula.client.aio.Client"
+                TypeError, "publish returns its result without `await`; .* nebula.client.aio.Client"
             ):
                 await blocking.publish("a", "k", "v")
-            with self.assertRaisesRegex(TypeError, "consume gives its result without `await`"):
+            with self.assertRaisesRegex(TypeError, "consume returns its result without `await`"):
                 await awaited.consume("a")
-            with self.assertRaisesRegex(TypeError, "read with `async for`"):
+            with self.assertRaisesRegex(TypeError, "records with `async for`"):
                 list(awaited.consume("a"))
 
         with NebulaClient(NOBODY) as client:
@@ -228,19 +230,21 @@ class JSONTests(SynchronousTestCase):
         """If this failed, the rows of a table would be refused for their numbers, or published as something else."""
         self.assertEqual(encoded({"n": Cell(7), "x": Cell(1.5), "b": Cell(True)}, "value"), b'{"n":7,"x":1.5,"b":true}')
         for value in (float("nan"), datetime.now(UTC), Cell(7)):
-            with self.assertRaisesRegex(InvalidRecord, "cannot be written as JSON"):
+            with self.assertRaisesRegex(InvalidRecord, "cannot be encoded as JSON"):
                 encoded([Cell(value)], "value")
-        for value, said in ((float("nan"), "give None"), (1j, "default=str")):
+        for value, said in ((float("nan"), "use None"), (1j, "default=str")):
             with self.assertRaisesRegex(InvalidRecord, said):
                 encoded({"x": value}, "value")
 
     def test_what_cannot_be_json(self) -> None:
         """Broken: a person would not learn which value, key or record is at fault."""
-        with self.assertRaisesRegex(InvalidRecord, "cannot be written as JSON: Object of type set"):
+        with self.assertRaisesRegex(InvalidRecord, "cannot be encoded as JSON: Object of type set"):
             encoded({"a": {1}}, "value")
-        with self.assertRaisesRegex(InvalidRecord, "the type int; a value that is a dict or list is stored as JSON"):
+        with self.assertRaisesRegex(
+            InvalidRecord, "the unsupported type int; a value that is a dict or list is stored as JSON"
+        ):
             encoded(5, "value")
-        with self.assertRaisesRegex(InvalidRecord, "a key has the type dict"):
+        with self.assertRaisesRegex(InvalidRecord, "a key has the unsupported type dict"):
             encoded({}, "key")
         with self.assertRaisesRegex(ValueError, "t-3, offset 9: not JSON"):
             Message("t", 3, 9, 0, None, b"{", ()).json()

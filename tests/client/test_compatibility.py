@@ -137,4 +137,4 @@ class ShareGroupTests(SynchronousTestCase):
                 jobs.commit()
             self.assertEqual(self.client.group_offsets("g"), {("mails", 0): offset + 1})
         (line,) = self.log
-        self.assertIn("begins at the start of 'mails', with a backlog of 5 records", line)
+        self.assertIn("starts at the beginning of 'mails', with a backlog of 5 records", line)

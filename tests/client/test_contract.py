@@ -229,7 +229,7 @@ class Contract:
             self.assertIn(f" {self.broker.bootstrap}, not connected yet>", repr(client))
             await got(client.topics())
             self.assertIn(", 1 node>", repr(client))
-            with self.assertRaisesRegex(TypeError, "begin with `(async )?with`"):
+            with self.assertRaisesRegex(TypeError, "context managers with `(async )?with`"):
                 if isinstance(client, NebulaClient):
                     await client.transaction().__aenter__()
                 client.transaction().__enter__()

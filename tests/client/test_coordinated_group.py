@@ -249,9 +249,9 @@ class CoordinatedGroupTests(SynchronousTestCase):
         core = self.world.core
         for topic, given, word in (
             ("^stars", Consume(group="g"), "protocol='consumer'"),
-            ("stars", Consume(protocol="consumer"), "without a group"),
+            ("stars", Consume(protocol="consumer"), "when there is no group"),
             ("stars", Consume(group="g", protocol="consumer", assignors=["uniform", "range"]), "uniform or range"),
-            ("stars", Consume(group="g", protocol="consumer", end="latest"), "leave out"),
+            ("stars", Consume(group="g", protocol="consumer", end="latest"), "omit partition"),
         ):
             with self.assertRaisesRegex(ClientError, word):
                 self.world.call(core.consumer([topic], core.deadline(None), given))

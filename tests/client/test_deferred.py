@@ -192,7 +192,9 @@ class ClientTests(SynchronousTestCase):
             reader.seek("stars", 0, 0)
             self.assertEqual(len(self.memory.result(reader.poll(*given), self)), count)
             said = [each["message"] for each in self.flushWarnings() if each["filename"] == __file__]
-            self.assertEqual(said, [f"this is taken as poll({taken}): name the arguments"] if taken else [])
+            self.assertEqual(
+                said, [f"this call is interpreted as poll({taken}): pass the arguments by name"] if taken else []
+            )
         for given in ((500, 0.5), (0.5, 500), (1, 500)):
             self.assertEqual(self.memory.result(reader.poll(*given), self), [])
         self.flushWarnings()

@@ -150,7 +150,7 @@ class LifetimeTests(SynchronousTestCase):
     def test_nobody_takes_it(self) -> None:
         """Broken: a program whose last records could not be sent would end as if all were well."""
         ran = subprocess.run([sys.executable, "-c", NOBODY], capture_output=True, text=True, timeout=60, check=False)
-        self.assertIn("1 record not stored, and nobody looked at the result", ran.stderr)
+        self.assertIn("1 record not stored, and the result was never checked", ran.stderr)
 
     def test_a_cluster_that_is_gone(self) -> None:
         """Broken: after Ctrl-C `nebula demo --keep` waits half a minute for the nodes that it has just ended."""

@@ -37,11 +37,11 @@ class OutageTests(SynchronousTestCase):
         world.run(OUTAGE_S)
         self.assertFalse(waiting.done)
         self.assertEqual(len(world.log), 1)
-        self.assertIn("cannot read stars; waiting until it works again. NEB-3002 ConnectionRefused", world.log[0])
+        self.assertIn("cannot read stars; retrying until it is available. NEB-3002 ConnectionRefused", world.log[0])
         world.down.clear()
         world.result(world.core.producer.publish("stars", None, "after"))
         self.assertEqual([record.value for record in world.result(waiting)], [b"after"])
-        self.assertRegex(world.log[1], r"^reading stars again after 60\d s$")
+        self.assertRegex(world.log[1], r"^resumed reading stars after 60\d s$")
 
     def test_group_goes_on(self) -> None:
         """Broken: a worker in a group would die in an outage, or not read again what it had not committed."""

@@ -189,7 +189,7 @@ class ShareGroupTests(SynchronousTestCase):
                 seen.append((record.partition, record.offset, record.deliveries, self.world.loop.now))
                 if seen[-1][:3] == (0, 3, 1):
                     self.world.call(member.release(record, 60))
-                    with self.assertRaisesRegex(CommitFailed, "answered for"):
+                    with self.assertRaisesRegex(CommitFailed, "it was acknowledged"):
                         self.world.call(member.release(record, 60))
                 elif seen[-1][:2] == (1, 3):
                     self.world.call(member.reject(record))
@@ -206,7 +206,7 @@ class ShareGroupTests(SynchronousTestCase):
         self.world.call(member.leave(5.0))
         self.server.delay_max_ms, member = 0, self.member()
         (record, *_rest) = self.world.call(member.records(1, 10.0))
-        with self.assertRaisesRegex(UnsupportedByBroker, "no delays"):
+        with self.assertRaisesRegex(UnsupportedByBroker, "do not support delays"):
             self.world.call(member.release(record, 1))
         self.world.call(member.release(record, 0))
 

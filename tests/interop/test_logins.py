@@ -53,7 +53,7 @@ class ConfluentTests(SynchronousTestCase):
         while not said:
             client.poll(1)
         self.assertEqual(said[0].code(), KafkaError._AUTHENTICATION)
-        self.assertIn("password is wrong", said[0].str())
+        self.assertIn("Invalid user name or password", said[0].str())
 
 
 class NebulaTests(SynchronousTestCase):

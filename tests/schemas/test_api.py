@@ -197,7 +197,7 @@ class ApiTests(SynchronousTestCase):
         ask("DELETE mode/old")
         self.assertEqual([ask.register("old", wrong), ask.register("old", OPTIONAL)], [(5, 1), (6, 2)])
         found = ask("POST compatibility/subjects/new/versions?verbose=true", {"schema": json.dumps(wrong)})
-        self.assertEqual((found["is_compatible"], "does not fit its type" in found["messages"][0]), (False, True))
+        self.assertEqual((found["is_compatible"], "does not match its type" in found["messages"][0]), (False, True))
         ask("PUT config/new", {"validateNewSchemas": False})
         self.assertEqual(ask.register("new", wrong), (5, 1))
 

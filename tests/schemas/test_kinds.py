@@ -189,7 +189,8 @@ class KindTests(SynchronousTestCase):
             ("AVRO", '{"type": "record", "name": "A"}', "needs a list of fields"), ("AVRO", '"Missing"', "Missing"),
             ("AVRO", "[" * 100_000, "nested too deeply"), ("JSON", '{"not":' * 300 + "{}" + "}" * 300, "nested too deeply"),
             ("JSON", '{"type": "text"}', "#/type"), ("JSON", '{"maximum": NaN}', "NaN"), ("JSON", '{"title": "\\ud800"}', "surrogates"),
-            ("JSON", '{"$ref": "http://127.0.0.1:9/a.json"}', "nor among its references"), ("JSON", '{"pattern": "("}', "no regular"),
+            ("JSON",
+                '{"$ref": "http://127.0.0.1:9/a.json"}', "nor among its references"), ("JSON", '{"pattern": "("}', "not a valid regular"),
             ("JSON", '{"$defs": {"a": {"$ref": "#/b"}}, "items": {"$ref": "#/$defs/a"}}', "'#/b' is neither"),
             ("JSON", '{"properties": {"a": {"maxLength": 1.0}}}', "#/properties/a/maxLength must be an integer"),
             ("JSON", '{"multipleOf": 0}', "more than 0"), ("JSON", '{"$id": 1}', "#/$id must be a string"),
@@ -200,9 +201,9 @@ class KindTests(SynchronousTestCase):
             ("PROTOBUF", message("reserved 1; bool a = 1;"), "reserved"), ("PROTOBUF", message("required bool a = 1;"), "only proto2"),
             ("PROTOBUF", "message A { bool a = 1; }", "must be optional"), ("PROTOBUF", "// nothing", "empty"),
             *(("AVRO", json.dumps(each), said) for each, said in [
-                (record(ID | {"default": None}), "default null of the field id"), (record(ID | {"default": 1 << 31}), "does not fit"),
-                (record(ID | {"type": ["null", "int"], "default": "null"}), "does not fit"), (record(ID | {"name": "a-b"}), "'a-b'"),
-                (record({"name": "r", "type": record(ID, name="R"), "default": {}}), "does not fit"), (record(aliases="a"), "`aliases`"),
+                (record(ID | {"default": None}), "default null of the field id"), (record(ID | {"default": 1 << 31}), "does not match"),
+                (record(ID | {"type": ["null", "int"], "default": "null"}), "does not match"), (record(ID | {"name": "a-b"}), "'a-b'"),
+                (record({"name": "r", "type": record(ID, name="R"), "default": {}}), "does not match"), (record(aliases="a"), "`aliases`"),
                 (record(ID | {"type": ENUM}, {"name": "b", "type": ENUM | {"symbols": ["B"]}}), "E is defined twice"),
             ]),
         ]:  # fmt: skip

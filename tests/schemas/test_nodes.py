@@ -79,8 +79,8 @@ class RegistryTests(ThreeNodes):
             for value in (framed(mine, b"\2"), None):
                 self.client.publish(self.topic, "k", value, partition=partition)
         for value, why in [
-            (b"text", "names no schema"),
-            (framed(other, b""), "no version of"),
+            (b"text", "does not refer to a schema"),
+            (framed(other, b""), "not a version of"),
             (framed(9999, b""), "unknown"),
         ]:
             self.assertIn(why, str(self.assertRaises(ClientError, self.client.publish, self.topic, "k", value)))

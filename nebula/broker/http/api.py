@@ -83,7 +83,7 @@ class Leaf(Resource):
         """Build the API's error response. The details of an unexpected error go to the node's log, not into the response."""
         status = getattr(error, "status", 500)
         code = "NEB-0000"
-        text = "This answer failed."
+        text = "The request failed with an internal error."
         todo = "Read the node's log."
         if status == 500:
             self.log.failure("{uri} failed", uri=request.path)
@@ -113,7 +113,7 @@ class EventsLeaf(Leaf):
         if self.streams.full:
             text = {
                 "code": "NEB-2402",
-                "text": "Too many follow already.",
+                "text": "This node has too many open event streams.",
                 "todo": "Close other consoles of this node.",
             }
             send(request, 503, encoded({"error": text}))

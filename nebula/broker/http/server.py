@@ -96,7 +96,7 @@ TEXT = b"text/plain; charset=utf-8"
 
 
 TOO_LARGE = encoded({
-    "error": {"code": "NEB-2401", "text": "The request is too large.", "todo": f"Send {MAX_BODY_BYTES >> 20} MiB at most."}
+    "error": {"code": "NEB-2401", "text": "The request is too large.", "todo": f"Send at most {MAX_BODY_BYTES >> 20} MiB."}
 })  # fmt: skip
 ABSOLUTE_FORM = re.compile(rb"https?://([^/?#]*)/?(.*)", re.IGNORECASE)
 """A request target as it is sent to proxies. Servers must accept it too (RFC 9112, 3.2.2)."""
@@ -375,10 +375,10 @@ def sent_on(request: Request) -> tuple[int, str]:
     there = f"https://{host}{path}" if HOST.fullmatch(host) and path.startswith("/") else ""
     if there and request.method in (b"GET", b"HEAD") and request.getHeader(b"authorization") is None:
         request.setHeader(b"location", there.encode("latin-1"))
-        return 307, f"This node answers here by TLS: {there}\n"
+        return 307, f"This port requires TLS: {there}\n"
     return 403, (
-        "This request crossed the network in clear, and whoever was on the way could read it. Ask by https, at the same port.\n"
-        "If it had a password, choose another.\n"
+        "This request was sent in plaintext, so it could have been read in transit. "
+        "Use HTTPS on the same port.\nIf the request contained a password, change that password.\n"
     )
 
 

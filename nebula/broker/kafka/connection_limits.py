@@ -75,7 +75,7 @@ class ConnectionLimits:
             return why
         if len(self._taken) >= self.maximum:
             if not self._silent:
-                return f"{self.maximum} clients are connected. Raise the limit of open files (ulimit -n) for more"
+                return f"{self.maximum} clients are connected. Raise the limit of open files (ulimit -n) to allow more"
             goes = max(self._silent, key=lambda each: self._each[self._taken[each]])  # the oldest wins a tie
             self.leave(goes)
             goes.abort()
@@ -166,7 +166,7 @@ class IdleClients:
         for connection in idle:
             connection.end()
         if idle:
-            self.log.info("{count} client connections were idle and are closed", count=len(idle))
+            self.log.info("closed {count} idle client connections", count=len(idle))
 
     def _limit(self, connection: LimitedConnection) -> None:
         """Use the shorter TCP user timeout while a client has buffered responses."""
@@ -192,7 +192,7 @@ class IdleClients:
         patience = HURRY_S if unread > UNREAD_BYTES else SLOW_S
         for connection, (_what, _left, since) in self._moving.items():
             if now - since >= patience and (patience == SLOW_S or connection.pending_bytes):
-                connection.give_up("sends and reads next to nothing in the middle of a request or an answer")
+                connection.give_up("is transferring too slowly in the middle of a request or response")
 
 
 INTAKE_BYTES = 512 << 20

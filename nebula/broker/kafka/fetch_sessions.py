@@ -275,7 +275,7 @@ class Sessions:
                 self.end(session_id)
             return (self._begin(body, version, owner) if epoch == 0 else None), False
         if session is None:
-            raise SessionError(errors.FETCH_SESSION_ID_NOT_FOUND, f"no fetch session {session_id}")
+            raise SessionError(errors.FETCH_SESSION_ID_NOT_FOUND, f"unknown fetch session {session_id}")
         if session.take_back is not None:
             session.take_back()
         if session.epoch != epoch:
@@ -285,7 +285,8 @@ class Sessions:
             )
         if session.by_id != (version >= BY_ID):
             raise SessionError(
-                errors.FETCH_SESSION_TOPIC_ID_ERROR, f"fetch session {session_id} names its topics the other way"
+                errors.FETCH_SESSION_TOPIC_ID_ERROR,
+                f"fetch session {session_id} cannot switch between topic names and topic ids",
             )
         return self._go_on(session, body), True
 

@@ -86,7 +86,7 @@ class PatternTopics:
             del looked[old]
         looked[pattern] = version, now
         Deferred.fromCoroutine(self._find(group, pattern, caller)).addErrback(
-            lambda failure: self.log.failure("the topics of a pattern could not be found", failure)
+            lambda failure: self.log.failure("resolving a topic pattern failed", failure)
         )
 
     async def _find(self, group: ConsumerGroup, pattern: str, caller: Caller) -> None:

@@ -105,7 +105,9 @@ class InProcessPublisher:
             elif self._cluster.state.nodes:
                 error = await self._topics.first_use(topic) or error
             await pause(self._reactor, PAUSE)
-        raise PublishFailed(f"NEB-2302 no leader took a record for {topic} in time; last: {error}") from error
+        raise PublishFailed(
+            f"NEB-2302 no leader accepted the record for {topic} in time; last error: {error}"
+        ) from error
 
     def _partition(self, count: int, key: bytes | None) -> int:
         if key is not None:
@@ -131,7 +133,7 @@ class InProcessPublisher:
         known = self._cluster.topic(topic)
         replica = self._replicas.by_name.get(TopicPartition(topic, index))
         if known is None or replica is None:
-            raise NotLeading(f"{topic}-{index} is not here")
+            raise NotLeading(f"{topic}-{index} is not on this node")
         admission = replica.admit(known.configs)
         if admission.mirrored:
             raise NotLeading(f"{replica.name} is a mirror of another cluster")
@@ -154,12 +156,12 @@ def _as_bytes(thing: str | bytes | None, what: str) -> bytes | None:
         return thing.encode()
     if thing is None or isinstance(thing, bytes):
         return thing
-    raise TypeError(f"a {what} is str, bytes or None, not {type(thing).__name__}")
+    raise TypeError(f"a {what} must be str, bytes or None, not {type(thing).__name__}")
 
 
 def _refuse_internal(topic: str) -> None:
     if topic in INTERNAL:
-        raise BadTopicName(f"{topic} is the cluster's own topic, and takes no records from outside")
+        raise BadTopicName(f"{topic} is an internal topic, and clients cannot write to it")
 
 
 PREFIX = BROKER_PREFIX
@@ -219,7 +221,7 @@ class DeadLetters:
         if led.dead_letter_error != str(error):
             led.dead_letter_error = str(error)
             self.log.warn(
-                "the dead letter of share group {group} for offset {offset} of {name} cannot be written, and is retried: {error}",
+                "the dead letter of share group {group} for offset {offset} of {name} cannot be written, and will be retried: {error}",
                 group=led.key.group,
                 offset=offset,
                 name=led.replica.name,
@@ -236,7 +238,7 @@ class DeadLetters:
         if topic is None:
             raise UnknownTopic(f"there is no topic {name!r}, and {LETTER_TOPICS.name} is not true")
         if effective(topic.configs, LETTERS_ALLOWED) != "true":
-            raise UnknownTopic(f"the topic {name} takes no dead letters: {LETTERS_ALLOWED} is not true")
+            raise UnknownTopic(f"the topic {name} does not accept dead letters: {LETTERS_ALLOWED} is not true")
         return topic
 
     async def _write_one(
@@ -252,7 +254,7 @@ class DeadLetters:
             "offset": offset,
             "group": led.key.group,
             "delivery.count": deliveries,
-            "message": f"delivered {deliveries} times, the limit" if at_limit else "rejected by a member",
+            "message": f"delivered {deliveries} times, which is the limit" if at_limit else "rejected by a member",
         }
         headers: list[HeaderPair] = [(PREFIX + name, str(value).encode()) for name, value in origin.items()]
         bare = Letter(None, None, headers)

@@ -185,7 +185,7 @@ class ClientQuotas:
             return ""
         now, meter = self._clock.seconds(), self._meters.setdefault((CONNECTIONS, ((IP, address),)), Meter())
         if meter.wait(limit, now) > 0:
-            return f"its address has made more than {limit:g} connections a second (connection_creation_rate)"
+            return f"its address has opened more than {limit:g} connections a second (connection_creation_rate)"
         meter.add(1, now)
         return ""
 
@@ -198,7 +198,7 @@ class ClientQuotas:
             return
         seconds = self.wait(MUTATIONS, caller)
         if seconds > 0 and version >= STRICT[call]:
-            text = f"Too many partitions were changed lately: try again in {seconds:.0f} s."
+            text = f"Too many partitions were changed recently: try again in {seconds:.0f} s."
             raise CallRefused(errors.THROTTLING_QUOTA_EXCEEDED, text)
         self._count(MUTATIONS, partitions, caller)
 

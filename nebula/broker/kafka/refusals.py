@@ -121,7 +121,7 @@ def code_of(error: BaseException) -> int:
     for kind in type(error).__mro__:
         if kind in CODES:
             return CODES[kind]
-    log.failure("a client is answered with an error that nobody expected", Failure(error))
+    log.failure("a request failed with an unexpected error", Failure(error))
     return errors.UNKNOWN_SERVER_ERROR
 
 

@@ -115,7 +115,7 @@ class SchemaTopic:
                         break
                     await pause(self._clock, AGAIN_S)
                 except Exception:  # otherwise all later callers would wait forever
-                    self.log.failure("{topic} cannot be followed", topic=SCHEMAS_TOPIC)
+                    self.log.failure("cannot read {topic}", topic=SCHEMAS_TOPIC)
                     break
             for each in waiting:
                 each.callback(reached)
@@ -163,7 +163,7 @@ class SchemaTopic:
             except InvalidBatch:
                 invalid.append(header.base_offset)
         if invalid:
-            text = "{topic} has {count} records that are not a registry's, from offset {first} on: they are passed over"
+            text = "{topic} has {count} records that are not schema registry records, starting at offset {first}; they are skipped"
             self.log.warn(text, topic=SCHEMAS_TOPIC, count=len(invalid), first=invalid[0])
 
     async def _read_here(self, topic_id: str, offset: Offset, sure: bool) -> tuple[str, Offset, Offset]:
@@ -172,13 +172,13 @@ class SchemaTopic:
         if sure:
             await replica.confirmed()
         if self.topic is None or self.topic.topic_id != topic_id or replica is not self.led_here():
-            raise NotLeading(f"{SCHEMAS_TOPIC} was made anew")
+            raise NotLeading(f"{SCHEMAS_TOPIC} was recreated")
         offset, end = max(offset, replica.log_start), replica.high_watermark
         try:
             chunks = replica.log.read_records_at(offset, PIECE, end) if offset < end else []
         except (CorruptLog, OSError) as error:
             replica.read_failed(error)
-            raise NotLeading(f"{SCHEMAS_TOPIC} cannot be read here: {error}") from error
+            raise NotLeading(f"{SCHEMAS_TOPIC} cannot be read on this node: {error}") from error
         return base64.b64encode(b"".join(chunks)).decode(), min(end, replica.log.read_to) if chunks else end, end
 
     # ── schema validation ───────────────────────────────────────────────────────────────────────────────────────────
@@ -198,14 +198,20 @@ class SchemaTopic:
                 framed = framing(data, record.headers, part)
                 if framed is not None and (framed[0], part) not in known:
                     known[framed[0], part] = self._problem(framed[0], subject, bool(problems))
-                problem = known[framed[0], part] if framed is not None else "" if data is None else "names no schema"
+                problem = (
+                    known[framed[0], part]
+                    if framed is not None
+                    else ""
+                    if data is None
+                    else "does not refer to a schema"
+                )
                 if problem:
                     problems.append((number, f"its {part} {problem}"))
                     break
             if len(problems) >= NAMED:
                 break
         if problems:
-            text = f"{topic} takes only records with its schemas; record {problems[0][0]}: {problems[0][1]}"
+            text = f"{topic} accepts only records that use its schemas; record {problems[0][0]}: {problems[0][1]}"
             raise RecordsRefused("invalid_record", text, problems)
 
     def _problem(self, name: int | str, subject: str, refused_anyway: bool) -> str:
@@ -221,4 +227,4 @@ class SchemaTopic:
             if not self._waiting:
                 self.catch_up()
             raise Overloaded(f"schema {name} is being looked up; send the records again")
-        return f"names schema {name}, which is {f'no version of the subject {subject}' if found else 'unknown'}"
+        return f"refers to schema {name}, which is {f'not a version of the subject {subject}' if found else 'unknown'}"

@@ -118,7 +118,7 @@ class ClientProtocol(FramedProtocol):
         self._peer_host = "/" + str(getattr(self.transport.getPeer(), "host", ""))
         full = self._server.connections.take(self, self._peer_host[1:])
         if full:
-            self.warnings.warn(self.log, "too many", "{peer} is refused: {why}", peer=self._peer(), why=full)
+            self.warnings.warn(self.log, "too many", "rejected {peer}: {why}", peer=self._peer(), why=full)
             self._abort()
             return
         with suppress(AttributeError, OSError):  # not TCP
@@ -183,9 +183,11 @@ class ClientProtocol(FramedProtocol):
             return "answers", self.pending_bytes
         return (self.asked, self._frames.missing) if self._frames.begun and not self.paused else None
 
-    def give_up(self, why: str = "does nothing in the middle of a large request, and others wait for memory") -> None:
+    def give_up(
+        self, why: str = "has stalled in the middle of a large request while other clients wait for memory"
+    ) -> None:
         """Abort the connection of a client that holds memory without making progress."""
-        self.warnings.warn(self.log, "stuck", "{peer} {why}: its connection is closed", peer=self._peer(), why=why)
+        self.warnings.warn(self.log, "stuck", "{peer} {why}: closing its connection", peer=self._peer(), why=why)
         self.transport.abortConnection()
 
     def max_response_bytes(self) -> int:
@@ -295,7 +297,7 @@ class ClientProtocol(FramedProtocol):
     def _unsupported(self, unsupported: wire.UnsupportedVersion) -> None:
         """Respond to ApiVersions with version 0 and error 35 (KIP-511). For any other API, close the connection, as Kafka does."""
         if unsupported.api_key != API_VERSIONS:
-            text = "{peer} asks for what is not served, its connection is closed: {error}"
+            text = "{peer} sent an unsupported request; closing its connection: {error}"
             self.warnings.warn(self.log, "not served", text, peer=self._peer(), error=unsupported)
             self.transport.loseConnection()
             return
@@ -373,7 +375,7 @@ class ClientProtocol(FramedProtocol):
 
     def refuse(self, why: str) -> None:
         """Log the reason and close the connection. Earlier responses are still sent."""
-        self.warnings.warn(self.log, "login", "{peer} {why}: its connection is closed", peer=self._peer(), why=why)
+        self.warnings.warn(self.log, "login", "{peer} {why}: closing its connection", peer=self._peer(), why=why)
         self._later.clear()
         self.end()
 

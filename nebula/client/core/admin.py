@@ -237,7 +237,7 @@ class TopicCalls:
 
         :param node: the node to ask; None for any node.
         """
-        cluster, what = self._cluster, f"asking for {path}"
+        cluster, what = self._cluster, f"requesting {path}"
         resource = {
             "resource_type": BROKER, "resource_name": "" if node is None else str(node),
             "configuration_keys": [f"nebula.api/{path}"],
@@ -378,7 +378,7 @@ async def reassignments(cluster: Cluster, deadline: float) -> dict[TopicPartitio
         response = (
             await cluster.any_node(apis.LIST_REASSIGNMENTS, {"timeout_ms": 30_000, "topics": None}, deadline)
         ).body
-        _check(response, "asking for moves")
+        _check(response, "listing reassignments")
         return {
             TopicPartition(topic["name"], row["partition_index"]): Moving(
                 [node for node in row["replicas"] if node not in row["removing_replicas"]],
@@ -388,7 +388,7 @@ async def reassignments(cluster: Cluster, deadline: float) -> dict[TopicPartitio
             for row in topic["partitions"]
         }  # fmt: skip
 
-    return await cluster.retried("asking for moves", ask, deadline)
+    return await cluster.retried("listing reassignments", ask, deadline)
 
 
 async def unregister(cluster: Cluster, node: int, deadline: float) -> None:
@@ -566,8 +566,8 @@ class UserCalls:
         """Make a user, or give one another password; for all mechanisms. Kafka takes one change of a user in a request."""
         if not password or not password.isprintable() or is_ambiguous(password):
             raise InvalidArgument(
-                "a password has printable characters, and none that clients write in different ways, such as ligatures, wide letters"
-                " and the invisible signs behind some emoji"
+                "a password must consist of printable characters, and none that SASLprep would change, such as ligatures, full-width "
+                "letters and the variation selectors of some emoji"
             )
         for each in HASHES:
             row = {

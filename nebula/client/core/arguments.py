@@ -29,19 +29,19 @@ TIMES = {
     "retry_backoff_max_ms": "retry_max", "fetch_wait_max_ms": "fetch_max_wait",
 }  # fmt: skip
 """The same for spans, which are in seconds here."""
-TLS = "for TLS give ssl_context, as ssl.create_default_context(cafile=…) makes it, with Twisted tls"
+TLS = "for TLS, pass ssl_context, such as ssl.create_default_context(cafile=…); with Twisted, pass tls"
 ELSEWHERE = {
     "bootstrap_servers": 'the addresses are the first argument, as in "127.0.0.1:7001,127.0.0.1:7002"',
     "hosts": 'the addresses are the first argument, as in "127.0.0.1:7001,127.0.0.1:7002"',
-    "group_id": 'a group is named where its records are read: consume(topic, group="mailers")',
-    "auto_offset_reset": 'consume(topic, offset="latest") says where to begin; in a group it holds where nothing is committed',
-    "value_serializer": "a dict or list is stored as JSON, and client.serializer(subject) encodes by a schema",
+    "group_id": 'pass the group to consume: consume(topic, group="mailers")',
+    "auto_offset_reset": 'consume(topic, offset="latest") sets the start position; in a group, it applies only if no offset is committed',
+    "value_serializer": "a dict or list is stored as JSON, and client.serializer(subject) encodes with a schema",
     "key_serializer": "give keys as str or bytes",
-    "value_deserializer": "record.json() reads a value that is JSON, record.text() one that is text",
+    "value_deserializer": "record.json() decodes a JSON value, and record.text() a text value",
     "key_deserializer": "record.key is bytes",
     "security_protocol": TLS,
-    "max_poll_records": "poll(max_records=…) says how many records it returns",
-    "retries": "the client tries again until delivery_timeout is over",
+    "max_poll_records": "poll(max_records=…) limits the number of records returned",
+    "retries": "the client retries until delivery_timeout expires",
     "callback": "publish returns when the record is stored, and publish_later returns a future",
     "on_delivery": "publish returns when the record is stored, and publish_later returns a future",
 }
@@ -89,14 +89,14 @@ def instead(name: str, names: Iterable[str], others: Mapping[str, str] | None = 
     span = TIMES.get(word, word.removesuffix("_ms"))
     called = RENAMED.get(word, span)
     if called in known or called in others:
-        text = f"it is called {called}" if called != name else ""
-        text += ", and is in seconds" if word.endswith("_ms") and called == span else ""
+        text = f"use {called}" if called != name else ""
+        text += ", which is in seconds" if word.endswith("_ms") and called == span else ""
         return "; ".join(filter(None, (text, "" if called in known else others[called])))
     near = difflib.get_close_matches(word, [*known, *others], 1)
-    return f"did you mean {near[0]!r}?" if near else f"known are {', '.join(known)}"
+    return f"did you mean {near[0]!r}?" if near else f"the valid arguments are {', '.join(known)}"
 
 
 def no_such_method(self: object, name: str) -> Any:
     """The `__getattr__` of a client: it knows the methods of other clients. :raises AttributeError: always."""
-    hint = f"; here it is {METHODS[name]}" if name in METHODS else ""
+    hint = f"; use {METHODS[name]}" if name in METHODS else ""
     raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}{hint}", name=name, obj=self)

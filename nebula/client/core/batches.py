@@ -251,7 +251,7 @@ Time = int | float | datetime
 """A record's time as callers give it: milliseconds since 1970, or a datetime."""
 MAX_RECORD = 64 << 20
 """The maximum record size. Brokers close the connection without a response if a request exceeds 100 MB."""
-FORMS = "(key, value), and after these, if wanted, headers, timestamp_ms and partition"
+FORMS = "(key, value), optionally followed by headers, timestamp_ms and partition"
 CLEAR_TIME = RECENT_SECONDS.stop
 """The smallest integer timestamp that is certainly in milliseconds."""
 
@@ -268,14 +268,14 @@ def outgoing(key: Any, value: Any, partition: Any, headers: Any, timestamp_ms: A
     row = encoded(key, "key"), encoded(value, "value"), pairs, timestamp_ms
     size = size_of(row[0], row[1], pairs)
     if size > MAX_RECORD:
-        raise RecordTooLarge(f"{size} bytes; {MAX_RECORD} at most")
+        raise RecordTooLarge(f"{size} bytes; the maximum is {MAX_RECORD}")
     return row, size, partition
 
 
 def outgoing_rows(records: Iterable[Any], partition: Any, now_ms: int) -> list[Outgoing | ClientError]:
     """Many records. In the place of each that cannot be published stands its error. :raises InvalidRecord: they are none."""
     if not isinstance(records, Iterable):
-        raise InvalidRecord(f"records is of the type {type(records).__name__}; it should be several, each {FORMS}")
+        raise InvalidRecord(f"records is of type {type(records).__name__}; it should be an iterable of {FORMS}")
     rows: list[Outgoing | ClientError] = []
     for number, record in enumerate(records):
         try:
@@ -294,7 +294,7 @@ def _parts(record: Any) -> tuple[Any, ...]:
             when = KeptTime(when)
         return record.key, record.value, record.headers, when, None
     if not isinstance(record, Iterable) or isinstance(record, str | bytes | Mapping | Set):
-        raise InvalidRecord(f"it is of the type {type(record).__name__}; it should be {FORMS}")
+        raise InvalidRecord(f"it is of type {type(record).__name__}; it should be {FORMS}")
     given = tuple(record)
     if not 2 <= len(given) <= 5:
         raise InvalidRecord(f"it has {len(given)} parts; it should be {FORMS}")

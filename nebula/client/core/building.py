@@ -57,7 +57,7 @@ def encoded(thing: Any, what: str) -> bytes | None:
         try:
             return thing.encode()
         except UnicodeEncodeError as bad:
-            raise InvalidRecord(f"a {what} cannot be written as UTF-8: {bad}") from None
+            raise InvalidRecord(f"a {what} cannot be encoded as UTF-8: {bad}") from None
     if isinstance(thing, bytes | bytearray | memoryview):
         return bytes(thing)
     if what == "value" and (isinstance(thing, Mapping | list) or has_fields(thing)):
@@ -67,7 +67,7 @@ def encoded(thing: Any, what: str) -> bytes | None:
         if what == "value"
         else ""
     )
-    raise InvalidRecord(f"a {what} has the type {type(thing).__name__}{hint}")
+    raise InvalidRecord(f"a {what} has the unsupported type {type(thing).__name__}{hint}")
 
 
 def _as_json(thing: Any) -> bytes:
@@ -77,9 +77,9 @@ def _as_json(thing: Any) -> bytes:
         ).encode()
     except (TypeError, ValueError, RecursionError) as bad:
         plain = "dataclasses.asdict(value)" if is_dataclass(thing) else "value"
-        hint = f"; json.dumps({plain}, default=str) writes such things as text" if isinstance(bad, TypeError) else ""
-        hint = "; JSON has neither NaN nor infinity: give None" if "not JSON compliant" in str(bad) else hint
-        raise InvalidRecord(f"a value cannot be written as JSON: {bad}{hint}") from None
+        hint = f"; json.dumps({plain}, default=str) converts such values to text" if isinstance(bad, TypeError) else ""
+        hint = "; JSON has neither NaN nor infinity: use None" if "not JSON compliant" in str(bad) else hint
+        raise InvalidRecord(f"a value cannot be encoded as JSON: {bad}{hint}") from None
 
 
 def headers_of(headers: Any) -> Sequence[HeaderPair]:
@@ -89,7 +89,7 @@ def headers_of(headers: Any) -> Sequence[HeaderPair]:
     try:
         for pair in pairs:
             if isinstance(pair, str | bytes):
-                raise TypeError(f"{pair[:60]!r} is none")
+                raise TypeError(f"{pair[:60]!r} is not such a pair")
             name, content = pair
             name.encode()
             made.append((name, encoded(content, "header")))
@@ -160,7 +160,7 @@ class Message(NamedTuple):
         try:
             plain = None if self.value is None else json.loads(self.value)
         except ValueError as bad:
-            reason = "it may name a schema; use client.decode(record)" if (self.value or b"")[:1] == b"\0" else bad
+            reason = "it may refer to a schema; use client.decode(record)" if (self.value or b"")[:1] == b"\0" else bad
             raise ValueError(f"{self.topic}-{self.partition}, offset {self.offset}: not JSON: {reason}") from None
         try:
             return plain if into is None else instance_of(into, plain)

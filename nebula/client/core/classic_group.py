@@ -168,10 +168,12 @@ class GroupMembership:
         instance: str | None,
     ) -> None:
         if not coordinator.group:
-            raise InvalidGroup("a group's name may not be empty")
+            raise InvalidGroup("the group id must not be empty")
         unknown = [name for name in assignors if name not in ASSIGNORS]
         if unknown or not assignors:
-            raise InconsistentGroup(f"assignors {list(assignors)!r}; known are {', '.join(ASSIGNORS)}")
+            raise InconsistentGroup(
+                f"assignors {list(assignors)!r}; the supported assignors are {', '.join(ASSIGNORS)}"
+            )
         self.topics = sorted(set(topics))
         self.assignors = list(assignors)
         self.instance = instance

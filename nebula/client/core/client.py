@@ -97,7 +97,7 @@ class Consume:
         """:raises InvalidArgument: these arguments do not fit together."""
         if self.group is not None and (self.end is not None or self.partitions is not None):
             raise InvalidArgument(
-                "a group assigns the partitions itself: leave out partition, until and until_end, or group"
+                "a group assigns its own partitions: omit partition, until and until_end, or omit group"
             )
         if partition_offsets(self.reset):
             raise refused("reset", self.reset, "one position for all partitions")
@@ -106,13 +106,17 @@ class Consume:
         if self.protocol == "classic":
             for topic in [topics] if isinstance(topics, str) else topics:
                 if is_pattern(topic):
-                    raise refused("topic", topic, "a name; protocol='consumer' takes regular expressions in a group")
+                    raise refused(
+                        "topic", topic, "a topic name; regular expressions require a group with protocol='consumer'"
+                    )
         elif self.group is None:
-            raise refused("protocol", self.protocol, "left out without a group")
+            raise refused("protocol", self.protocol, "omitted when there is no group")
         elif self.protocol == "share":
             self._check_share([topics] if isinstance(topics, str) else topics)
         elif self.assignors != DEFAULT_ASSIGNORS and len(self.assignors) != 1:
-            raise refused("assignors", self.assignors, "one that the group's coordinator has: uniform or range")
+            raise refused(
+                "assignors", self.assignors, "an assignor that the group's coordinator supports: uniform or range"
+            )
 
     def _check_share(self, topics: Sequence[str]) -> None:
         """Share groups keep no offsets, and know no members by name."""
@@ -124,10 +128,10 @@ class Consume:
         for name in ("reset", "auto_commit", "assignors", "instance"):
             value = getattr(self, name)
             if value != getattr(usual, name):
-                raise refused(name, value, "left out with protocol='share'")
+                raise refused(name, value, "omitted with protocol='share'")
         for topic in topics:
             if is_pattern(topic):
-                raise refused("topic", topic, "a name; share groups take no regular expressions")
+                raise refused("topic", topic, "a topic name; share groups do not support regular expressions")
 
 
 class Core:
@@ -251,10 +255,10 @@ class Core:
             await self.cluster.refresh([])
             known = self.cluster.metadata
             if known.controller not in known.nodes:
-                raise ControllerUnavailable(f"{self.cluster.where()} names no controller right now")
+                raise ControllerUnavailable(f"{self.cluster.where()} reports no controller right now")
             return Node(known.controller, *known.nodes[known.controller])
 
-        return await self.cluster.retried("finding the cluster's leader", ask, deadline)
+        return await self.cluster.retried("finding the controller", ask, deadline)
 
     async def leader(self, topic: str, partition: int, deadline: float) -> Node:
         """The present leader of a partition; asks the cluster. :raises NoSuchTopic: there is no such partition."""
@@ -277,7 +281,7 @@ class Core:
     async def cluster_id(self, deadline: float) -> str | None:
         """The cluster's id; None from brokers that have none."""
         if self.cluster.metadata.cluster_id is None:
-            await self.cluster.retried("asking which cluster this is", lambda: self.cluster.refresh([]), deadline)
+            await self.cluster.retried("requesting the cluster id", lambda: self.cluster.refresh([]), deadline)
         return self.cluster.metadata.cluster_id
 
     async def topics(self, deadline: float, internal: bool = False) -> list[str]:

@@ -156,7 +156,7 @@ class Cluster:
         lately = self.loop.now - self.settings.stall_timeout
         for (where, _purpose), each in list(self._connections.items()):
             if where == address and each.ready.done and each.heard_at <= lately:
-                each.close(NodeSilent(f"{address} has fallen silent"))
+                each.close(NodeSilent(f"{address} has stopped responding"))
         for call in self.on_metadata:
             call()
 
@@ -407,7 +407,7 @@ class Cluster:
                     self.metadata.lost(place)
                 raise
 
-        return await self.retried(f"asking the leader of {place}", once, deadline)
+        return await self.retried(f"sending a request to the leader of {place}", once, deadline)
 
     def close(self) -> None:
         """Close every connection; requests that wait fail with `ClientClosed`."""

@@ -133,7 +133,9 @@ class Connection:
         if self.muted_until > self._loop.now:
             if self.muted_until >= deadline:
                 left = self.muted_until - self._loop.now
-                raise TimedOut(f"{self.address} takes no request for {left:.1f} s: this client is over its quota")
+                raise TimedOut(
+                    f"{self.address} is throttling this client for {left:.1f} s, because it is over its quota"
+                )
             await self._loop.sleep(self.muted_until - self._loop.now)
         return await self.send(api_key, body, max(0.001, deadline - self._loop.now), highest)
 
@@ -154,9 +156,9 @@ class Connection:
 
     def _not_ready(self, waiting: Promise[None]) -> None:
         if self._opened:
-            waiting.reject(NodeSilent(f"{self.address} accepts connections but does not answer"))
+            waiting.reject(NodeSilent(f"{self.address} accepts connections but does not respond"))
         else:
-            waiting.reject(ConnectTimeout(f"{self.address} did not answer the connection"))
+            waiting.reject(ConnectTimeout(f"{self.address} did not accept the connection in time"))
 
     def send(
         self, api_key: int, body: dict[str, Any], timeout: float, highest: int | None = None
@@ -170,7 +172,7 @@ class Connection:
             promise.reject(refused)
             return promise
         except (TypeError, ValueError, LookupError, AttributeError, struct.error) as wrong:
-            promise.reject(InvalidRequest(f"the request cannot be written: {wrong}"))
+            promise.reject(InvalidRequest(f"the request cannot be encoded: {wrong}"))
             return promise
         if not self._waiters:
             self._quiet = 0
@@ -226,10 +228,10 @@ class Connection:
         if not isinstance(error, ClientError):
             error = ConnectionLost(f"{self.address}: {error}")
         if isinstance(error, PlainTextExpected) and self._met():  # the cluster speaks TLS: this node was just stopped
-            error = ConnectionLost(f"{self.address} ended the connection during the TLS handshake")
+            error = ConnectionLost(f"{self.address} closed the connection during the TLS handshake")
         silent = self._opened and not self._first and isinstance(error, ConnectionLost)
         if silent:
-            error = NotKafka(f"{self.address} closed the connection without an answer")
+            error = NotKafka(f"{self.address} closed the connection without a response")
         self.closed = error
         for timer in (self._timer, self._login):
             if timer is not None:
@@ -326,9 +328,9 @@ class Connection:
         due = self._waiters[0].deadline if self._wire.ready else self._made_by
         if due <= self._loop.now:
             if self._wire.ready:
-                self.close(TimedOut(f"{self.address} did not answer API {self._waiters[0].what} in time"))
+                self.close(TimedOut(f"{self.address} did not respond to API {self._waiters[0].what} in time"))
             else:
-                self.close(NodeSilent(f"{self.address} accepts connections but does not answer"))
+                self.close(NodeSilent(f"{self.address} accepts connections but does not respond"))
             return
         self._quiet += 1
         if self._quiet >= STALL_CHECKS and not self._quiet & (self._quiet - 1):
@@ -343,8 +345,8 @@ class Connection:
                 return TLSExpected(f"{self.address} speaks TLS")
             if self._first.startswith(b"HTTP"):
                 return HTTPPort(f"{self.address} speaks HTTP")
-            return NotKafka(f"{self.address} answered with bytes that are not Kafka's protocol ({bad})")
-        return ConnectionLost(f"{self.address} sent an answer that cannot be read ({bad})")
+            return NotKafka(f"{self.address} responded with data that is not the Kafka protocol ({bad})")
+        return ConnectionLost(f"{self.address} sent a response that cannot be decoded ({bad})")
 
 
 # SASL authentication, on each new connection and again before a session expires. A mechanism is a generator that yields
@@ -371,14 +373,14 @@ async def authenticate(settings: Settings, secure: bool, ask: SaslCall) -> float
     """
     mechanism = "OAUTHBEARER" if settings.token else settings.mechanism
     if mechanism in OPEN and not secure:
-        raise AuthenticationFailed(f"{mechanism} would send the secret itself over a connection without TLS")
+        raise AuthenticationFailed(f"{mechanism} would send the credentials in plaintext over a connection without TLS")
     tokens = _MECHANISMS.get(mechanism, _unknown)(settings)
     chosen = await ask(SASL_HANDSHAKE, {"mechanism": mechanism})
     if chosen["error_code"] == errors.ILLEGAL_SASL_STATE:
         raise AuthenticationDisabled(kafka_code=errors.ILLEGAL_SASL_STATE)
     if chosen["error_code"]:
         there = ", ".join(chosen["mechanisms"]) or "none"
-        raise from_kafka(chosen["error_code"], f"the broker does not take {mechanism}; it takes {there}")
+        raise from_kafka(chosen["error_code"], f"the broker does not support {mechanism}; it supports {there}")
     token, seconds = next(tokens), 0.0
     while True:
         response = await ask(SASL_AUTHENTICATE, {"auth_bytes": token})
@@ -399,11 +401,13 @@ def _scram(settings: Settings) -> SaslTokens:
         client.username.username, client.password.password = prepared(settings.user), prepared(settings.password)
         client.set_server_first((yield client.get_client_first().encode()).decode())
         if int(client.iterations) > MAX_ITERATIONS:
-            raise AuthenticationFailed(f"the broker asks for {client.iterations} iterations; {MAX_ITERATIONS} at most")
+            raise AuthenticationFailed(
+                f"the broker requires {client.iterations} iterations; the maximum is {MAX_ITERATIONS}"
+            )
         client.set_server_final((yield client.get_client_final().encode()).decode())
     except (ScramException, UnicodeDecodeError) as wrong:
         raise AuthenticationFailed(
-            f"the broker does not know the password, or the user's name is not valid: {wrong}"
+            f"the broker could not prove that it knows the password, or the user name is invalid: {wrong}"
         ) from None
 
 
@@ -419,7 +423,9 @@ def _bearer(settings: Settings) -> SaslTokens:
 
 
 def _unknown(settings: Settings) -> SaslTokens:
-    raise AuthenticationFailed(f"no mechanism {settings.mechanism!r}; there are {', '.join(_MECHANISMS)}")
+    raise AuthenticationFailed(
+        f"unknown mechanism {settings.mechanism!r}; the supported mechanisms are {', '.join(_MECHANISMS)}"
+    )
 
 
 _MECHANISMS: dict[str, Callable[[Settings], SaslTokens]] = {

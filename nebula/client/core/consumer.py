@@ -261,7 +261,7 @@ class Consumer:
         for place in beyond:
             start, low, high = self.positions[place].fetch_at, lows[place][0], highs[place][0]
             if start > high:
-                text = f"{place} holds offsets {low} to {high}, and not {start}{time_hint(start)}"
+                text = f"{place} has the offsets {low} to {high}, which do not include {start}{time_hint(start)}"
                 raise OffsetOutOfRange(text, low=low, high=high, kafka_code=OFFSET_OUT_OF_RANGE)
 
     @property
@@ -471,7 +471,7 @@ class Fetcher:
             if self.reset is not None:
                 each.seek(self.reset)
             else:
-                text = f"{each.place} holds offsets {low} to {high}, and not {each.fetch_at}{time_hint(each.fetch_at)}"
+                text = f"{each.place} has the offsets {low} to {high}, which do not include {each.fetch_at}{time_hint(each.fetch_at)}"
                 self._fail(each, OffsetOutOfRange(text, low=low, high=high, kafka_code=errors.OFFSET_OUT_OF_RANGE))
         self.pump_soon()
 

@@ -38,7 +38,7 @@ LEAVING_S = 3.0
 """The maximum wait for a response when leaving."""
 WITH_PATTERNS = 1
 """The first version of the heartbeat that has regular expressions."""
-OLD_BROKER = "the brokers do not know this protocol of groups. Leave out protocol=…"
+OLD_BROKER = "the brokers do not support this group protocol. Omit protocol=…"
 
 
 class IdentifiedPartition(NamedTuple):
@@ -62,7 +62,7 @@ class CoordinatedMembership:
     ) -> None:
         """`heartbeat` is the API key of the heartbeat request. The heartbeats of all kinds of groups use the same field names."""
         if not coordinator.group:
-            raise InvalidGroup("a group's name may not be empty")
+            raise InvalidGroup("the group id must not be empty")
         self.topics = sorted({topic for topic in topics if not is_pattern(topic)})
         self.pattern = "|".join(sorted({topic for topic in topics if is_pattern(topic)}))
         """A regular expression for the names of more topics; empty if there is none."""
@@ -148,7 +148,7 @@ class CoordinatedMembership:
                 coordinator.forget()
             raise
         if self.pattern and version < WITH_PATTERNS:
-            raise UnsupportedByBroker(f"{connection.address} knows no subscriptions by a regular expression")
+            raise UnsupportedByBroker(f"{connection.address} does not support subscriptions by regular expression")
         return response
 
 
@@ -178,7 +178,7 @@ async def names_of(cluster: Cluster, ids: set[bytes]) -> dict[bytes, str]:
         }  # fmt: skip
         response = (await cluster.any_node(METADATA, body, cluster.loop.now + cluster.settings.request_timeout)).body
         if response.get("error_code"):
-            raise from_kafka(response["error_code"], "asking for the names of topics")
+            raise from_kafka(response["error_code"], "requesting topic names")
         cluster.metadata.take(response)
     return known()
 
@@ -281,7 +281,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
         if self._refused_since is None:
             self._refused_since = now
             self._cluster.environment.warn(
-                f"{self._name} has a member {self.membership.instance!r} already; waiting until it has left, or counts as dead"
+                f"{self._name} already has a member {self.membership.instance!r}; waiting until it leaves or its session expires"
             )
         return now - self._refused_since <= self._cluster.settings.session_timeout
 

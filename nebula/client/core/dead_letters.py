@@ -58,7 +58,7 @@ class Rules(NamedTuple):
         position = core.reader_of(record) if transactions is None else None
         pause = None if position is None else self._next_try(position, error)
         letter = self._letter(record, error)
-        fate = f"goes to {letter['topic']}" if pause is None else f"is tried again in {pause:g} s"
+        fate = f"is moved to {letter['topic']}" if pause is None else f"will be retried in {pause:g} s"
         what = f"{record.topic}-{record.partition}, offset {record.offset}"
         core.cluster.environment.warn(f"{what} {fate}: {_shown(error)}")
         return letter if pause is None else pause
@@ -113,7 +113,7 @@ async def resend(core: Core, topic: str, seconds: float, dry: bool) -> Resent:
         while not reader.at_end:
             letters = await reader.records(AT_ONCE, seconds)
             if not letters and not reader.at_end:
-                raise reader.outage.error or TimedOut(f"no record of {topic} came within {seconds:g} s")
+                raise reader.outage.error or TimedOut(f"no record of {topic} arrived within {seconds:g} s")
             ways = [await _way_back(core, letter, seconds) for letter in letters]
             if not dry:
                 await _publish(core, [way for way in ways if way is not None], seconds)

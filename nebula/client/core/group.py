@@ -172,7 +172,7 @@ class GroupConsumer(Consumer):
                 await self._loop.sleep(4 * DROP_S)
             return
         self.fail(
-            MaxPollIntervalExceeded(f"the program did not poll for {self._cluster.settings.max_poll_interval:g} s")
+            MaxPollIntervalExceeded(f"the application did not poll for {self._cluster.settings.max_poll_interval:g} s")
         )
         since = self.polled_at
         while self.polled_at == since and self.closed is None:
@@ -313,7 +313,7 @@ class GroupConsumer(Consumer):
             if any(
                 self.positions.get(place) is not each or each.token != token for place, (each, token) in reads.items()
             ):
-                raise CommitFailed("a rebalance has taken the partitions away, or a seek has changed the position")
+                raise CommitFailed("a rebalance has revoked the partitions, or a seek has changed the position")
             if not todo:
                 return
             try:
@@ -360,7 +360,7 @@ class GroupConsumer(Consumer):
         :raises TransactionAborted: other members read some of it again.
         """
         if self._taken_away:
-            raise TransactionAborted("a rebalance took partitions away whose records it has")
+            raise TransactionAborted("a rebalance revoked partitions whose records are part of it")
         return self._todo(done=False)
 
     def rewind(self) -> None:

@@ -194,7 +194,7 @@ class GroupCalls:
         ]
         if len(found) != 1:
             known = ", ".join(each.id for each in found or info.members) or "none"
-            text = f"{len(found)} members of group {name!r} are called" if found else f"group {name!r} has no member"
+            text = f"{len(found)} members of group {name!r} are named" if found else f"group {name!r} has no member"
             raise InvalidGroup(f"{text} {member!r}; its members: {known}")
         (each,) = found
         keys = PROTOCOLS.get(info.protocol)
@@ -338,7 +338,7 @@ class GroupCalls:
                 name, apis.ALTER_SHARE_OFFSETS, {"group_id": name, "topics": rows}, None, deadline
             )
             for row in (row for topic in response["responses"] for row in topic["partitions"] if row["error_code"]):
-                raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'refused'}")
+                raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'rejected'}")
             return
         coordinator = NonMemberCoordinator(self._cluster, name)
         wanted = {place: CommittedOffset(offset) for place, offset in offsets.items()}
@@ -382,7 +382,7 @@ class GroupCalls:
     ) -> dict[str, Any]:
         """Query the coordinator, with retries. Returns the only row of `rows`, or the whole response. `doubts` collects retried errors."""
         if not name:
-            raise InvalidGroup("a group's name may not be empty")
+            raise InvalidGroup("the group id must not be empty")
         coordinator = NonMemberCoordinator(self._cluster, name)
 
         async def ask() -> dict[str, Any]:
@@ -397,7 +397,7 @@ class GroupCalls:
                     doubts.append(failed)
                 raise
 
-        found: dict[str, Any] = await self._cluster.retried(f"asking about group {name!r}", ask, deadline)
+        found: dict[str, Any] = await self._cluster.retried(f"describing group {name!r}", ask, deadline)
         coordinator.close()
         return found
 

@@ -178,7 +178,7 @@ def _build_dataclass(cls: type, plain: Mapping[str, Any], path: str) -> Any:
     try:
         return cls(**given)
     except TypeError as error:
-        raise ValueError(f"{path} does not fit {cls.__name__}: {error}") from None
+        raise ValueError(f"{path} does not match {cls.__name__}: {error}") from None
 
 
 def _build_key(hint: Any, key: Any, path: str) -> Any:
@@ -207,7 +207,7 @@ def _build_scalar(cls: type, plain: Any, path: str) -> Any:
             return Decimal(str(plain))
         if cls is float and is_number:
             return float(plain)
-    raise ValueError(f"{path} is {plain!r:.60}, and should be of the type {cls.__name__}")
+    raise ValueError(f"{path} is {plain!r:.60}, and should be of type {cls.__name__}")
 
 
 def _enum_member(cls: type[Enum], plain: Any) -> Enum:

@@ -37,7 +37,7 @@ def parse_brokers(text: str) -> list[Address]:
             raise InvalidArgument(f"{part!r} is not host:port, as in 127.0.0.1:7001{address_hint(part)}")
         found.append(Address(host, int(port)))
     if not found:
-        raise InvalidArgument("no address is given, as in 127.0.0.1:7001")
+        raise InvalidArgument("no address was given; pass one such as 127.0.0.1:7001")
     return found
 
 
@@ -52,21 +52,21 @@ def addresses_of(brokers: Brokers, port: int | None = None) -> list[Address]:
     """
     if port is not None:
         if not isinstance(brokers, str) or "," in brokers or brokers.count(":") == 1:
-            raise InvalidArgument(f"beside port {port} there must be one host without a port, not {brokers!r}")
+            raise InvalidArgument(f"with port {port}, brokers must be a single host without a port, not {brokers!r}")
         return [_address(brokers, port)]
     if isinstance(brokers, str):
         return parse_brokers(brokers)
     if isinstance(brokers, bytes | Mapping) or not isinstance(brokers, Iterable):
         raise InvalidArgument(
-            f"{brokers!r} is of the type {type(brokers).__name__}; the addresses should be as in"
-            ' "127.0.0.1:7001,127.0.0.1:7002", or a list of such texts'
+            f'{brokers!r} is of type {type(brokers).__name__}; the addresses should be a string such as "127.0.0.1:7001,127.0.0.1:7002", '
+            "or a list of strings"
         )
     each: Any = tuple(brokers)
     if len(each) == 2 and isinstance(each[0], str) and (isinstance(each[1], int) or str(each[1]).strip().isdecimal()):
         return [_address(*each)]
     found = [address for one in each for address in addresses_of(one)]
     if not found:
-        raise InvalidArgument("no address is given, as in 127.0.0.1:7001")
+        raise InvalidArgument("no address was given; pass one such as 127.0.0.1:7001")
     return found
 
 

@@ -60,7 +60,7 @@ async def list_offsets(
         if lost:
             await once()
 
-    await cluster.retried("asking for offsets", once, deadline)
+    await cluster.retried("listing offsets", once, deadline)
     return known
 
 
@@ -135,7 +135,7 @@ async def ends(cluster: Cluster, places: Iterable[TopicPartition], deadline: flo
     wanted, found = sorted(set(places)), dict[TopicPartition, OffsetAndTime]()
     while True:
         if wanted:
-            await cluster.retried("asking for topics", lambda: cluster.refresh({p.topic for p in wanted}), deadline)
+            await cluster.retried("listing topics", lambda: cluster.refresh({p.topic for p in wanted}), deadline)
         there = {place: LATEST for place in wanted if place.partition < cluster.metadata.partitions(place.topic)}
         try:
             await list_offsets(cluster, there, min(deadline, cluster.loop.now + EXISTENCE_CHECK_S), 0, found)
@@ -171,7 +171,7 @@ async def _ask(
             if not row["error_code"]:
                 found[place] = row["offset"], row["timestamp"]
                 continue
-            error = from_kafka(row["error_code"], f"asking for the offsets of {place}")
+            error = from_kafka(row["error_code"], f"listing the offsets of {place}")
             if not error.retriable:
                 raise error
             cluster.metadata.lost(place)
@@ -262,7 +262,7 @@ async def fetch_batches(cluster: Cluster, place: TopicPartition, offset: Offset,
     body = fetch_body({place: offset}, size, size, COMMITTED) | {"max_wait_ms": 500}
     while not (found := await _fetched(cluster, place, body, deadline)).data:  # a new leader, or a quota
         if cluster.loop.now >= deadline:
-            raise TimedOut(f"{place} gives no records from offset {offset} on")
+            raise TimedOut(f"{place} returned no records from offset {offset}")
     return found
 
 

@@ -116,7 +116,7 @@ async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadlin
                     if row["error_code"] == errors.INVALID_REQUEST and len(asked) > 1:
                         groups.append([place])  # a combined response would be too large
                     elif row["error_code"]:
-                        text = f"asking for the producers of {place}: {row['error_message'] or ''}".removesuffix(": ")
+                        text = f"describing the producers of {place}: {row['error_message'] or ''}".removesuffix(": ")
                         raise from_kafka(row["error_code"], text)
                     for each in row["active_producers"]:
                         if each["current_txn_start_offset"] >= 0:

@@ -47,7 +47,7 @@ class Outage:
         self.error = error
         if not self._noted and now - self._began >= NOTICE_S:
             self._noted = ", ".join(sorted({each if isinstance(each, str) else each.topic for each in self._failing}))
-            self._cluster.environment.warn(f"cannot read {self._noted}; waiting until it works again. {error}")
+            self._cluster.environment.warn(f"cannot read {self._noted}; retrying until it is available. {error}")
 
     def answers(self, part: OutagePart) -> None:
         """Record that a part responds."""
@@ -55,7 +55,7 @@ class Outage:
             self.error = None
             if self._noted:
                 self._cluster.environment.warn(
-                    f"reading {self._noted} again after {self._loop.now - self._began:.0f} s"
+                    f"resumed reading {self._noted} after {self._loop.now - self._began:.0f} s"
                 )
                 self._noted = ""
 

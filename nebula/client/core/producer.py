@@ -46,7 +46,9 @@ class Producer:
     def __init__(self, cluster: Cluster) -> None:
         settings = cluster.settings
         if settings.compression not in CODECS:
-            raise InvalidRecord(f"compression {settings.compression!r}; known are {', '.join(map(str, CODECS))}")
+            raise InvalidRecord(
+                f"compression {settings.compression!r}; the supported codecs are {', '.join(map(str, CODECS))}"
+            )
         self._cluster = cluster
         self._loop = cluster.loop
         self._settings = settings
@@ -207,7 +209,9 @@ class Producer:
             self.transactions.check()
         if not self._fits(size):
             budget = self._settings.buffer_bytes
-            raise BufferFull(f"{self._held} bytes wait already, {size} more do not fit into {budget}", size=size)
+            raise BufferFull(
+                f"{self._held} bytes are already buffered, and {size} more would exceed {budget}", size=size
+            )
         self._held += size
 
     def _take(self, topic: str, row: Outgoing, target: Target, index: int, asked: bool = False) -> None:
@@ -538,7 +542,7 @@ class Publisher:
 
     def _overtake_none(self, size: int) -> None:
         if self._waiting:
-            raise BufferFull("earlier records still wait for room", size=size)
+            raise BufferFull("earlier records are still waiting for buffer space", size=size)
 
     def _queue(self, publish: PublishCall) -> None:
         self._waiting.append(publish)
@@ -610,7 +614,7 @@ class Publisher:
         """Reject the caller's promise after its timeout, stating which records are certainly not stored and which may be."""
         waiting = self._forget(promise)
         if waiting is not None:
-            full = BufferFull(f"{waiting.size} bytes had no room within {seconds:g} s", size=waiting.size)
+            full = BufferFull(f"no buffer space for {waiting.size} bytes within {seconds:g} s", size=waiting.size)
             self._producer.spoil(full)
             waiting.refused(full)
         else:

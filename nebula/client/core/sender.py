@@ -170,7 +170,9 @@ class Sender:
         """
         address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(queue.place))
         if address not in (None, queue.node.address):
-            queue.node.close(NodeSilent(f"{queue.node.address} was silent, and {address} leads {queue.place} now"))
+            queue.node.close(
+                NodeSilent(f"{queue.node.address} did not respond, and {address} is now the leader of {queue.place}")
+            )
 
     def _reachable(self, queue: PartitionQueue) -> bool:
         """Whether the leader is known, is not hung, and has not just refused a connection."""
@@ -339,7 +341,8 @@ class Sender:
         queue.break_chain()
         if batch.doubt:  # this attempt was refused, but an earlier one may have been stored
             error = DeliveryUnknown(
-                f"{counted(len(batch.rows), 'record')} for {queue.place}: a try had no clear answer, the next was refused: {error}",
+                f"{counted(len(batch.rows), 'record')} for {queue.place}: one attempt had no definite response, and the next was "
+                f"rejected: {error}",
                 kafka_code=error.kafka_code,
             )
         self._owner.settle(batch, error)
@@ -427,11 +430,11 @@ class ProducerIdentity:
             deadline = cluster.loop.now + settings.request_timeout
             response = (await cluster.any_node(INIT_PRODUCER_ID, NOT_TRANSACTIONAL, deadline)).body
             if response["error_code"]:
-                raise from_kafka(response["error_code"], "asking for a producer id")
+                raise from_kafka(response["error_code"], "requesting a producer id")
             self.given = response["producer_id"], response["producer_epoch"]
 
         try:
-            await cluster.retried("asking for a producer id", once, cluster.loop.now + settings.delivery_timeout)
+            await cluster.retried("requesting a producer id", once, cluster.loop.now + settings.delivery_timeout)
         except ClientClosed:
             return
         except ClientError as failed:

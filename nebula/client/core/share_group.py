@@ -73,8 +73,8 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         for topic, lag in (await self._lag_by_topic() or {}).items():
             if topic in topics and lag:
                 self._cluster.environment.warn(
-                    f"share group {self.coordinator.group!r} begins at the start of {topic!r}, with a backlog of {counted(lag, 'record')}. "
-                    "With offset='latest', a new group skips them"
+                    f"share group {self.coordinator.group!r} starts at the beginning of {topic!r}, with a backlog of "
+                    f"{counted(lag, 'record')}. With offset='latest', a new group skips them"
                 )
 
     def poll(self, max_records: int = DEFAULT_MAX_RECORDS, mark: bool = True) -> list[Message]:
@@ -149,7 +149,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
 
     def seek(self, place: TopicPartition, start: Start) -> None:
         """:raises InvalidArgument: always, because the partition leaders decide which records a member gets."""
-        raise refused("offset", start, "no member's choice in a share group; reset_group sets where the group goes on")
+        raise refused("offset", start, "omitted in a share group; reset_group sets the group's position")
 
     async def release(self, record: Message, delay: float) -> None:
         """Give a record back: some member gets it again, after `delay` seconds at the earliest.
@@ -159,7 +159,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         most_s = self._shares.delay_max_ms / 1000
         if delay and not most_s:
             raise UnsupportedByBroker(
-                "the brokers know no delays: that takes Nebula 0.2.0 on all nodes, and: nebula upgrade"
+                "the brokers do not support delays: upgrade all nodes to Nebula 0.2.0 or later, then run `nebula upgrade`"
             )
         if not 0 <= delay <= most_s:
             raise refused("delay", delay, f"from 0 to {most_s:g} seconds")
@@ -175,11 +175,13 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         place = TopicPartition(record.topic, record.partition)
         each, what = self._shares.positions.get(place), f"{place}, offset {record.offset}"
         if each is None or not each.put_aside(record.offset):
-            raise CommitFailed(f"{what} is not this member's any more: it was answered for, or others may have it")
+            raise CommitFailed(
+                f"{what} is no longer acquired by this member: it was acknowledged, or its lock may have expired"
+            )
         failed = await self._shares.answer_one(each, record.offset, kind, delay_ms)
         if failed:
             raise CommitFailed(
-                f"{what} may go to another member at once: {failed[0].text or failed[0].what}"
+                f"{what} may be redelivered to another member immediately: {failed[0].text or failed[0].what}"
             ) from failed[0]
 
     async def commit(self, deadline: float, offsets: Mapping[TopicPartition, Any] | None = None) -> None:
@@ -187,12 +189,16 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         if self.closed is not None:
             raise self.closed
         if offsets is not None:
-            raise refused("offsets", offsets, "left out: a share group accepts records, and has no offsets to commit")
+            raise refused(
+                "offsets", offsets, "omitted: a share group acknowledges records, and has no offsets to commit"
+            )
         for each in self.positions.values():
             each.done = each.handed
         failed = await self._shares.answer()
         if failed:
-            raise CommitFailed(f"records may go to other members: {failed[0].text or failed[0].what}") from failed[0]
+            raise CommitFailed(
+                f"records may be redelivered to other members: {failed[0].text or failed[0].what}"
+            ) from failed[0]
         if self._shares.lost or any(each.has_unacknowledged for each in self._shares.positions.values()):
-            why = "their leader has changed or did not answer, or the group has removed this member"
-            raise CommitFailed(f"records may go to other members: {why}")
+            why = "their leader has changed or did not respond, or the group has removed this member"
+            raise CommitFailed(f"records may be redelivered to other members: {why}")

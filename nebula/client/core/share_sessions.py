@@ -289,7 +289,7 @@ class ShareFetcher:
             response = (await connection.call(key, {**who, **body}, timeout)).body
             if response["error_code"]:
                 raise from_kafka(
-                    response["error_code"], f"group {self._group!r}: {response['error_message'] or 'refused'}"
+                    response["error_code"], f"group {self._group!r}: {response['error_message'] or 'rejected'}"
                 )
             session.epoch += 1
             return response

@@ -18,7 +18,7 @@ number of records before the end; or "0:12,1:40", which `starts_by_partition` sp
 Where = int | str | datetime | date | timedelta
 """A position as callers give it: an offset, -10 for the last ten records, "earliest", "latest", a time as datetime, as ISO text or as
 "@MILLISECONDS", or an age as timedelta or text: "30s", "10m", "2h", "3d", "1w". "0:12,1:40" is an offset for each partition."""
-WANTED = "an offset, 'earliest', 'latest', a moment (a datetime or '2026-11-25T10:00:00') or an age ('10m')"
+WANTED = "an offset, 'earliest', 'latest', a time (a datetime or '2026-11-25T10:00:00') or an age ('10m')"
 TEXT_FORMS = "earliest, latest, an offset, -10, 10m (or s, h, d, w), @SECONDS, @MILLISECONDS, a date, or 0:12,1:40 for each partition"
 """The forms of a position on the command line and in a URL, for error messages."""
 NAMES = {
@@ -82,7 +82,7 @@ def starts_by_partition(
 
 def time_hint(offset: int) -> str:
     """The end of a message about an offset that a partition does not hold: what to write if it is a time."""
-    return f"; the time is written '@{offset}'" if offset in MILLISECONDS or offset in RECENT_SECONDS else ""
+    return f"; to give a time, write '@{offset}'" if offset in MILLISECONDS or offset in RECENT_SECONDS else ""
 
 
 def _moment(milliseconds: int) -> str:

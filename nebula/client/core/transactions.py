@@ -97,7 +97,7 @@ class ClientTransactions:
     def __init__(self, cluster: Cluster, name: str, owner: HoldsRecords) -> None:
         settings = cluster.settings
         if not name or settings.acks != -1 or not settings.idempotence:
-            raise InvalidArgument("transactional_id needs a name that is not empty, acks=-1 and idempotence=True")
+            raise InvalidArgument("transactional_id must not be empty, and requires acks=-1 and idempotence=True")
         self.name = name
         self.phase = TransactionPhase.NONE
         self.over: ClientError | None = None
@@ -222,7 +222,9 @@ class ClientTransactions:
         if self.over is not None:
             raise type(self.over)(self.over.text)
         if self.phase is not TransactionPhase.NONE:
-            raise TransactionMisuse(f"a transaction of {self.name!r} is open already, and a client has one at a time")
+            raise TransactionMisuse(
+                f"a transaction of {self.name!r} is already open, and a client can have only one at a time"
+            )
         self.phase, ready, self._wanted = TransactionPhase.BEGINNING, False, set()
         try:
             await self._next_epoch(deadline)
@@ -247,7 +249,7 @@ class ClientTransactions:
         :raises TransactionUnknown: it may be committed. :raises ClientError: it is aborted.
         """
         if self.phase is not TransactionPhase.OPEN:
-            raise ClientClosed("the client was closed in the middle of the transaction, which is aborted")
+            raise ClientClosed("the client was closed during the transaction, so the transaction is aborted")
         try:
             await self._stored(publisher, deadline)
             self.phase = TransactionPhase.ENDING
@@ -294,7 +296,7 @@ class ClientTransactions:
         try:
             await publisher.flush(deadline)
         except TimedOut as late:
-            raise TransactionAborted(f"no time was left: {late.text}") from late
+            raise TransactionAborted(f"the timeout expired: {late.text}") from late
         if self._error is not None:
             raise self._reason(self._error)
 
@@ -340,12 +342,12 @@ class ClientTransactions:
             self._identity = response["producer_id"], response["producer_epoch"]
 
         try:
-            await self._cluster.retried(f"taking over the transactional id {self.name!r}", once, deadline)
+            await self._cluster.retried(f"initializing the transactional id {self.name!r}", once, deadline)
         except ClientError as refused:
             if refused.kafka_code not in FENCED:
                 raise
             self.over = ProducerFenced(
-                f"another producer has taken over {self.name!r}, or an operator has aborted its transaction"
+                f"another producer has fenced {self.name!r}, or an operator has aborted its transaction"
             )
             raise self.over from refused
         self._renew_first = self._begun = False
@@ -359,10 +361,12 @@ class ClientTransactions:
         except ProducerFenced as fenced:
             return fenced
         except ClientError as failed:
-            return TransactionAborted(f"the cluster has ended it; asked why: {brief(failed)}")
+            return TransactionAborted(
+                f"the cluster has ended it, and the reason could not be determined: {brief(failed)}"
+            )
         limit = self._cluster.settings.transaction_timeout
         return TransactionAborted(
-            f"it was open for more than {limit:g} s (transaction_timeout), or somebody aborted it"
+            f"it was open for more than {limit:g} s (transaction_timeout), or an operator aborted it"
         )
 
     async def _add_offsets(self, reader: GroupConsumer, offsets: Any, deadline: float) -> None:
@@ -381,7 +385,7 @@ class ClientTransactions:
             except ClientError as failed:
                 if failed.kafka_code not in LOST_GENERATION:
                     raise
-                text = f"group {group.group!r} has given the partitions to other members"
+                text = f"group {group.group!r} has reassigned the partitions to other members"
                 raise NotRetried(TransactionAborted(text)) from failed
 
         self._begun = True
@@ -416,7 +420,9 @@ class ClientTransactions:
             if failed.kafka_code in OVER:
                 reason = await self._why_over()
                 if doubt and self._renew_first:  # the ID's new owner may have taken it over after the commit
-                    raise TransactionUnknown(f"a try had no clear answer, and now {brief(reason)}") from failed
+                    raise TransactionUnknown(
+                        f"an earlier attempt had no definite response, and now {brief(reason)}"
+                    ) from failed
                 raise reason from failed
             if doubt:
                 raise TransactionUnknown(f"last error: {brief(failed)}") from failed

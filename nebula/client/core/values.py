@@ -25,7 +25,7 @@ LONG = 1 << 63
 INT = 1 << 31
 SECONDS_ALIKE = 1e8, 1e11
 """A fraction between these is not in milliseconds, which would be in the years 1970 to 1973: `time.time()` gives seconds."""
-IN_SECONDS = "this is in seconds, as time.time() gives them: multiply it by 1000"
+IN_SECONDS = "this looks like seconds, as returned by time.time(): multiply it by 1000"
 MAX_TIMEOUT_S = 315_360_000.0
 """Ten years, for timeouts without an end."""
 MAX_STRING_BYTES = 32_767
@@ -36,10 +36,10 @@ _repr.maxstring = _repr.maxother = 60
 
 def refused(name: str, value: Any, wanted: str) -> InvalidArgument:
     """The error for an argument that cannot be taken."""
-    return InvalidArgument(f"{name} is {_repr.repr(value)}, of the type {type(value).__name__}; it should be {wanted}")
+    return InvalidArgument(f"{name} is {_repr.repr(value)}, of type {type(value).__name__}; it should be {wanted}")
 
 
-def whole(name: str, value: Any, low: int = -INT, high: int = INT - 1, wanted: str = "a whole number") -> int:
+def whole(name: str, value: Any, low: int = -INT, high: int = INT - 1, wanted: str = "an integer") -> int:
     """A whole number between `low` and `high`. Text and truth values are none. :raises InvalidArgument: it is something else."""
     if value.__class__ is not int:
         value = _whole(name, value, wanted)
@@ -88,7 +88,7 @@ def text(name: str, value: Any, wanted: str = "a str") -> str:
         if len(value.encode()) > MAX_STRING_BYTES:
             raise refused(name, value, f"{wanted} of at most {MAX_STRING_BYTES} bytes")
     except UnicodeEncodeError as why:
-        raise refused(name, value, f"{wanted} that can be written as UTF-8") from why
+        raise refused(name, value, f"{wanted} that can be encoded as UTF-8") from why
     return value if value.__class__ is str else "".join((value,))
 
 
@@ -136,7 +136,7 @@ def of_datetime(name: str, value: datetime) -> int:
         )  # fmt: skip
         return (plain.astimezone(UTC) - EPOCH) // MILLISECOND
     except (TypeError, ValueError, OverflowError):
-        raise refused(name, value, "a time that a clock can show") from None
+        raise refused(name, value, "a time within the supported range") from None
 
 
 def setting_text(value: Any) -> str:
@@ -156,7 +156,7 @@ def whole_numbers(name: str, value: Any) -> list[int]:
     """Whole numbers, of which one may stand alone."""
     if isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping):
         return [whole(name, each) for each in value]
-    return [whole(name, value, wanted="a whole number, or several")]
+    return [whole(name, value, wanted="an integer, or a list of integers")]
 
 
 def texts(name: str, value: Any) -> list[str]:
@@ -165,23 +165,23 @@ def texts(name: str, value: Any) -> list[str]:
         found = [text(name, each) for each in value]
         if found:
             return found
-    return [text(name, value, "a str, or several")]
+    return [text(name, value, "a str, or a list of str")]
 
 
 def partition_name(name: str, value: Any) -> TopicPartition:
     """A partition, from (topic, number)."""
     if isinstance(value, str | bytes | Mapping) or not isinstance(value, Iterable):
-        raise refused(name, value, "a topic with the number of a partition, as in ('orders', 0)")
+        raise refused(name, value, "a topic and a partition number, as in ('orders', 0)")
     parts = tuple(value)
     if len(parts) != 2:
-        raise refused(name, value, "a topic with the number of a partition, as in ('orders', 0)")
+        raise refused(name, value, "a topic and a partition number, as in ('orders', 0)")
     return TopicPartition(text(name, parts[0]), whole(name, parts[1]))
 
 
 def partition_names(name: str, value: Any) -> list[TopicPartition]:
     """Several partitions."""
     if not isinstance(value, Iterable) or isinstance(value, str | bytes | Mapping):
-        raise refused(name, value, "several partitions, as in [('orders', 0)]")
+        raise refused(name, value, "a list of partitions, as in [('orders', 0)]")
     return [partition_name(name, each) for each in value]
 
 
@@ -202,4 +202,4 @@ def offsets(name: str, value: Any) -> dict[TopicPartition, int | tuple[int, str]
 def _offset(name: str, value: Any) -> int | tuple[int, str]:
     if isinstance(value, tuple) and len(value) == 2:
         return whole(name, value[0], 0, LONG - 1), text(name, value[1])
-    return whole(name, value, 0, LONG - 1, "an offset, or (offset, text)")
+    return whole(name, value, 0, LONG - 1, "an offset, or (offset, metadata)")

@@ -136,7 +136,7 @@ def _scalar(schema: Any, value: Any, path: str) -> Any:
     fits = isinstance(datum, PYTHON_TYPES.get(kind, ())) and (kind == "boolean" or not isinstance(datum, bool))
     if not fits:
         raise ValueError(
-            f"{path} is {value!r:.60}, and should be of the type {schema.get('logicalType') or schema.get('name') or kind}"
+            f"{path} is {value!r:.60}, and should be of type {schema.get('logicalType') or schema.get('name') or kind}"
         )
     if kind in BITS and not -(1 << BITS[kind] - 1) <= datum < 1 << BITS[kind] - 1:
         raise ValueError(f"{path} is {datum}, which exceeds the {BITS[kind]} bits of the type {kind}")

@@ -102,7 +102,7 @@ class SchemaMethods:
         from nebula.schemas.values import framing
 
         if not isinstance(record, Message):
-            raise refused("record", record, "one that a consumer has returned")
+            raise refused("record", record, "a record that a consumer returned")
         part = "key" if key else "value"
         data = record.key if key else record.value
         if data is None:
@@ -117,5 +117,5 @@ class SchemaMethods:
             deadline = self._registry_deadline(timeout)
             schema = await self._host.work(lambda: registry.by_id(schema_id, deadline))
         if schema is None:
-            raise undecodable(record, f"the {part} names schema {schema_id}, which the registry does not have")
+            raise undecodable(record, f"the {part} refers to schema {schema_id}, which the registry does not have")
         return decode(record, part, schema, payload, into)

@@ -50,7 +50,7 @@ class Serializer:
             return self._prefix + self._write(value)
         except (TypeError, ValueError, ArithmeticError, RecursionError) as error:
             raise InvalidRecord(
-                f"the value does not fit schema {self.schema_id} of {self.subject!r}: {error}"
+                f"the value does not match schema {self.schema_id} of {self.subject!r}: {error}"
             ) from None
 
 
@@ -73,7 +73,7 @@ def writer_of(
     text = registry.text_of(schema, deadline)
     parsed = parse(text)
     if message is not None and text.kind != "PROTOBUF":
-        raise refused("message", message, "left out: only a Protobuf schema has messages")
+        raise refused("message", message, "omitted: only a Protobuf schema has messages")
     try:
         module = import_module(f"nebula.client.serialization.{text.kind.lower()}_writer")
     except ImportError as missing:
@@ -178,7 +178,7 @@ def decode(record: Message, part: str, schema: Any, payload: bytes, into: Any) -
             return _protobuf_message(schema, payload, into)
         plain = json.loads(payload) if schema is None else schema.decode(payload)
     except Exception as error:  # each library raises its own errors as well as Python's
-        reason = "names no schema and is not JSON" if schema is None else "does not fit its schema"
+        reason = "does not refer to a schema and is not JSON" if schema is None else "does not match its schema"
         raise undecodable(record, f"the {part} {reason}: {error}") from None
     try:
         return plain if into is None else instance_of(into, plain, part)

@@ -176,7 +176,7 @@ class ApiTests(SiteCase):
         """Broken: a script that sends too much hears nothing, or what no JSON has ends in a traceback."""
         own = "Content-Type: application/json\r\nX-Nebula-Console: 1\r\n"
         status, said = self.act(own, " " * (MAX_BODY_BYTES + 1))
-        self.assertEqual((status, "4 MiB at most" in said), (413, True))
+        self.assertEqual((status, "at most 4 MiB" in said), (413, True))
         for body in ('{"value": "\\ud800"}', '{"to": NaN}', '{"to": 1e999}', '{"\\udc00": 1}'):
             self.assertIn('"body":null', self.act(own, body)[1])
 

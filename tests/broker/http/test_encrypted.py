@@ -85,7 +85,7 @@ class EncryptedTests(TestCase):
         ):  # fmt: skip
             status, place, said = await self.ask(method, "/metrics", headers)
             self.assertEqual((status, place), (403, ""), said)
-            self.assertIn("in clear", said)
+            self.assertIn("in plaintext", said)
 
     async def test_by_tls(self) -> None:
         """If this failed, the pages could not be had by https."""

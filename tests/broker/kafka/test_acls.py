@@ -74,7 +74,7 @@ class AclTests(SynchronousTestCase):
             ({"resource_type": Resource.ANY}, "resource"),
             ({"operation": 99}, "operation"),
             ({"resource_pattern_type": Pattern.MATCH}, "pattern"),
-            ({"permission_type": 1}, "allows or denies"),
+            ({"permission_type": 1}, "must be ALLOW or DENY"),
         ):
             (bad, good) = self.create(GOOD | change, GOOD)
             self.assertEqual((bad[0], good[0]), (errors.INVALID_REQUEST, 0), change)

@@ -129,15 +129,15 @@ class DynamicTests(SynchronousTestCase):
                 ("offsets.retention.minutes", "from the setting offsets_retention"),
                 ("num.io.threads", "num.io.threads cannot be set"),
                 ("log.cleaner.threads", "log.cleaner.threads cannot be set"),
-                ("ssl.keystore.location", "listeners are made at a node's start"),
-                ("broker.id", "it follows from how nodes are started"),
+                ("ssl.keystore.location", "listeners are configured at startup"),
+                ("broker.id", "it is determined by the nodes' settings"),
                 ("no.such", "Unknown config name: no.such"),
             ):
                 code, text = self.change(broker, name, "1")
                 self.assertEqual(code, errors.INVALID_REQUEST)
                 self.assertIn(said, text)
                 self.assertEqual(self.change(broker, name, None), (0, ""), "what is not set can be taken away")
-        self.assertIn("holds for the whole cluster", self.change("1", "log.retention.ms", "1")[1])
+        self.assertIn("is a cluster-wide config", self.change("1", "log.retention.ms", "1")[1])
 
     def test_the_cleaner_s_backoff(self) -> None:
         """If this failed, log.cleaner.backoff.ms would be taken and change nothing."""

@@ -60,13 +60,13 @@ class NonsenseTests(SynchronousTestCase):
             self.assertIn("10.0.0.3:40000 sent invalid data", line)
             self.logged.clear()
         self.send(b"\0\x50\0\1\0\0\0\1")  # AddRaftVoter
-        self.assertIn("10.0.0.3:40000 asks for what is not served", self.logged[0])
+        self.assertIn("10.0.0.3:40000 sent an unsupported request", self.logged[0])
 
     def test_at_the_wrong_port(self) -> None:
         """If this failed, whoever opens the clients' port in a browser would see a reset, and the log would tell of a huge frame."""
         for sent, answered, said in (
-            (b"GET / HTTP/1.1\r\nHost: a\r\n\r\n", b"HTTP/1.1 400 ", "speaks HTTP, and this port does not"),
-            (b"\x16\x03\x01\x02\0\x01", b"", "begins a TLS handshake, and this port has no TLS"),
+            (b"GET / HTTP/1.1\r\nHost: a\r\n\r\n", b"HTTP/1.1 400 ", "sent HTTP, but this port does not serve HTTP"),
+            (b"\x16\x03\x01\x02\0\x01", b"", "began a TLS handshake, but this port does not use TLS"),
         ):
             transport = self.send(unframed=sent)
             self.assertTrue(transport.disconnecting or transport.disconnected)

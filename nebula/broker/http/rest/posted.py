@@ -56,7 +56,7 @@ def has_lines(call: HttpCall) -> bool:
 def whole_number(name: str, text: str) -> int:
     """A parameter as a non-negative integer. :raises RecordRequestRefused: it is not one."""
     if not re.fullmatch(r"[0-9]{1,18}", text):
-        raise RecordRequestRefused(400, f"{name} is {text[:50]!r}, which is not a whole number.")
+        raise RecordRequestRefused(400, f"{name} is {text[:50]!r}, which is not an integer.")
     return int(text)
 
 
@@ -64,7 +64,7 @@ def checked_partition(index: int, topic: Topic) -> int:
     """:raises RecordRequestRefused: the topic has no such partition."""
     if index >= len(topic.partitions):
         raise RecordRequestRefused(
-            400, f"{topic.name} has no partition {index}: it has 0 to {len(topic.partitions) - 1}."
+            400, f"{topic.name} has no partition {index}: its partitions are 0 to {len(topic.partitions) - 1}."
         )
     return index
 

@@ -225,7 +225,7 @@ class RelayedLookup:
         first = await self.resolve("earliest", indexes)
         for index in first.keys() & given:
             if not first[index] <= given[index] <= last[index]:
-                text = f"{topic}-{index} has the offsets {first[index]} to {last[index]}, and not {given[index]}."
+                text = f"{topic}-{index} has the offsets {first[index]} to {last[index]}, which do not include {given[index]}."
                 raise RecordRequestRefused(416, text)
         return {index: given.get(index, start) for index, start in first.items()}
 
@@ -275,7 +275,7 @@ class HttpRecords:
             raise RecordRequestRefused(403, self._authorizer.denied(caller, operation, Resource.TOPIC, name))
         seconds = self._held(caller, "Produce" if posts else "Fetch")
         if seconds:
-            raise RecordRequestRefused(429, f"The quota is used up for {seconds:.1f} s.", seconds)
+            raise RecordRequestRefused(429, f"The quota is exceeded. Retry in {seconds:.1f} s.", seconds)
         return await (self._publish(call, name, caller) if posts else self._read(call, name, caller, still))
 
     # ── Kafka requests ──────────────────────────────────────────────────────────────────────────────────────────────
@@ -283,7 +283,7 @@ class HttpRecords:
     async def _here(self, frame: bytearray, principal: str, host: str) -> bytes:
         request = wire.decode_request(memoryview(frame))
         if request.api_key not in [wire.NUMBERS[name] for name in VERSIONS]:
-            raise NebulaError(f"call {request.api_key} is not passed on")
+            raise NebulaError(f"API {request.api_key} is not forwarded")
         body = await maybeDeferred(self._dispatch, request, self._caller(principal, host)._replace(client_id=CLIENT_ID))
         return b"".join(wire.encode_response(request.api_key, request.version, 0, body))[4:]
 
@@ -351,7 +351,9 @@ class HttpRecords:
                 raise RecordRequestRefused(404, f"There is no topic {name}.")
             refused = await self._topics.first_use(name)
             if isinstance(refused, TooManyPartitions) or self._clock.seconds() > until:
-                raise RecordRequestRefused(503, f"The topic {name} cannot be created: {refused or 'it takes too long'}")
+                raise RecordRequestRefused(
+                    503, f"The topic {name} cannot be created: {refused or 'the request timed out'}"
+                )
             await cluster.wait_until(lambda: cluster.topic(name) is not None, 10 * AGAIN_S)
         return topic
 
@@ -413,7 +415,7 @@ class HttpRecords:
         asked = {key: values[-1] for key, values in call.query.items()}
         form = asked.get("format") or ("events" if call.accepts_events else "lines")
         if form not in ("lines", "events", *FORMATS):
-            raise RecordRequestRefused(400, f"format is one of lines, events, {', '.join(FORMATS)}.")
+            raise RecordRequestRefused(400, f"format must be one of lines, events, {', '.join(FORMATS)}.")
         follows = form == "events"
         limit = whole_number("limit", asked["limit"]) if "limit" in asked else math.inf
         schemas = self._schemas if _flag(asked, "decode", False) else None
@@ -423,7 +425,7 @@ class HttpRecords:
         indexes = sorted(chosen) or range(len(topic.partitions))
         if follows and ("until" in asked or len(indexes) > MAX_STREAM_PARTITIONS):
             raise RecordRequestRefused(
-                400, f"A stream has no `until`, and follows at most {MAX_STREAM_PARTITIONS} partitions."
+                400, f"A stream cannot have `until`, and can follow at most {MAX_STREAM_PARTITIONS} partitions."
             )
         position = partial(self._lookup(topic, caller).position, indexes=indexes, now_ms=self._clock.wall_ms())
         preamble = ""
@@ -469,7 +471,9 @@ class HttpRecords:
     ) -> AsyncGenerator[bytes, None]:
         """Stream the output of `table_process`. The first chunk holds its notices, and comes once the column types are known."""
         if len(self.tables) >= MAX_TABLE_RESPONSES:
-            raise RecordRequestRefused(503, f"{MAX_TABLE_RESPONSES} tables are being made at this node already.")
+            raise RecordRequestRefused(
+                503, f"This node is already producing {MAX_TABLE_RESPONSES} tables. Retry, or use another node."
+            )
         process, name = TaskProcess("nebula.broker.http.rest.table_process"), reading.topic.name
         self.tables.add(process)
 
@@ -610,7 +614,7 @@ def _fetch_body(topic: str, offsets: Mapping[int, Offset], wait_ms: int) -> dict
 
 def _table_options(call: HttpCall, asked: Mapping[str, str]) -> dict[str, Any]:
     if not all("=" in each for each in call.query.get("type", ())):
-        raise RecordRequestRefused(400, "type takes FIELD=TYPE, such as type=at=timestamp.")
+        raise RecordRequestRefused(400, "type must be FIELD=TYPE, such as type=at=timestamp.")
     return {
         "values": asked.get("values", "auto"),
         "on_invalid": asked.get("on_invalid", asked.get("odd", "error")),
@@ -636,7 +640,7 @@ def _raise_unless_retriable(row: dict[str, Any] | None, late: bool) -> None:
     known = BY_KAFKA.get(code)
     if late or code in STATUS or known is None or not known.retriable:
         text = (row or {}).get("error_message") or (
-            known.what if known is not None else f"Refused with Kafka's error {code}."
+            known.what if known is not None else f"Rejected with Kafka error code {code}."
         )
         raise RecordRequestRefused(STATUS.get(code, 503), text)
 
@@ -659,7 +663,9 @@ def _check_parameters(call: HttpCall) -> None:
     asked = {name: values[-1] for name, values in call.query.items()}
     unknown = asked.keys() - known
     if unknown and not (call.method == "POST" and _flag(asked, "ignore_unknown", False)):
-        raise RecordRequestRefused(400, f"There is no parameter {min(unknown)[:50]!r}. There are: {', '.join(known)}.")
+        raise RecordRequestRefused(
+            400, f"There is no parameter {min(unknown)[:50]!r}. Valid parameters: {', '.join(known)}."
+        )
     for name, values in call.query.items() if call.method == "GET" else ():
         if re.search("[\udc80-\udcff]", "".join(values)):
             raise RecordRequestRefused(400, f"The parameter {name} is not UTF-8.")

@@ -49,8 +49,8 @@ MAX_PENDING_REQUESTS = 200
 MAX_CACHE_BYTES = 16 << 20
 """The maximum size of the cached worker results. Every producer sends its schemas again when it starts."""
 AVOID_LEADER_S = 60.0
-NO_LEADER = f"The topic {SCHEMAS_TOPIC} has no leader right now, or it cannot take a change"
-NOT_ON_DISK = "but no majority has it on disk yet; a disk may be full"
+NO_LEADER = f"The topic {SCHEMAS_TOPIC} has no leader right now, or cannot accept a write"
+NOT_ON_DISK = "but no quorum has it on disk yet; a disk may be full"
 Aside = Callable[[Callable[[], Any]], Awaitable[Any]]
 """Calls a function on another thread."""
 
@@ -96,12 +96,12 @@ class TaskProcess:
                     return said
             if self._end():
                 break
-        raise RegistryRefusal(42209, "It takes too much time or memory to parse this")
+        raise RegistryRefusal(42209, "Parsing this takes too much time or memory")
 
     def _start(self) -> subprocess.Popen[bytes]:
         try:
             if self._stopped:
-                raise OSError("the node stops")
+                raise OSError("the node is stopping")
             self._folder = TemporaryDirectory(
                 prefix="nebula-schemas-", dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None
             )
@@ -111,7 +111,7 @@ class TaskProcess:
                 env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}, start_new_session=True,
             )  # fmt: skip
         except OSError as error:
-            raise RegistryRefusal(50301, f"A process to parse this cannot be started: {error}") from error
+            raise RegistryRefusal(50301, f"The parser process cannot be started: {error}") from error
         return self._process
 
     def _end(self) -> int:
@@ -187,7 +187,7 @@ class SchemaRegistry:
     async def answer(self, request: RegistryRequest, caller: Caller) -> Any:
         """:raises RegistryRefusal: with Confluent's code."""
         if self._waiting >= MAX_PENDING_REQUESTS:
-            raise RegistryRefusal(50301, "Too many requests wait already")
+            raise RegistryRefusal(50301, "Too many requests are already waiting")
         self._waiting += 1
         try:
             return await (self._change if request.changes else self._question)(request, caller)
@@ -197,7 +197,7 @@ class SchemaRegistry:
     def _call(self, request: RegistryRequest, caller: Caller) -> RegistryCall:
         topic = self._schemas.topic
         if topic is not None and len(topic.partitions) > 1:
-            text = f"The topic {SCHEMAS_TOPIC} has {len(topic.partitions)} partitions, and a registry needs it with one"
+            text = f"The topic {SCHEMAS_TOPIC} has {len(topic.partitions)} partitions, but the registry requires exactly one"
             raise RegistryRefusal(50001, text)
         return RegistryCall(self._schemas.store, self._parse, CallerPermissions(self._authorizer, caller), request)
 
@@ -277,7 +277,7 @@ class SchemaRegistry:
         try:
             return await asked
         except CancelledError:
-            raise NotLeading(f"{leader} has not answered, and leads no more") from None
+            raise NotLeading(f"{leader} did not respond, and is no longer the leader") from None
         finally:
             if timer.active():
                 timer.cancel()
@@ -300,7 +300,7 @@ class SchemaRegistry:
                     return {"answer": response}
                 replica = schemas.led_here()
                 if (schemas.store, replica.end.offset) != (store, offset):
-                    raise NotLeading(f"something else was written, {NOT_ON_DISK}")
+                    raise NotLeading(f"another change was written, {NOT_ON_DISK}")
                 batch = memoryview(build_batch((key, value, (), self._clock.wall_ms()) for key, value in call.records))
                 written = replica.append(batch, replica.admit(self._configs()).check(batch))
             except RegistryRefusal as refused:
@@ -330,7 +330,7 @@ class SchemaRegistry:
             raise RegistryRefusal(50301, f"The topic {SCHEMAS_TOPIC} is being restored from a backup")
         if effective(configs, "cleanup.policy") != "compact":
             text = (
-                f"Schemas would be deleted with time. Run: nebula topic alter {SCHEMAS_TOPIC} -c cleanup.policy=compact"
+                f"Retention would delete the schemas. Run: nebula topic alter {SCHEMAS_TOPIC} -c cleanup.policy=compact"
             )
             raise RegistryRefusal(50001, text)
         return configs

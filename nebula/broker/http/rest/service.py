@@ -100,7 +100,7 @@ class RestService:
         s, cluster = self._settings, self._cluster
         if call.foreign:
             raise RecordRequestRefused(
-                403, "This request comes from a page of another site. Add its origin to http_origins."
+                403, "This request comes from a page on another site. To allow it, add its origin to http_origins."
             )
         if (
             call.accepts_events and not cluster.caught_up
@@ -111,13 +111,14 @@ class RestService:
         as_clients = self._authorizer.enabled or (not s.listen_http and s.console != "off" and s.console_values)
         if s.http_data == "off" or (s.http_data == "auto" and not as_clients):
             raise RecordRequestRefused(
-                403, "This node serves no records and schemas by HTTP. Start it with --http-data on."
+                403, "This node does not serve records or schemas over HTTP. Start it with --http-data on."
             )
         if not cluster.caught_up:
             raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
         if not cluster.finalized(FOURTH):
             raise RecordRequestRefused(
-                501, "Records and schemas by HTTP wait for the cluster's upgrade: see `nebula upgrade`."
+                501,
+                "Records and schemas are available over HTTP only after the cluster's upgrade is finalized. Run `nebula upgrade`.",
             )
         return caller
 
@@ -140,7 +141,7 @@ def _registry_media_type(accepted: str) -> str:
 def _registry_request(call: HttpCall) -> RegistryRequest:
     body = call.content()
     if len(body) > MAX_REQUEST_BYTES:
-        raise RegistryRefusal(42209, f"The request is too large: it may have {MAX_REQUEST_BYTES >> 20} MiB")
+        raise RegistryRefusal(42209, f"The request is too large: it may have at most {MAX_REQUEST_BYTES >> 20} MiB")
     try:
         json.dumps([call.path, call.query], ensure_ascii=False).encode()
         return RegistryRequest(call.method, call.path, call.query, body.decode("utf-8-sig"))

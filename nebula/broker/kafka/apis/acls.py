@@ -32,7 +32,7 @@ from nebula.cluster.access.quotas import CLIENT, IP, USER, AlterQuotas, Entity, 
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
 
-NO_AUTHORIZER = errors.SECURITY_DISABLED, "no authorizer is configured: every client may do everything"
+NO_AUTHORIZER = errors.SECURITY_DISABLED, "authorization is disabled, so ACLs have no effect"
 DENY, ALLOW = 2, 3
 PERMISSIONS = {1: None, DENY: False, ALLOW: True}
 """Maps a filter's permission type to `Rule.allow`."""
@@ -87,7 +87,7 @@ class AclApi:
         async def take(asked: bodies.CreateAclsRequestCreations) -> None:
             if len(rules) >= MAX_ACLS_PER_REQUEST:
                 raise CallRefused(
-                    errors.POLICY_VIOLATION, f"At most {MAX_ACLS_PER_REQUEST} ACLs are created by one request."
+                    errors.POLICY_VIOLATION, f"One request can create at most {MAX_ACLS_PER_REQUEST} ACLs."
                 )
             rules.append(parse_rule(asked))
 
@@ -106,7 +106,7 @@ class AclApi:
                 raise CallRefused(*NO_AUTHORIZER)
             if len(body["filters"]) > MAX_ACLS_PER_REQUEST:
                 raise CallRefused(
-                    errors.POLICY_VIOLATION, f"At most {MAX_ACLS_PER_REQUEST} filters are taken by one request."
+                    errors.POLICY_VIOLATION, f"One request can have at most {MAX_ACLS_PER_REQUEST} filters."
                 )
             outcome = result_or_raise(await self.cluster.submit(RemoveRules(tuple(map(_filter, body["filters"])))))
         except NebulaError as refused:
@@ -139,14 +139,14 @@ def _matching(rule: Rule) -> bodies.DeleteAclsResponseMatchingAcls:
 def _word(kind: type[Word], number: int, *not_these: Word) -> Word:
     """Convert a wire code to an enum member. :raises CallRefused: the code is unknown or not allowed here."""
     if number not in kind._value2member_map_ or kind(number) in not_these:
-        raise CallRefused(errors.INVALID_REQUEST, f"{number} is no {kind.__name__.lower()} that is possible here.")
+        raise CallRefused(errors.INVALID_REQUEST, f"{number} is not a valid {kind.__name__.lower()} here.")
     return kind(number)
 
 
 def _filter(row: Any) -> Filter:
     """Parse an ACL filter. :raises CallRefused: it has an unknown code, and so might match more than intended."""
     if row["permission_type"] not in PERMISSIONS:
-        raise CallRefused(errors.INVALID_REQUEST, f"{row['permission_type']} is no permission.")
+        raise CallRefused(errors.INVALID_REQUEST, f"{row['permission_type']} is not a valid permission type.")
     host = row["host_filter"]
     return Filter(
         row["principal_filter"], host if host is None else plain_if_address(host), _word(Operation, row["operation"]),
@@ -168,11 +168,13 @@ def parse_rule(row: Any) -> Rule:
     if resource is Resource.CLUSTER and name != CLUSTER_NAME:
         wrong = f"The only valid name for the CLUSTER resource is {CLUSTER_NAME}."
     elif not 1 <= len(name) <= MAX_NAME_LENGTH:
-        wrong = f"A resource's name has 1 to {MAX_NAME_LENGTH} letters."
+        wrong = f"A resource name must have 1 to {MAX_NAME_LENGTH} characters."
     elif not all(principal.partition(":")) or len(principal) > MAX_NAME_LENGTH:
-        wrong = f"A principal has a kind and a name, and up to {MAX_NAME_LENGTH} letters: User:alice."
+        wrong = (
+            f"A principal must have a type and a name, such as User:alice, and at most {MAX_NAME_LENGTH} characters."
+        )
     elif row["permission_type"] not in (DENY, ALLOW):
-        wrong = "An ACL allows or denies."
+        wrong = "An ACL's permission type must be ALLOW or DENY."
     if wrong:
         raise CallRefused(errors.INVALID_REQUEST, wrong)
     return Rule(
@@ -188,7 +190,7 @@ def _host(text: str) -> str:
     try:
         return plain_address(text)
     except ValueError as wrong:
-        raise CallRefused(errors.INVALID_REQUEST, f"A host is an IP address, or *; not {text[:80]!r}.") from wrong
+        raise CallRefused(errors.INVALID_REQUEST, f"A host must be an IP address or *, not {text[:80]!r}.") from wrong
 
 
 @dataclass(eq=False, repr=False)
@@ -208,13 +210,15 @@ class QuotaApi:
         if len(wanted) < len(body["components"]) or any(
             p["match_type"] not in (EXACT, DEFAULT, ANY) for p in wanted.values()
         ):
-            text = "A filter names each kind of entity once, and matches a name, the default, or any."
+            text = (
+                "A filter must name each entity type at most once, and match an exact name, the default, or any name."
+            )
             return {"error_code": errors.INVALID_REQUEST, "error_message": text, "entries": None}
         if strange := sorted(wanted.keys() - {USER, CLIENT, IP, ""}):
-            text = f"Quotas are for user, client-id and ip, not for {strange[0]!r}."
+            text = f"Quotas apply to user, client-id and ip, not to {strange[0]!r}."
             return {"error_code": errors.UNSUPPORTED_VERSION, "error_message": text, "entries": None}
         if "" in wanted or (IP in wanted and len(wanted) > 1):
-            text = "A filter is for user and client-id, or for ip alone."
+            text = "A filter can combine user and client-id, but ip must be used alone."
             return {"error_code": errors.INVALID_REQUEST, "error_message": text, "entries": None}
 
         names = dict(plain_entity(tuple((kind, part["match"]) for kind, part in wanted.items())))
@@ -260,5 +264,5 @@ def _no_address(command: AlterQuotas) -> str:
             try:
                 plain_address(name)
             except ValueError:
-                return f"The name of an ip is an IP address, such as 192.0.2.1 or 2001:db8::1, not {name[:80]!r}."
+                return f"The name of an ip entity must be an IP address, such as 192.0.2.1 or 2001:db8::1, not {name[:80]!r}."
     return ""

@@ -57,7 +57,7 @@ from nebula.levels import CONSUMER_PROTOCOL, SHARE_GROUPS
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
 
-NOT_YET = "Some node of this cluster does not know the {} group protocol yet. Finish the upgrade, or set group.protocol=classic."
+NOT_YET = "Not all nodes of this cluster support the {} group protocol yet. Finish the upgrade, or set group.protocol=classic."
 GroupOfKind = TypeVar("GroupOfKind", bound=AssignedGroup[Any, Any, Any])
 
 
@@ -172,7 +172,7 @@ class AssignedGroupApi:
     def _share_asks(self, body: bodies.ShareGroupHeartbeatRequest, caller: Caller) -> ShareHeartbeat:
         """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
         if not self.cluster.finalized(SHARE_GROUPS):
-            text = "Some node of this cluster does not know share groups yet. Finish the upgrade first."
+            text = "Not all nodes of this cluster support share groups yet. Finish the upgrade first."
             raise GroupError(errors.UNSUPPORTED_VERSION, text)
         names = body["subscribed_topic_names"]
         self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())

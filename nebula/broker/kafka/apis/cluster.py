@@ -60,7 +60,7 @@ CONTROLLER_NAME = "__cluster_metadata"
 """Kafka's name for Raft group 0."""
 GROUPS, TRANSACTIONS, SHARE_GROUPS = 0, 1, 2
 """Kinds of keys."""
-NAMES = {GROUPS: "consumer groups", TRANSACTIONS: "transactions", SHARE_GROUPS: "states of share groups"}
+NAMES = {GROUPS: "consumer groups", TRANSACTIONS: "transactions", SHARE_GROUPS: "share group states"}
 COORDINATOR_S = 1.0
 """How long the first FindCoordinator waits for the coordinators' topic and its leaders."""
 
@@ -100,10 +100,10 @@ class ClusterApi:
         kind = body.get("endpoint_type", 1)
         if kind != BROKERS:
             code = errors.MISMATCHED_ENDPOINT_TYPE if kind == CONTROLLERS else errors.UNSUPPORTED_ENDPOINT_TYPE
-            text = "controllers have no endpoints of their own" if kind == CONTROLLERS else f"no endpoint type {kind}"
+            text = "controllers have no separate endpoints" if kind == CONTROLLERS else f"unknown endpoint type {kind}"
             return {"error_code": code, "error_message": text, "cluster_id": "", "brokers": []}
         if self.awaited() and not self.cluster.formed:
-            text = f"{self.cluster.me.node} belongs to no cluster yet: {self.awaited()}"
+            text = f"{self.cluster.me.node} has not joined a cluster yet: {self.awaited()}"
             return {"error_code": errors.LEADER_NOT_AVAILABLE, "error_message": text, "cluster_id": "", "brokers": []}
         up = {self.cluster.node_id(name) for name in self.cluster.up()}
         rows: list[bodies.DescribeClusterResponseBrokers] = [
@@ -138,7 +138,7 @@ class ClusterApi:
             if name is None:
                 raise UnknownNode(f"Broker ID {wanted} is not currently registered")
             if self.cluster.is_there(name):
-                raise ClusterChangeRefused(f"{name} (broker {wanted}) is up: stop it first")
+                raise ClusterChangeRefused(f"{name} (broker {wanted}) is still running: stop it first")
             result_or_raise(await self.cluster.submit(UnregisterNode(name)))
         except NebulaError as refused:
             return refusal(refused)
@@ -190,7 +190,9 @@ class ClusterApi:
         low, high = SUPPORTED[name]
         if not low <= level <= high:
             return f"{text} This cluster only supports versions {low}-{high}"
-        return None if name in self._finalized() else f"{text} It comes with the cluster's next level: nebula upgrade"
+        return (
+            None if name in self._finalized() else f"{text} It requires the cluster's next level. Run: nebula upgrade"
+        )
 
 
 @dataclass(eq=False, repr=False)
@@ -326,10 +328,10 @@ class CoordinatorApi:
 def _none_of(key: str, kind: int, version: int) -> bodies.FindCoordinatorResponseCoordinators:
     """The error row for a key type that has no coordinators here."""
     if kind not in NAMES:
-        return _not_found(key, errors.INVALID_REQUEST, f"there is no kind {kind} of key")
-    text = f"{NAMES[kind]} are not served by this cluster"
+        return _not_found(key, errors.INVALID_REQUEST, f"unknown coordinator key type {kind}")
+    text = f"{NAMES[kind]} are not supported by this cluster"
     if kind == TRANSACTIONS:
-        text += " before all its nodes are upgraded, and `nebula upgrade` was run"
+        text += " until all its nodes are upgraded and `nebula upgrade` has run"
     # Use a code that stops the client's retries: librdkafka (version 2) knows only the first, and Java shows the
     # message with others.
     final = errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED if version < 3 else errors.UNSUPPORTED_VERSION

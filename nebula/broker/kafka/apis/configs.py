@@ -54,14 +54,14 @@ PORTRAIT = Definition(
     name="nebula.portrait",
     type="string",
     default="",
-    doc="What the coordinator knows of this group, as JSON: members and rebalances.",
+    doc="The coordinator's view of this group, as JSON: its members and rebalances.",
 )
 SOURCE_TOPIC, SOURCE_BROKER, SOURCE_CLUSTER, SOURCE_STATIC, SOURCE_DEFAULT = 1, 2, 3, 4, 5
 SOURCE_GROUP = 8
 TYPES = {"boolean": 1, "string": 2, "int": 3, "short": 4, "long": 5, "double": 6, "list": 7, "class": 8, "password": 9}
 NOT_BUILT = {
-    BROKER_LOGGER: "Nebula has no loggers to set: a node's log has the level that it was started with.",
-    CLIENT_METRICS: "Nebula takes no metrics from clients (KIP-714).",
+    BROKER_LOGGER: "Nebula has no configurable loggers: a node's log level is fixed at startup.",
+    CLIENT_METRICS: "Nebula does not support client metrics push (KIP-714).",
 }
 """Kafka's other resource types, with the reason why each is unsupported."""
 PREFIX = "nebula.api/"
@@ -129,13 +129,13 @@ _FOLLOWS = (
     "socket.",
 )
 REASONS = (
-    (_FOLLOWS, "it follows from how nodes are started"),
-    (("listener", "advertised.", "ssl.", "sasl."), "listeners are made at a node's start"),
-    (("log.cleaner.",), "compaction has no buffers and threads to set"),
-    (("num.", "background."), "a node has one thread for everything but its disk"),
-    (("max.connection.",), "quotas for addresses bound how many connections are made a second"),
+    (_FOLLOWS, "it is determined by the nodes' settings"),
+    (("listener", "advertised.", "ssl.", "sasl."), "listeners are configured at startup"),
+    (("log.cleaner.",), "compaction has no configurable buffers or threads"),
+    (("num.", "background."), "a node uses one thread for everything except disk I/O"),
+    (("max.connection.",), "use the IP quota connection_creation_rate to limit the connection rate"),
     (("remote.", "log.local."), "tiered storage is set with --tier, and local retention with topic configs"),
-    (("metric.",), "metrics are read over HTTP"),
+    (("metric.",), "metrics are scraped over HTTP"),
 )
 """Prefixes of Kafka's config names, with the reason why they cannot be set. The first match applies."""
 CREDENTIALS = "credentials"
@@ -194,7 +194,7 @@ class ConfigApi:
             validate_name(name)
             topic = self.cluster.topic(name)
             if topic is None:
-                raise UnknownTopic(f"no topic {name}")
+                raise UnknownTopic(f"unknown topic {name}")
             return topic_configs(topic.own, self.cluster.state.cluster_configs)
         if kind == BROKERS:
             self._check_me(name)
@@ -205,7 +205,7 @@ class ConfigApi:
             return self._group_configs(name) + (self._portrait(name) if not keys or PORTRAIT.name in keys else [])
         except GroupError as refused:
             if keys:
-                raise CallRefused(refused.kafka_code, "ask the group's coordinator") from None
+                raise CallRefused(refused.kafka_code, "send this request to the group's coordinator") from None
             return self._group_configs(name)
 
     def _check_me(self, name: str) -> None:
@@ -280,7 +280,7 @@ class ConfigApi:
             default = _text(setting.default, name) if setting.default is not MISSING else ""
             # Settings that a test has made directly do not say which were given.
             given = setting.name in settings.given if settings.given else value != setting.default
-            doc = f"{meanings()[setting.name]} Set at the node's start."
+            doc = f"{meanings()[setting.name]} Set at startup."
             yield StaticConfig(_definition(name.kafka, name.type, default, doc), _text(value, name), given)
             if setting.name in DEPRECATED_NAMES and setting.name not in NAMES:
                 former = "nebula." + DEPRECATED_NAMES[setting.name].replace("_", ".")
@@ -362,7 +362,9 @@ class ConfigApi:
         """Execute an order that was sent as a config change. :raises ConfigRefused: it cannot be executed."""
         order, *more = resource["configs"]
         if more or resource["resource_name"] != str(self.cluster.my_id):
-            raise ConfigRefused("An order stands alone, and names the node that is asked.")
+            raise ConfigRefused(
+                "An administrative operation must be the only change in its request, and must name the node that receives it."
+            )
         name, value = order["name"].removeprefix(ORDER), order["value"] or ""
         try:
             self.authorizer.require(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
@@ -409,7 +411,7 @@ class ConfigApi:
             user, mechanism, iterations, *keys = json.loads(value)
             salt, stored, server = (bytes.fromhex(key).hex() for key in keys)
         except (ValueError, TypeError) as wrong:
-            raise ConfigRefused("this is no credential of a backup") from wrong
+            raise ConfigRefused("this is not a credential from a backup") from wrong
         if (
             not isinstance(user, str)
             or not user
@@ -490,7 +492,7 @@ def _static_row(static: StaticConfig) -> bodies.DescribeConfigsResponseConfigs:
     return row
 
 
-def _definition(name: str, kind: str, default: str, doc: str = "Follows from the node's other settings.") -> Definition:
+def _definition(name: str, kind: str, default: str, doc: str = "Derived from the node's other settings.") -> Definition:
     return Definition(name=name, type=kind, default=default, doc=doc)
 
 
@@ -526,7 +528,7 @@ def _check_settable(configs: Sequence[bodies.AlterConfigsRequestConfigs], one_br
     for name in [config["name"] for config in configs if OPERATIONS.index("delete") != config.get("config_operation")]:
         reason = why_not(name)
         if one_broker and name in CLUSTER and name not in BROKER:
-            reason = f"{name} holds for the whole cluster: its replicas must agree (--entity-default)."
+            reason = f"{name} is a cluster-wide config, because all replicas must use the same value. Set it with --entity-default."
         if reason is not None:
             raise ConfigRefused(reason)
 
@@ -556,6 +558,6 @@ def why_not(name: str) -> str | None:
         return None
     for setting, known in NAMES.items():
         if known.kafka == name:
-            return f"{name} cannot be changed while a broker runs: it is read at a node's start, from the setting {setting}."
+            return f"{name} cannot be changed while the broker is running: it is read at startup, from the setting {setting}."
     reason = next((reason for beginnings, reason in REASONS if name.startswith(beginnings)), None)
     return f"{name} cannot be set: {reason}." if reason is not None else None

@@ -162,7 +162,7 @@ class LogApi:
             if topic is None or effective(topic.configs, "cleanup.policy") == "compact":
                 raise CallRefused(errors.POLICY_VIOLATION)
             if not replica.serving:
-                raise NotLeading("its high watermark may not be known here yet")
+                raise NotLeading("its high watermark may not be up to date yet")
             before = replica.high_watermark if part["offset"] == HIGH_WATERMARK else part["offset"]
             if not 0 <= before <= replica.high_watermark:
                 raise CallRefused(errors.OFFSET_OUT_OF_RANGE)
@@ -198,7 +198,7 @@ class LogApi:
             "partition_index": index, "error_code": 0, "error_message": None, "active_producers": [],
         }  # fmt: skip
         if topic is None:
-            return {**row, "error_code": self.partitions.no_topic(name), "error_message": f"no topic {name!r}"}
+            return {**row, "error_code": self.partitions.no_topic(name), "error_message": f"unknown topic {name!r}"}
         replica = self.replicas.by_name.get(TopicPartition(name, index))
         if replica is None:
             elsewhere = errors.NOT_LEADER_OR_FOLLOWER
@@ -298,7 +298,7 @@ def _visible_end(replica: Replica, committed: bool) -> Offset:
 
 
 def _too_many(index: int) -> bodies.DescribeProducersResponsePartitions:
-    text = f"the partitions before this one have {MAX_PRODUCERS} producers and more: ask for this one by itself"
+    text = f"the response already has {MAX_PRODUCERS} or more producers: request this partition separately"
     return {
         "partition_index": index,
         "error_code": errors.INVALID_REQUEST,

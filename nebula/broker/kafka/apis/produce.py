@@ -95,7 +95,7 @@ class _Produce:
         its first batch.
         """
         if self.looked_at and self.looked_at + count > MAX_INSPECTED_RECORDS:
-            raise Overloaded("the request has more records than are looked at in one turn")
+            raise Overloaded("the request has too many records to validate at once")
         self.looked_at += count
 
     def waiter(self, replica: Replica, row: bodies.ProduceResponsePartitionResponses, header: Header) -> CommitCallback:
@@ -211,7 +211,7 @@ class ProduceApi:
         :raises NebulaError: it is refused, and was not appended.
         """
         if (topic.name if topic is not None else name) in INTERNAL:  # it could forge any group's committed offsets
-            raise CallRefused(errors.INVALID_TOPIC_EXCEPTION, "the topic is the cluster's own")
+            raise CallRefused(errors.INVALID_TOPIC_EXCEPTION, "the topic is internal")
         try:
             replica = self.partitions.leader(topic, part["index"])
         except CallRefused as refused:
@@ -223,7 +223,7 @@ class ProduceApi:
         try:
             records = part["records"]
             if records is None:
-                raise InvalidBatch("a produce request without records")
+                raise InvalidBatch("the produce request has no records")
             if admission.mirrored:
                 text = (
                     f"{replica.name} is a mirror of another cluster. It accepts records after `nebula mirror promote`"
@@ -241,7 +241,7 @@ class ProduceApi:
             batch, header = admission.take(replica.name, records, header, now)
             behind = call.caller.connection.refused.behind(call.place, header)
             if behind and not replica.producers.state.expects(header):  # the rejected batch may have been a duplicate
-                raise CallRefused(behind, "a batch before this one was refused")
+                raise CallRefused(behind, "an earlier batch was rejected")
             if header.attributes & LOG_APPEND_TIME:
                 row["log_append_time_ms"] = header.max_timestamp
             done = call.waiter(replica, row, header)
@@ -332,11 +332,9 @@ def checked(
     """Validate a client's batch and return its header. :raises InvalidBatch: it must not enter the log."""
     header = admission.check(records)
     if header.is_transactional and not transactional_id:
-        raise RefusedBatch(
-            "no_transaction", "the batch belongs to a transaction, and the request names no transactional id"
-        )
+        raise RefusedBatch("no_transaction", "the batch is transactional, but the request has no transactional id")
     if header.codec == ZSTD and version < ZSTD_SINCE:  # gotcha 18
-        raise RefusedBatch("unsupported_codec", "zstd needs Produce v7")
+        raise RefusedBatch("unsupported_codec", "zstd requires Produce v7 or later")
     return header
 
 
@@ -358,7 +356,8 @@ def restore(replica: Replica, records: memoryview, waiter: Callable[[Header], Co
     batches = [(at, header._replace(base_offset=~header.base_offset)) for at, header in walk(records)]
     if not batches or any(header.base_offset < 0 for _at, header in batches):
         raise CallRefused(
-            errors.NOT_ENOUGH_REPLICAS, f"{replica.name} is being restored from a backup; try again when that is over"
+            errors.NOT_ENOUGH_REPLICAS,
+            f"{replica.name} is being restored from a backup; try again when the restore has finished",
         )
     end = replica.end.offset
     for at, header in batches:
@@ -377,20 +376,18 @@ def restore(replica: Replica, records: memoryview, waiter: Callable[[Header], Co
 def _check_restored(header: Header, batch: memoryview, end: Offset) -> None:
     if header.base_offset < end:
         raise CallRefused(
-            errors.OUT_OF_ORDER_SEQUENCE_NUMBER, f"the log ends at {end}, and the batch begins at {header.base_offset}"
+            errors.OUT_OF_ORDER_SEQUENCE_NUMBER, f"the log ends at {end}, but the batch begins at {header.base_offset}"
         )
     if header.base_offset - end > MAX_FILLERS * WIDEST:
         raise RefusedBatch(
-            "invalid_record", f"the batch begins at {header.base_offset}, too far behind the log's end {end}"
+            "invalid_record", f"the batch begins at {header.base_offset}, too far after the log end offset {end}"
         )
     if not crc_ok(batch):
-        raise RefusedBatch("corrupt", "the batch is damaged: its CRC-32C does not fit its bytes")
+        raise RefusedBatch("corrupt", "the batch is corrupt: its CRC-32C does not match its contents")
     if header.producer_id >= 0 or header.is_control or header.is_transactional:
-        raise RefusedBatch("invalid_record", "a restored batch belongs to no producer and no transaction")
+        raise RefusedBatch("invalid_record", "a restored batch must not have a producer id or be transactional")
     if not 0 <= header.count <= header.width or header.codec > 4:
-        raise RefusedBatch(
-            "invalid_record", "the batch's record count, last offset and compression contradict each other"
-        )
+        raise RefusedBatch("invalid_record", "the batch's record count, last offset and compression are inconsistent")
 
 
 def _ignore_commit(_offset: Offset, _error: Exception | None) -> None:
@@ -589,9 +586,9 @@ class PublishQueue:
                 continue  # its connection was closed because of an earlier batch
             self.leave(held)
             if still:
-                held.refused(Overloaded(f"no majority of {name} has written anything for {COMMIT_STALL_S:.0f} s"))
+                held.refused(Overloaded(f"no quorum of {name} has written anything for {COMMIT_STALL_S:.0f} s"))
             else:
-                held.refused(PublishOverdue(f"{name} had no room within the request's timeout"))
+                held.refused(PublishOverdue(f"{name} could not accept the batch within the request's timeout"))
         self._end()
 
 

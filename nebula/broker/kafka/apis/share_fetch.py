@@ -111,7 +111,7 @@ class ShareSessions:
         if before is not None:
             self._forget(before)
         elif len(self._sessions) >= self._most:
-            text = f"This node has {self._most} share sessions, and takes no more."
+            text = f"This node has reached its maximum of {self._most} share sessions."
             raise CallRefused(errors.SHARE_SESSION_LIMIT_REACHED, text)
         session = self._sessions[key] = ShareSession(key, connection, partial(self.end, key))
         connection.at_close.add(session.ended)
@@ -121,7 +121,7 @@ class ShareSessions:
         """Return a request's session and advance its epoch. :raises CallRefused: there is none, or its epoch differs."""
         session = self._sessions.get(key)
         if session is None:
-            raise CallRefused(errors.SHARE_SESSION_NOT_FOUND, f"Member {key.member} has no share session here.")
+            raise CallRefused(errors.SHARE_SESSION_NOT_FOUND, f"Member {key.member} has no share session on this node.")
         if epoch not in (ENDS, session.epoch):
             text = f"The share session is at epoch {session.epoch}, not {epoch}."
             raise CallRefused(errors.INVALID_SHARE_SESSION_EPOCH, text)
@@ -141,7 +141,7 @@ class ShareSessions:
         self._size += len(session.places) - before
         if self._size > self._partitions:
             self.end(session.key)
-            text = f"The share sessions of this node read {self._partitions} partitions, and may not read more."
+            text = f"The share sessions of this node have reached their limit, at {self._partitions} partitions."
             raise CallRefused(errors.SHARE_SESSION_LIMIT_REACHED, text)
 
     def end(self, key: MemberKey) -> None:
@@ -303,10 +303,12 @@ class ShareApi:
         limits = ("max_bytes", "min_bytes", "max_records", "max_wait_ms")
         wrong = [name for name in limits if body[name]] if body.get("is_renew_ack") else []  # type: ignore[literal-required]
         if wrong:
-            text = f"A request that asks for more time gets no records: {', '.join(wrong)} must be 0."
+            text = f"A request that renews locks cannot fetch records: {', '.join(wrong)} must be 0."
             raise CallRefused(errors.INVALID_REQUEST, text)
         if epoch == BEGINS and has_acknowledgements:
-            raise CallRefused(errors.INVALID_REQUEST, "The first request of a share session cannot answer for records.")
+            raise CallRefused(
+                errors.INVALID_REQUEST, "The first request of a share session cannot acknowledge records."
+            )
         sessions = self.share_sessions
         session = sessions.begin(member, caller.connection) if epoch == BEGINS else sessions.of(member, epoch)
         if epoch != ENDS:
@@ -364,7 +366,7 @@ class ShareApi:
     def member_of(self, body: Any) -> MemberKey:
         """Identify the member. :raises CallRefused: the request lacks an ID, or some node does not support share groups yet."""
         if not self.cluster.finalized(SHARE_GROUPS):
-            text = "Some node of this cluster does not know share groups yet. Finish the upgrade first."
+            text = "Not all nodes of this cluster support share groups yet. Finish the upgrade first."
             raise CallRefused(errors.UNSUPPORTED_VERSION, text)
         if not body["group_id"]:
             raise CallRefused(errors.INVALID_REQUEST, "Invalid group id in the request.")
@@ -394,7 +396,8 @@ class ShareApi:
                     acknowledgements = _acknowledgements(row["acknowledgement_batches"], renews)
                     if any(each.delay_ms for each in acknowledgements) and not self.cluster.finalized(FOURTH):
                         raise CallRefused(
-                            errors.UNSUPPORTED_VERSION, "Some node knows no delays yet. Finish the upgrade first."
+                            errors.UNSUPPORTED_VERSION,
+                            "Not all nodes of this cluster support delays yet. Finish the upgrade first.",
                         )
                     led = self.led_partition(caller, member.group, place)
                     waits[place] = led.answer(member.member, acknowledgements) if acknowledgements else succeed(0)
@@ -419,7 +422,9 @@ class ShareApi:
         try:
             member = self.member_of(body)
             if epoch == BEGINS:
-                raise CallRefused(errors.INVALID_SHARE_SESSION_EPOCH, "A share session begins with a ShareFetch.")
+                raise CallRefused(
+                    errors.INVALID_SHARE_SESSION_EPOCH, "A share session must begin with a ShareFetch request."
+                )
             self.share_sessions.of(member, epoch)
         except CallRefused as refused:
             return {"error_code": code_of(refused), "error_message": str(refused) or None, "responses": []}
@@ -467,9 +472,11 @@ def _acknowledgements(batches: Iterable[Any], renews: bool) -> list[MemberAcknow
             batch["first_offset"], batch["last_offset"], batch["acknowledge_types"], batch.get("delay_ms", 0)
         )
         if found and row.first < found[-1].last:
-            raise CallRefused(errors.INVALID_REQUEST, f"The answers from offset {row.first} on are not in order.")
+            raise CallRefused(
+                errors.INVALID_REQUEST, f"The acknowledgements starting at offset {row.first} are out of order."
+            )
         if AcknowledgeType.RENEW in row.kinds and not renews:
-            raise CallRefused(errors.INVALID_REQUEST, "Only a request with IsRenewAck may ask for more time.")
+            raise CallRefused(errors.INVALID_REQUEST, "Only a request with IsRenewAck may renew locks.")
         found.append(row)
     return found
 

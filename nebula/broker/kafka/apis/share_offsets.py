@@ -45,7 +45,7 @@ class ShareOffsetApi:
     def _shard(self, name: str) -> GroupShard:
         """:raises GroupError: another node coordinates the group, or the cluster has no share groups yet."""
         if not self.cluster.finalized(SHARE_GROUPS):
-            raise GroupError(errors.UNSUPPORTED_VERSION, "Some node of this cluster does not know share groups yet.")
+            raise GroupError(errors.UNSUPPORTED_VERSION, "Not all nodes of this cluster support share groups yet.")
         return self.groups.shard(name)
 
     async def describe_share_group_offsets(
@@ -213,7 +213,7 @@ class ShareOffsetApi:
         row = {"topic_name": name, "topic_id": topic_id, "error_code": 0, "error_message": None}
         begun = group.begun.get(topic_id)
         if begun is None:
-            text = f"Group {group.name} has not read topic {name}."
+            text = f"Group {group.name} has not consumed topic {name}."
             return {**row, "error_code": errors.UNKNOWN_TOPIC_OR_PARTITION, "error_message": text}
         code = max(await shard.states.end(group, map(partial(TopicIdPartition, topic_id), begun.partitions)))
         if not code:

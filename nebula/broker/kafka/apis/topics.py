@@ -72,7 +72,7 @@ class TopicApi:
         """Handle CreateTopics. The response waits until the new partitions have leaders."""
         state, count, made = self.cluster.state, len({topic["name"] for topic in body["topics"]}), dict[str, int]()
         if count > MAX_TOPICS:
-            text = f"At most {MAX_TOPICS} topics are created by one request."
+            text = f"One request can create at most {MAX_TOPICS} topics."
             return self.CREATED.refuse_all(body, errors.POLICY_VIOLATION, text)
         if sum(map(self._asked_for, body["topics"])) > MAX_PARTITIONS:
             return self.CREATED.refuse_all(
@@ -160,7 +160,7 @@ class TopicApi:
             code = errors.UNKNOWN_TOPIC_ID if name is None else errors.UNKNOWN_TOPIC_OR_PARTITION
             raise CallRefused(code, "This server does not host this topic-partition.")
         if topic.name in COORDINATED:
-            text = f"{topic.name} holds the consumer groups or the transactions of producers, and cannot be deleted."
+            text = f"{topic.name} is an internal topic for consumer groups or transactions, and cannot be deleted."
             raise CallRefused(errors.INVALID_REQUEST, text)
         return topic
 
@@ -192,7 +192,8 @@ class TopicApi:
             raise UnknownTopic("This server does not host this topic-partition.")
         if name in COORDINATED:
             text = (
-                f"{name} keeps its partitions: where a group or a transactional id belongs follows from their number."
+                f"The partition count of {name} cannot be changed, because it determines the coordinator of each group or transactional "
+                "id."
             )
             raise CallRefused(errors.INVALID_REQUEST, text)
         if MIRROR in topic.own:
@@ -205,7 +206,7 @@ class TopicApi:
                 f"The topic {name} currently has {have} partition(s); {count} would not be an increase."
             )
         if count > MAX_PARTITIONS:
-            raise PartitionCountRefused(f"A topic has at most {MAX_PARTITIONS} partitions, not {count}.")
+            raise PartitionCountRefused(f"A topic can have at most {MAX_PARTITIONS} partitions, not {count}.")
         factor = len(topic.partitions[0].replicas)
         if assignments is None:
             replicas = spread(state, count - have, factor, load)
@@ -259,7 +260,7 @@ class PlacementApi:
         takes_offset = set(names) != set(info.replicas) and not state.changes_members_in_markers(info.group)
         if takes_offset and state.topics.topics[name].copies_offsets:
             raise PlacementRefused(
-                f"{name} is being restored from a backup. Move its replicas when the restore is over."
+                f"{name} is being restored from a backup. Move its replicas when the restore has finished."
             )
         return Reassign(name, index, names)
 
@@ -327,7 +328,7 @@ class PlacementApi:
         await self.cluster.wait_until(lambda: all(map(self._is_elected, moving)), wait_s)
         for group, row in moving.items():
             if not self._is_elected(group):
-                text = "The preferred leader has not taken over yet: it is still catching up, or did not answer."
+                text = "The preferred leader has not taken over yet: it is still catching up, or did not respond."
                 row["error_code"], row["error_message"] = errors.PREFERRED_LEADER_NOT_AVAILABLE, text
         results: list[Any] = [{"topic": name, "partition_result": rows} for name, rows in topics.items()]
         return {"error_code": 0, "replica_election_results": results}
@@ -338,10 +339,10 @@ class PlacementApi:
         if leader is not None and (kind == UNCLEAN or leader == info.goal[0]):
             raise CallRefused(errors.ELECTION_NOT_NEEDED, "Leader election not needed.")
         if kind == UNCLEAN:
-            text = "There is no unclean election here: a replica that lacks committed records never leads."
+            text = "Unclean leader election is not supported: a replica that lacks committed records can never be the leader."
             raise CallRefused(errors.ELIGIBLE_LEADERS_NOT_AVAILABLE, text)
         if leader is None or not self.cluster.is_there(info.goal[0]):
-            text = "The preferred leader, or a leader to take over from, is not available."
+            text = "The preferred leader or the current leader is not available."
             raise CallRefused(errors.PREFERRED_LEADER_NOT_AVAILABLE, text)
         return info.group
 

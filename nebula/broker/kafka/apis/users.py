@@ -35,7 +35,7 @@ from nebula.wire.scram import HASHES, ITERATIONS, MAX_ITERATIONS, NUMBERS, is_am
 MAX_USER_NAME_LENGTH = 255
 ENCODED = 500
 """Users that are encoded at a time."""
-AUTHENTICATION_DISABLED = "Clients do not log in here: connect without a user name."
+AUTHENTICATION_DISABLED = "Authentication is disabled on this listener: connect without a user name."
 MAX_TOKEN_LIFETIME_MS = 7 * 86_400_000
 """delegation.token.max.lifetime.ms of Kafka."""
 RENEWED_MS = 86_400_000
@@ -110,9 +110,9 @@ class UserApi:
         """Build the controller commands for one user. :raises CallRefused: one of the changes is invalid."""
         mechanisms = [NUMBERS.get(row["mechanism"], "") for row in rows]
         if not all(mechanisms):
-            raise CallRefused(errors.UNSUPPORTED_SASL_MECHANISM, f"Known mechanisms: {', '.join(HASHES)}.")
+            raise CallRefused(errors.UNSUPPORTED_SASL_MECHANISM, f"Supported mechanisms: {', '.join(HASHES)}.")
         if len(set(mechanisms)) < len(mechanisms):
-            raise CallRefused(errors.DUPLICATE_RESOURCE, "A user's credential can be changed only once by one request.")
+            raise CallRefused(errors.DUPLICATE_RESOURCE, "One request can change a user's credential only once.")
         mine = self.cluster.state.access.users.credentials.get(user, {})
         commands: list[UserCommand] = []
         for mechanism, row in zip(mechanisms, rows, strict=True):
@@ -150,11 +150,11 @@ def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentials
     salt, iterations = bytes(row["salt"]), row["iterations"]
     wrong = ""
     if not 1 <= len(user) <= MAX_USER_NAME_LENGTH or not user.isprintable() or is_ambiguous(user):
-        wrong = f"A user's name has 1 to {MAX_USER_NAME_LENGTH} printable characters, and none that clients write in different ways."
+        wrong = f"A user name must have 1 to {MAX_USER_NAME_LENGTH} printable characters, and none that SASLprep would change."
     elif not ITERATIONS <= iterations <= MAX_ITERATIONS:
-        wrong = f"{iterations} iterations; allowed are {ITERATIONS} to {MAX_ITERATIONS}."
+        wrong = f"The iteration count must be between {ITERATIONS} and {MAX_ITERATIONS}, not {iterations}."
     elif not salt or not row["salted_password"]:
-        wrong = "A credential needs a salt, and a password."
+        wrong = "A credential requires a salt and a salted password."
     if wrong:
         raise CallRefused(errors.UNACCEPTABLE_CREDENTIAL, wrong)
     made = keys(mechanism, bytes(row["salted_password"]))

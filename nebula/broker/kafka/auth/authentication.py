@@ -97,12 +97,12 @@ class Authenticator(ClusterListener):
 
         def made(outcome: Result) -> None:
             if "error" not in outcome:
-                self.log.info("the cluster's first user is made: {user}", user=FIRST)
+                self.log.info("created the cluster's first user: {user}", user=FIRST)
                 cluster.submit(credential(FIRST, password, "SCRAM-SHA-512")).addErrback(failed)
 
         def failed(failure: Failure) -> None:
             failure.trap(NebulaError)
-            text = "the first user, {user}, was not made: {error}. Start the node again"
+            text = "could not create the first user, {user}: {error}. Restart the node"
             self.log.warn(text, user=FIRST, error=failure.getErrorMessage())
 
         def over(_none: None) -> None:
@@ -167,9 +167,7 @@ class Authenticator(ClusterListener):
         if len(missing) == len(given):
             return None
         if missing:
-            raise StartRefused(
-                f"NEB-1206 {missing[0]} is missing: with {', '.join(given)} together tokens can be checked"
-            )
+            raise StartRefused(f"NEB-1206 {missing[0]} is missing: OAuth requires it together with {', '.join(given)}")
         # PyJWT takes long to import, and few nodes need it.
         from nebula.broker.kafka.auth.bearer import Provider, Verifier
 
@@ -209,7 +207,7 @@ class Authenticator(ClusterListener):
     def by_bearer(self, token: str) -> Reply:
         """Authenticate an HTTP client by a bearer token. :raises CredentialsRejected: the token is invalid."""
         if self._verifier is None:
-            raise CredentialsRejected("this node takes no bearer tokens")
+            raise CredentialsRejected("this node does not accept bearer tokens")
         return Reply(b"", self._verifier.verify(token))
 
     def _bearer(self, verifier: Verifier) -> Exchange:
@@ -238,7 +236,7 @@ class Authenticator(ClusterListener):
     def credential_for(self, address: str, user: str, mechanism: str) -> SetCredential:
         """Return the user's credential for an attempt from `address`. :raises CredentialsRejected: too many attempts have failed."""
         if self._failures.too_many(address, self._tried(user)):
-            raise CredentialsRejected("it has failed too often, and has to wait", user)
+            raise CredentialsRejected("too many failed attempts; it must wait before retrying", user)
         return self.credential(user, mechanism)
 
     def _tried(self, user: str) -> tuple[str, ...]:
@@ -297,7 +295,9 @@ def _rule(text: str) -> NameRule:
     parts = [part.strip().partition("=")[::2] for part in text.split(",")]
     if text.count(USER) != 1 or any(name not in (*SUBJECT, *OTHERS) or not value for name, value in parts):
         names = ", ".join((*SUBJECT, *OTHERS))
-        raise StartRefused(f"NEB-1206 certificate_users: {text!r} is not like CN={USER},OU=services; names are {names}")
+        raise StartRefused(
+            f"NEB-1206 certificate_users: {text!r} is not a rule such as CN={USER},OU=services; valid attributes: {names}"
+        )
     return tuple((name, re.compile(re.escape(value).replace(re.escape(USER), "([^/,]+)"))) for name, value in parts)
 
 
@@ -308,7 +308,7 @@ def user_of(certificate: x509.Certificate, rules: Sequence[NameRule]) -> Authent
         if None not in found:
             (user,) = [group for groups in found if groups is not None for group in groups]
             return AuthenticatedUser(user, int(certificate.not_valid_after_utc.timestamp() * 1000))
-    raise CredentialsRejected(f"no rule fits its certificate for {certificate.subject.rfc4514_string()[:200]}")
+    raise CredentialsRejected(f"no rule matches its certificate for {certificate.subject.rfc4514_string()[:200]}")
 
 
 def _names(certificate: x509.Certificate, name: str) -> list[str]:
@@ -378,7 +378,7 @@ MAX_FRAME = 64 << 10
 """The maximum frame size before authentication."""
 SESSION_S = 3600.0
 """The session lifetime, unless the credential expires sooner."""
-WRONG = "The user name or the password is wrong, or there were too many failures: then wait a minute."
+WRONG = "Invalid user name or password, or too many failed attempts. After repeated failures, wait a minute before retrying."
 """One message for all causes, so that an unauthenticated client cannot learn which users exist."""
 MAX_SESSION_S = 30 * 86_400.0
 """The session lifetime of a client with a certificate, unless the certificate expires sooner."""
@@ -456,11 +456,13 @@ class AuthenticationSession:
         if api in self._stage.value:
             return True
         schema = wire.SCHEMAS.get(("request", api))
-        asked = schema.name if schema is not None else f"call {api}"
+        asked = schema.name if schema is not None else f"API {api}"
         state = (
-            "its session is over" if self._first and self._stage is AuthenticationStage.NEW else "it has not logged in"
+            "its session has expired"
+            if self._first and self._stage is AuthenticationStage.NEW
+            else "it has not authenticated"
         )
-        self._refuse(f"asks for {asked}, but {state}")
+        self._refuse(f"requested {asked}, but {state}")
         return False
 
     def _try_certificate(self) -> bool:
@@ -474,7 +476,7 @@ class AuthenticationSession:
             proved = self._authenticator.by_certificate(self._connection)
         except CredentialsRejected as nobody:
             self._authenticator.failed(self._connection.address, CERTIFICATE, nobody)
-            self._refuse(f"cannot log in: {nobody}")
+            self._refuse(f"cannot authenticate: {nobody}")
             return False
         if proved is not None:
             self._begin_session(proved, CERTIFICATE, MAX_SESSION_S)
@@ -491,19 +493,21 @@ class AuthenticationSession:
         known = self._authenticator.mechanisms(self._connection)
         names = sorted(known, reverse=True)
         if mechanism not in known:
-            self._connection.log_warning(f"wants to log in by {mechanism[:40]!r}; here are {', '.join(names)}")
+            self._connection.log_warning(
+                f"requested the SASL mechanism {mechanism[:40]!r}, but the enabled mechanisms are {', '.join(names)}"
+            )
             return {"error_code": errors.UNSUPPORTED_SASL_MECHANISM, "mechanisms": names}
         self._exchange, self._mechanism = known[mechanism](), mechanism
         self._stage = AuthenticationStage.BARE if version == 0 else AuthenticationStage.CHOSEN
         self._connection.gate = self
         if not await self._alone(Deferred.fromCoroutine(self._authenticator.informed())):
-            self._refuse("wants to log in, but this node has just started and does not know the users yet")
+            self._refuse("tried to authenticate, but this node has just started and has not loaded the users yet")
         return {"error_code": 0, "mechanisms": names}
 
     async def authenticate(self, token: bytes) -> bodies.SaslAuthenticateResponse:
         """SaslAuthenticate: the next token of the mechanism."""
         if self._exchange is None:
-            return answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake comes first.")
+            return answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake must be sent first.")
         try:
             reply = await self._answer(token)
         except CredentialsRejected:
@@ -545,7 +549,9 @@ class AuthenticationSession:
         if reply.proved is not None:
             who = reply.proved.user, self._mechanism
             if self._first is not None and self._first[1] != CERTIFICATE and who != self._first:
-                other = CredentialsRejected(f"the connection belongs to {' by '.join(self._first)}", reply.proved.user)
+                other = CredentialsRejected(
+                    f"the connection is already authenticated as {' with '.join(self._first)}", reply.proved.user
+                )
                 return self._failed(Failure(other))
             self._begin_session(reply.proved, self._mechanism, SESSION_S)
         return reply
@@ -574,7 +580,7 @@ class AuthenticationSession:
         error = failure.value
         if isinstance(error, CredentialsRejected):
             self._authenticator.failed(self._connection.address, self._mechanism, error)
-            self._connection.log_warning(f"could not log in as {error.user[:80]!r}: {error}")
+            self._connection.log_warning(f"failed to authenticate as {error.user[:80]!r}: {error}")
         return failure
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -591,7 +597,7 @@ class AuthenticationSession:
         self._set_timer(0, _nothing)
 
     def _late(self) -> None:
-        self._refuse(f"has not logged in within {AUTHENTICATION_TIMEOUT_S:g} s")
+        self._refuse(f"did not authenticate within {AUTHENTICATION_TIMEOUT_S:g} s")
 
     @property
     def is_valid(self) -> bool:
@@ -642,7 +648,7 @@ class Checks:
     def compute(self, function: Callable[[], T]) -> Deferred[T]:
         """Run `function` as a background job. :raises CredentialsRejected: (through the Deferred) too many jobs are pending."""
         if self._waiting >= MAX_PENDING_PASSWORDS:
-            return fail(CredentialsRejected("too many passwords wait to be checked"))
+            return fail(CredentialsRejected("too many password checks are pending"))
         outcome: Deferred[T] = Deferred()
 
         def job() -> Job[T]:
@@ -677,17 +683,17 @@ class PlainExchange:
         try:
             acts_for, user, password = token.decode().split("\0")
         except ValueError:
-            raise CredentialsRejected("the token is not what PLAIN sends") from None
+            raise CredentialsRejected("the message is not valid for the PLAIN mechanism") from None
         if not user or not password or len(token) > MAX_MESSAGE_BYTES:
-            raise CredentialsRejected("a name or a password is missing, or too long")
+            raise CredentialsRejected("the user name or password is missing or too long")
         if acts_for not in ("", user):
-            raise CredentialsRejected(f"it wants to act for {acts_for}", user)
+            raise CredentialsRejected(f"it requested to act as {acts_for}", user)
 
         known = self._credential(user)
 
         def judged(fits: bool) -> Reply:
             if not fits or self._credential(user) != known:  # it may have been changed meanwhile
-                raise CredentialsRejected("the password is wrong, or there is no such user", user)
+                raise CredentialsRejected("invalid password or unknown user", user)
             return Reply(b"", AuthenticatedUser(user))
 
         return self._checks.fits(password, known).addCallback(judged)

@@ -49,16 +49,16 @@ class Verifier:
             key_id = str(head.get("kid", ""))
             key = self._keys.get(key_id)
             if key is None:
-                raise CredentialsRejected(f"the token names no known key: {str(head.get('kid'))[:80]!r}")
+                raise CredentialsRejected(f"the token refers to an unknown key: {str(head.get('kid'))[:80]!r}")
             claims: dict[str, Any] = jwt.decode(
                 token, key, list(ALGORITHMS), {"require": ["exp", "iss", "aud", "sub"]}, issuer=self._issuer,
                 audience=self._audience, leeway=SKEW_S,
             )  # fmt: skip
         except (jwt.PyJWTError, ValueError, TypeError) as wrong:
-            raise CredentialsRejected(f"the token is refused: {wrong}") from None
+            raise CredentialsRejected(f"the token was rejected: {wrong}") from None
         user = claims["sub"]
         if not isinstance(user, str) or not user or not user.isprintable():
-            raise CredentialsRejected("the token's user has no name")
+            raise CredentialsRejected("the token has no user name")
         return AuthenticatedUser(user, int(claims["exp"]) * 1000, key_id=key_id)
 
     def public_key(self, key_id: str) -> object:
@@ -90,13 +90,13 @@ def _bearer(message: bytes) -> str:
     """The token in ``n,[a=USER],^Aauth=Bearer TOKEN^A...^A``."""
     head, *pairs = message.split(b"\1")
     if not head.startswith(b"n,") or head != b"n,,":
-        raise CredentialsRejected("the client wants to act for somebody, or sends no bearer token")
+        raise CredentialsRejected("the client requested to act as another user, or sent no bearer token")
     for pair in pairs:
         name, _, value = pair.partition(b"=")
         kind, _, token = value.partition(b" ")
         if name == b"auth" and kind.lower() == b"bearer":
             return token.decode("ascii", "replace").strip()
-    raise CredentialsRejected("the client sends no bearer token")
+    raise CredentialsRejected("the client sent no bearer token")
 
 
 AGAIN_S = 60.0
@@ -120,7 +120,7 @@ def parse(text: str | bytes) -> dict[str, Key]:
     """Keys by id. :raises ValueError: it is no key set, or none of its keys can be used."""
     table = json.loads(text if isinstance(text, str) else decoded(text))
     if not isinstance(table, dict):
-        raise ValueError('it is no key set, which is an object with the member "keys"')
+        raise ValueError('it is not a JSON Web Key Set, which is an object with the member "keys"')
     try:
         found = jwt.PyJWKSet.from_dict(table)
     except jwt.PyJWTError as wrong:
@@ -152,13 +152,13 @@ class Provider:
         self._remote = "://" in place
         if self._remote and not place.startswith("https://"):
             raise StartRefused(
-                f"NEB-1206 oauth_keys: {place} is no https address: anybody on the way could replace the keys"
+                f"NEB-1206 oauth_keys: {place} is not an HTTPS URL, so the keys could be replaced in transit"
             )
         if not self._remote:
             try:
                 self._keys = parse(self._read())
             except (OSError, ValueError) as error:
-                raise StartRefused(f"NEB-1206 oauth_keys: cannot take the keys in {place}: {error}") from error
+                raise StartRefused(f"NEB-1206 oauth_keys: cannot use the keys in {place}: {error}") from error
         self._reload_keys()
 
     def get(self, key_id: str) -> Key | None:
@@ -183,8 +183,8 @@ class Provider:
             self._keys = keys
             self._refreshed()
         else:
-            text = "no keys from {place}: {error}. Logins by token go on with those known before"
-            self.log.warn(text, place=self._place, error=error or "there are none")
+            text = "cannot fetch keys from {place}: {error}. OAuth authentication continues with the previously loaded keys"
+            self.log.warn(text, place=self._place, error=error or "it contains no keys")
 
     def _read(self) -> bytes:
         if not self._remote:
@@ -193,5 +193,5 @@ class Provider:
         asked = urllib.request.Request(self._place, headers={"user-agent": NAME, "accept": "application/json"})
         with urllib.request.urlopen(asked, timeout=LATE_S) as response:
             if not str(response.url).startswith("https://"):
-                raise ValueError("it was redirected to an address without https")
+                raise ValueError("the request was redirected to a URL without HTTPS")
             return response.read(MAX_RESPONSE_BYTES)

@@ -42,8 +42,10 @@ def read_password(path: str) -> str:
     except (OSError, UnclearText) as error:
         raise StartRefused(f"NEB-1206 admin_password_file: cannot read {path}: {error}") from error
     if not password:
-        raise StartRefused(f"NEB-1206 admin_password_file: the first line of {path} is empty; it is to be a password")
+        raise StartRefused(
+            f"NEB-1206 admin_password_file: the first line of {path} is empty; it must contain the password"
+        )
     if is_public(path):
-        text = "everybody on this machine can read the password in {path}: chmod 600 {quoted}"
+        text = "any user of this machine can read the password in {path}. Run: chmod 600 {quoted}"
         log.warn(text, path=path, quoted=quote(path))
     return password

@@ -119,7 +119,7 @@ class ScramExchange:
         if self._by_token:
             proved = self._tokens.proved(self._user)
         elif self._credential(self._user, self._mechanism) != self._known:  # a client may take its time for the proof
-            raise CredentialsRejected("the password was changed or taken away meanwhile", self._user)
+            raise CredentialsRejected("the password was changed or removed during authentication", self._user)
         else:
             proved = AuthenticatedUser(self._user)
         return Reply(self._server.get_server_final().encode(), proved)

@@ -103,5 +103,5 @@ class TokenKeys:
         """The identity that a token authenticates. :raises CredentialsRejected: the token has expired."""
         token = self.living(token_id)
         if token is None:
-            raise CredentialsRejected("the token has ended", token_id)
+            raise CredentialsRejected("the token has expired", token_id)
         return AuthenticatedUser(token.owner.partition(":")[2], token.ends_ms, token_id)

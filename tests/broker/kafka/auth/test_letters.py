@@ -57,6 +57,6 @@ class LetterTests(SynchronousTestCase):
         for text in AMBIGUOUS:
             self.assertTrue(is_ambiguous(text), text)
             setting = users.set_password("alice", text, b"salt", 0.0)
-            self.assertIn("write in different ways", str(self.assertRaises(InvalidRequest, setting.send, None)))
+            self.assertIn("SASLprep would change", str(self.assertRaises(InvalidRequest, setting.send, None)))
             self.node.submit(credential("alice", prepared(text)))
             self.assertEqual(self.log_in("alice", text), 0, text)
