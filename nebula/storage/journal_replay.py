@@ -95,7 +95,7 @@ class JournalContents:
 def replay_journal(disk: Disk, layout: NodeLayout) -> int:
     """Bring the segments up to date and close the journal. Return the number for the next frame.
 
-    :raises StartRefused: the journal is so corrupt that nobody can tell which logs have lost records.
+    :raises StartRefused: the journal is so corrupt that it is unknown which logs have lost records.
     :raises OSError: the disk is full or fails. The journal is kept.
     """
     if not disk.exists(layout.journal):

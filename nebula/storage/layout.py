@@ -121,7 +121,7 @@ def name_file(directory: str) -> str:
 
 
 def is_cut(directory: str) -> bool:
-    """Does the directory's name lack a part of the partition's?"""
+    """Whether the directory's name is a truncated form of the partition's name."""
     return CUT in directory.rpartition("/")[2]
 
 

@@ -70,7 +70,7 @@ class NebulaLog(Outlined):
     ) -> None:
         """Open what recovery has found."""
         self.quarantine = found.quarantine
-        """How far the log had reached before it was cut at bit rot; None if nothing is missing."""
+        """The position that the log had reached before it was truncated at corruption; None if nothing is missing."""
         self.returned = found.returned
         """Whether the quarantine is due to an earlier replica that reached this position and was moved away, rather
         than to corruption.
@@ -358,7 +358,8 @@ class NebulaLog(Outlined):
         self._release_quarantine()
 
     def base_below(self, offset: Offset, commit: Position) -> Position:
-        """The next place where the log may begin if nobody needs the records before `offset`; its present start if there is none."""
+        """The next position at which the log may begin if the records before `offset` are not needed; its current start if there is
+        none."""
         return self.beginning.base_below(offset, commit)
 
     def delete_before(self, start: StartRecord) -> None:
@@ -458,7 +459,7 @@ class Compaction:
         return [segment for segment in self._chain.rows[:-1] if segment.end <= limit]
 
     def awaits_checkpoint(self) -> bool:
-        """Are there sealed segments that the checkpoint does not cover yet, so that they cannot be compacted?"""
+        """Whether there are sealed segments that the checkpoint does not cover yet, and that therefore cannot be compacted."""
         rows = self._chain.rows
         return len(rows) > 1 and rows[-2].end > self._checkpoints.written
 
@@ -555,7 +556,8 @@ class LogStart:
         self._moving = False
 
     def base_below(self, offset: Offset, commit: Position) -> Position:
-        """The next place where the log may begin if nobody needs the records before `offset`; its present start if there is none."""
+        """The next position at which the log may begin if the records before `offset` are not needed; its current start if there is
+        none."""
         rows = self._chain.rows
         found = rows[0].base
         for segment in rows[1 : SLICE_SEGMENTS + 1]:
@@ -577,7 +579,7 @@ class LogStart:
 
     @property
     def is_moving(self) -> bool:
-        """Is a start record being written?"""
+        """Whether a start record is being written."""
         return self._moving
 
     def write(self, start: StartRecord, done: Callable[[BaseException | None], None]) -> None:

@@ -26,7 +26,7 @@ class MemoryLog(Outlined):
     quarantine: Position | None = None
     """Always None: an in-memory log cannot be corrupted."""
     compacted: Offset = 0
-    """Nothing compacts it."""
+    """Always 0: a log in memory is never compacted."""
 
     def __init__(self, start: StartRecord, segment_bytes: int = SEGMENT_BYTES) -> None:
         self.segment_bytes = segment_bytes

@@ -58,15 +58,15 @@ class Outline:
 
     @property
     def is_alone(self) -> bool:
-        """Does the group have only one voter? Then perhaps nobody else has the whole log: a learner may have less.
+        """Whether the group has only one voter, so that perhaps no other replica has the whole log: a learner may have less.
 
-        A log does not know whose it is. So this is also True for a learner beside the only voter, which is then not repaired. That is
-        better than cutting the voter's log.
+        A log does not know which replica it belongs to. So this is also True for a learner beside the only voter, which is then not
+        repaired. That is better than truncating the voter's log.
         """
         return len(self.configs[-1][1]) == 1
 
     def contains(self, place: Position, end: Position) -> bool:
-        """Is `place` in the closed offset range of its term in this log?"""
+        """Whether `place` is in the closed offset range of its term in this log."""
         start = self.start.position
         if place == start:
             return True
@@ -84,7 +84,7 @@ class Outline:
 
 
 class Outlined(ABC):
-    """The questions that a log can answer with its outline and its end alone. `NebulaLog` and `MemoryLog` inherit them."""
+    """The queries that need only a log's outline and its end. `NebulaLog` and `MemoryLog` inherit them."""
 
     outline: Outline
 
@@ -113,11 +113,11 @@ class Outlined(ABC):
 
     @property
     def is_alone(self) -> bool:
-        """Does the group have only one voter?"""
+        """Whether the group has only one voter."""
         return self.outline.is_alone
 
     def contains(self, place: Position) -> bool:
-        """Is `place` in the closed offset range of its term in this log? (AppendEntries' consistency check.)"""
+        """Whether `place` is in the closed offset range of its term in this log. This is the consistency check of AppendEntries."""
         return self.outline.contains(place, self.end())
 
     def last_in_term(self, term: Term) -> Position:

@@ -213,7 +213,7 @@ class Recovery:
         return True
 
     def _is_needed(self, bases: list[Position], i: int) -> bool:
-        """Is any part of a segment behind the log's start?"""
+        """Whether any part of a segment lies after the log's start."""
         return i + 1 == len(bases) or bases[i + 1] > self._start.position
 
     def _from_scratch(self) -> None:
@@ -224,7 +224,7 @@ class Recovery:
     # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _follow(self) -> RecoverySteps:
-        """Go on with the next segment as long as one begins where the chain ends."""
+        """Continue with the next segment as long as one begins where the chain ends."""
         bases = set(self._bases)
         while self.segments:
             following = self.segments[-1].end
@@ -269,9 +269,9 @@ class Recovery:
             file.sync()
 
     def _is_plausible(self, batch: FoundBatch) -> bool:
-        """Can this batch have the term that it says? The checksum does not cover a batch's term.
+        """Whether the batch's term, which its checksum does not cover, is plausible.
 
-        Up to the checkpoint the terms are known. Behind it, a marker with a rotten term would lead past the mark.
+        The terms up to the checkpoint are known. After it, a marker with a corrupt term would lead past the mark.
         """
         marked, claimed = self._marked, self._claimed
         if marked is not None and batch.header.is_marker and batch.before < marked < batch.end:
@@ -318,7 +318,7 @@ class Recovery:
         return sizes[-1] == 1 and not (self._was_replicated and max(sizes) > 1)
 
     def _drop_all(self) -> None:
-        """Use nothing of what was found, because the chain ends before the log's start."""
+        """Discard everything that was found, because the chain ends before the log's start."""
         if self.active is not None:
             self.active.file.close()
         self.segments, self.active, self.terms, self.configs = [], None, Terms(), []
@@ -373,7 +373,7 @@ def write_again(disk: Disk, path: str) -> None:
 
 
 def _ends_with(file: File, segment: Segment) -> bool:
-    """Does the file have the batch that the row ends with, whole and unchanged?"""
+    """Whether the file contains the segment's last batch, complete and unchanged."""
     at, crc = segment.last
     if at < 0:
         return segment.size == 0

@@ -1,4 +1,4 @@
-"""Rewriting: the jobs of a compaction pass. They read and write files that nobody else changes. `log.py` explains a pass."""
+"""Rewriting: the jobs of a compaction pass. They read and write files that nothing else changes. `log.py` explains a pass."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class ReplacedOffsets:
         self._marks[at] = 1
 
     def touch(self, header: Header) -> bool:
-        """May a batch have such a record?"""
+        """Whether a batch may contain such a record."""
         first, last = ((offset - self._begin) >> self.SHIFT for offset in (header.base_offset, header.end_offset - 1))
         return first < 0 or self._marks.find(1, first, last + 1) >= 0
 
@@ -137,7 +137,7 @@ class RewrittenSegment:
     path: str
     """The path of the new file."""
     changed: bool
-    """Does it differ from the old segments? If not, the file is not needed."""
+    """Whether the new segment differs from the old ones. If not, its file is not needed."""
 
 
 def rewrite(plan: CompactionPlan, keys: KeyMap, segments: Sequence[Segment]) -> RewritingSteps:
@@ -266,7 +266,7 @@ class SegmentWriter:
             source.close()
 
     def may_widen(self, batch: FoundBatch) -> bool:
-        """Would the offsets of this batch become part of the filler before it?"""
+        """Whether this batch's offsets would become part of the preceding filler."""
         covered = self._covered
         if covered is None or batch.end.term != covered[1].term:
             return False
@@ -316,7 +316,7 @@ ENTRY_BYTES = 40
 FEW = 50_000
 """Keys that are kept in a dict, where each takes some 190 bytes."""
 IN_BUCKET = 64
-"""Rows that a bucket has on average when the map is full. All of them are looked through for a key."""
+"""The average number of rows per bucket when the map is full. A lookup scans all of them."""
 FILL = [bytes(DIGEST - 1 - length) + bytes([length]) for length in range(DIGEST)]
 """Padding that extends a short key to the length of a digest. It ends with the key's length, so padded keys never collide."""
 OFFSET = Struct(">Q")
@@ -393,7 +393,7 @@ class LatestOffsets:
 
 
 def _find(bucket: bytearray, word: bytes, at: int) -> int:
-    """Where a key's row begins; -1 if it has none. What was found at `at` stands across two rows by chance."""
+    """The position of a key's row; -1 if it has none. The match at `at` happened to straddle two rows."""
     while at > 0 and at % ROW:
         at = bucket.find(word, at + 1)
     return at

@@ -1,4 +1,4 @@
-"""Scrubbing: reading sealed segments again, to find bit rot before somebody needs the bytes (scenario 23)."""
+"""Scrubbing: rereads sealed segments, to find bit rot before a consumer needs the bytes (scenario 23)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sealed: the full segments of a log, which nobody writes to. They are opened when somebody reads them."""
+"""Sealed: the full segments of a log, which are read-only and opened on demand."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ class Sealed:
         self._unwritten.pop(base, None)
 
     def release(self, base: Position) -> None:
-        """Forget an open segment without closing it, because the caller goes on using it."""
+        """Forget an open segment without closing it, because the caller keeps using it."""
         self._open.pop(base, None)
 
     def remove(self, base: Position) -> None:

@@ -60,14 +60,14 @@ class FoundBatch(NamedTuple):
 
 
 def continues(place: Position, header: Header) -> bool:
-    """May a batch with this header follow at `place`?"""
+    """Whether a batch with this header may follow at `place`."""
     if header.base_offset != place.offset or header.leader_epoch < place.term:
         return False
     return header.is_marker == (header.leader_epoch > place.term) and (header.is_marker or header.width > 0)
 
 
 def is_next(place: Position, entry: Entry) -> bool:
-    """May this entry follow at `place`? Of one that was followed, it is known that its batches belong together."""
+    """Whether this entry may follow at `place`. The batches within an entry that was scanned are already known to be contiguous."""
     if entry.followed is None:
         return continues(place, read_header(entry.data))
     offset, _length, term = BEGINNING.unpack_from(entry.data)

@@ -22,9 +22,9 @@ _HEAD = struct.Struct(">Iqq")
 
 
 FIRM_EVERY = 4
-"""After so many saves the firm file is replaced, which costs a sync. A save comes after a MiB of log or more, with a checkpoint that
-costs two syncs, so this adds one sync to eight. In return, a start after a power cut reads the headers of little more than 4 MiB, and
-so does a truncation during a fail-over."""
+"""The number of saves after which the synced file is replaced, which costs a sync. A save comes after a MiB of log or more, with a
+checkpoint that costs two syncs, so this adds one sync to eight. In return, a start after a power cut reads the headers of little more
+than 4 MiB, and so does a truncation during a fail-over."""
 
 
 class Snapshots:

@@ -20,7 +20,7 @@ from nebula.storage.small_files import SURVEYED, Cleaning, decode_start, encode_
 
 
 def survey(disk: Disk, path: str, mark: tuple[int, Position] | None) -> Generator[None, None, None]:
-    """Job: survey the log in `path`, which nobody has open. `mark` is its mark: (generation, place).
+    """Job: survey the log in `path`, which must not be open. `mark` is its mark: (generation, place).
 
     :raises CorruptLog: there is no other replica to fetch the rest from. Nothing was cut.
     :raises DecodeError: the start file is corrupt. Nothing was cut.

@@ -15,9 +15,9 @@ from nebula.records.compression import decompress
 from nebula.records.record import MAX_RECORDS_BYTES, read_records
 
 Hidden = Callable[[memoryview, int, Header], bool]
-"""Says of each batch, in order, whether it belongs to an aborted transaction. It gets the bytes, where the batch is, and its header."""
+"""Returns whether a batch belongs to an aborted transaction. Called in order, with the bytes, the batch's position and its header."""
 PIECE = 8 << 20
-"""Decompressed bytes at which a table ends. A small answer may hold gigabytes."""
+"""The maximum decompressed bytes per table. A small response may expand to gigabytes."""
 HEADER_PAIR = pa.struct([("name", pa.binary()), ("value", pa.binary())])
 RAW = pa.schema([
     ("partition", pa.int32()), ("offset", pa.int64()), ("time", pa.int64()), ("key", pa.binary()), ("value", pa.binary()),

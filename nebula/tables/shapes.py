@@ -57,12 +57,12 @@ AVRO = {
     f"long {local}timestamp-{name}": pa.timestamp(unit, None if local else "UTC")
     for local in ("", "local-") for name, unit in (("millis", "ms"), ("micros", "us"), ("nanos", "ns"))
 }  # fmt: skip
-"""By type, or type and logical type. Others are text."""
+"""The Arrow type for each Avro type, or pair of type and logical type. Others become text."""
 PROTOBUF = {
     1: REAL, 2: pa.float32(), 3: WHOLE, 4: pa.uint64(), 5: pa.int32(), 6: pa.uint64(), 7: pa.uint32(), 8: TRUTH, 12: BYTES,
     13: pa.uint32(), 15: pa.int32(), 16: WHOLE, 17: pa.int32(), 18: WHOLE,
 }  # fmt: skip
-"""By the numbers of `FieldDescriptorProto.Type`. Others are text."""
+"""The Arrow type for each number of `FieldDescriptorProto.Type`. Others become text."""
 FREE_FORM = {f"google.protobuf.{name}" for name in ("Any", "Struct", "Value", "ListValue")}
 """Messages that hold values of any type. Their columns are text, with JSON."""
 NANOSECOND_YEARS = range(1678, 2262)
@@ -81,7 +81,7 @@ class NumberKind(Enum):
 
 
 class Shape:
-    """The columns of one topic's table. `find` looks at a sample; then `schema` holds, and `rows` gives tables that have it."""
+    """The columns of one topic's table. `find` infers `schema` from a sample, and `rows` then returns tables with that schema."""
 
     def __init__(
         self,
@@ -120,7 +120,7 @@ class Shape:
         self._found: dict[str, Any] = {}
         """The fields that were seen: None, a type, a list with the kind of its items, a map's pair of kinds, or a dict like this one."""
         self._declared: dict[object, set[str]] = {}
-        """Of each schema or type of message that was seen, the fields whose types it states."""
+        """For each schema or message type seen, the fields whose types it declares."""
         self._plain = {"key": TEXT, "header": TEXT, "value": BYTES if values == "bytes" else TEXT}
         self._keys_have_schemas = False
         self._evolutions: dict[object, tuple[dict[str, str], dict[str, Any]]] = {}
@@ -128,7 +128,7 @@ class Shape:
         self._protobuf_times: set[str] = set()
         """The fields that have a Timestamp of Protobuf somewhere. Only their values tell whether they need nanoseconds."""
         self._far_times: set[str] = set()
-        """The paths of those that had a time outside NANOSECOND_YEARS."""
+        """The paths of the fields that had a time outside NANOSECOND_YEARS."""
         self.skipped = 0
         """The number of invalid records that were skipped."""
         self._settle()
@@ -136,19 +136,19 @@ class Shape:
     # ── finding ──
 
     def may_name_schemas(self, sample: Sequence[pa.RecordBatch]) -> bool:
-        """Is `registered` needed for records like these?"""
+        """Whether records like these need `registered`."""
         return self._asked == "schema" or self._needs_latest(sample) or any(
             (data[:1] == b"\0" and len(data) > 4) or any(name.endswith("_schema_id") for name, _value in headers)
             for raw in sample for part in ("key", "value") for data, headers in _cells(raw, part)
         )  # fmt: skip
 
     def _needs_latest(self, sample: Sequence[pa.RecordBatch]) -> bool:
-        """Without any value, only the topic's newest schema can tell its columns."""
+        """Whether the sample has no values, so that only the topic's newest schema can determine the columns."""
         wanted = self._finds and self._asked in ("auto", "schema")
         return wanted and all(raw["value"].null_count == len(raw) for raw in sample)
 
     def find(self, sample: Iterable[pa.RecordBatch]) -> None:
-        """Find in some records what the values are, and their types."""
+        """Infer the format of the values, and their types, from a sample."""
         every = list(sample)
         if self._asked == "auto":
             kinds = Counter(
@@ -244,7 +244,7 @@ class Shape:
         return self._declared[message or schema]
 
     def _settle(self) -> None:
-        """Make the schema of what is known."""
+        """Build the schema from the types found so far."""
         self._fielded = self._values not in ("auto", "text", "bytes")
         found = {name: _type_of(kind, self._max_decimal_digits) for name, kind in self._found.items()}
         self._fields = pa.schema({**found, **self._stated} if self._fielded else {})
@@ -377,7 +377,7 @@ class Shape:
         if callable(self._values):
             try:
                 found = self._values(value)
-            except Exception as wrong:  # somebody else's code
+            except Exception as wrong:  # third-party code
                 raise ValueError(f"its value cannot be decoded: {wrong!r}") from wrong
         elif value[:1] == b"\0" or (headers and any(name == "__value_schema_id" for name, _said in headers)):
             found, declared = self._by_schema(value, "value", headers, widen)
@@ -417,7 +417,7 @@ class Shape:
         self._check_column_count(found)
         for name, value in found.items():
             if name not in self._found:
-                name.encode()  # JSON can spell half a letter
+                name.encode()  # JSON can encode a lone surrogate
             self._found[name] = None if name in self._stated else _merged(self._found.get(name), value, MAX_DEPTH)
 
     def _joined(self, raw: pa.RecordBatch, parts: list[pa.Table], invalid: dict[int, str]) -> pa.Table:
@@ -671,10 +671,10 @@ class DeclaredKinds:
         self._left = MAX_DECLARED_TYPES
         self._named: dict[str, Any] = {}
         self._decimals = 0
-        """Of Protobuf. Each value has its own scale, so the kind of a field with one is found from values."""
+        """The number of Protobuf decimals seen. Each value has its own scale, so such a field's type is inferred from its values."""
 
     def fields(self, avro: Any, message: Any) -> dict[str, Any]:
-        """The columns of an Avro definition, or of a message's descriptor. None: the values have to tell."""
+        """The columns of an Avro definition, or of a message's descriptor. None: infer it from the values."""
         kind = self._avro(avro, ()) if message is None else self._message(message, ())
         return kind if isinstance(kind, dict) else {} if kind is None or isinstance(kind, tuple) else {"value": kind}
 

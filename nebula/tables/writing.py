@@ -63,7 +63,7 @@ def plain_cells(column: pa.Array | pa.ChunkedArray) -> list[Any]:
         counts = column.view(pa.int32() if kind.bit_width == 32 else pa.int64()).to_pylist()
         format_count = _time_format(kind)
         return [None if each is None else format_count(each) for each in counts]
-    if is_.is_float32(kind):  # as a double, 0.1 would get digits that nobody wrote
+    if is_.is_float32(kind):  # as a double, 0.1 would gain spurious digits
         column = column.cast(pa.string()).cast(pa.float64())
     convert = int if is_.is_decimal(kind) and kind.scale == 0 else plain
     return [None if each is None else convert(each) for each in column.to_pylist()]
@@ -156,7 +156,7 @@ class _Gathered(io.RawIOBase):
 
 
 class TableWriter:
-    """Makes the bytes of one file from tables of one schema: those that `write` returns each time, and then those of `close`."""
+    """Encodes tables of one schema as one file, whose bytes are the results of each `write` followed by that of `close`."""
 
     def __init__(self, form: str, schema: pa.Schema, *, seekable: bool = False, escape_formulas: bool = True) -> None:
         """:param seekable: use Arrow's file format instead of its stream format.

@@ -1,4 +1,4 @@
-"""The settings of one worker, made from those that its machine was started with."""
+"""The settings of one worker, derived from those of its machine."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ HERE = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 def worker_settings(machine: NodeSettings, number: int) -> NodeSettings:
-    """Those of worker `number`, counted from 1.
+    """The settings of worker `number`, counted from 1. All its ports are `number - 1` above the machine's.
 
-    All its ports are `number - 1` above those of the machine. Its data are in the machine's data directory. The first worker has what a
-    node has that runs alone, and so can go on with such a node's data.
+    Its data is in the machine's data directory. The first worker has the settings of a standalone node, so it can take over such a
+    node's data.
 
-    :raises StartRefused: a setting has no port that could be counted on, or the last ports are too high.
+    :raises StartRefused: a setting has no port that could be incremented, or the last ports are too high.
     """
     s, step = machine, number - 1
     name = worker_name(s.node, number)
@@ -79,7 +79,7 @@ def _siblings(s: NodeSettings, number: int) -> Iterator[tuple[NodeName, tuple[st
 
 
 def in_cluster(s: NodeSettings, number: int) -> bool:
-    """Do the data of this worker belong to a cluster?"""
+    """Whether this worker's data belongs to a cluster."""
     try:
         with open(NodeLayout(NodeLayout(s.data_dir).worker(number)).identity, "rb") as file:
             return bool(json.load(file)["cluster"])

@@ -8,12 +8,12 @@ import signal
 import sys
 
 PR_SET_PDEATHSIG = 1
-"""Of prctl(2): the signal that a process gets when the one that has started it ends."""
+"""The prctl(2) option that sets the signal which a process gets when its parent exits."""
 _supervisor = [0]
 
 
 def is_supervised() -> bool:
-    """Is this process a worker whose supervisor listens to its notices?"""
+    """Whether this process is a worker whose supervisor listens to its notifications."""
     return bool(_supervisor[0])
 
 

@@ -38,7 +38,7 @@ from nebula.workers.notices import CAUGHT_UP, NOTICES
 REFUSED = 1
 """The exit code of a node that refuses to start."""
 PAUSE_S, MAX_PAUSE_S = 0.1, 30.0
-"""Before a worker is started again that has ended: the first pause, which doubles, and the longest."""
+"""The initial and the maximum backoff before a worker that has exited is restarted. The backoff doubles each time."""
 
 
 class Machine(Service):
@@ -156,7 +156,7 @@ class Machine(Service):
         self._reactor.callFromThread(self.restart)
 
     def restart(self) -> None:
-        """Restart the workers one by one. Each has what it missed before the next one stops."""
+        """Restart the workers one at a time. Each catches up before the next one stops."""
         if self._restart is None and not self._stopping:
             self._restart = Deferred.fromCoroutine(self._one_by_one())
             self._restart.addErrback(lambda failure: failure.trap(CancelledError) and None)
@@ -181,7 +181,7 @@ class Machine(Service):
         return Deferred.fromCoroutine(self._stop())
 
     async def _stop(self) -> None:
-        """Stop the workers one after the other, so that each can give what it leads to one that runs."""
+        """Stop the workers one at a time, so that each can transfer its leaderships to a running one."""
         if self._systemd is not None:
             self._systemd.stopping()
         for worker in reversed(self.workers):
@@ -202,7 +202,7 @@ class WorkerStage(Enum):
     READY = "ready"
     """The worker is registered in the cluster and serves clients."""
     CAUGHT_UP = "caught up"
-    """Its replicas have all that they missed."""
+    """The worker's replicas have caught up."""
     ENDED = "ended"
 
 
@@ -212,7 +212,7 @@ class _Output(ProcessProtocol):
     def __init__(
         self, write: Callable[[str], None], heard: Callable[[str], None], ended: Callable[[int], None]
     ) -> None:
-        """`heard` gets the lines that are for the supervisor, and `write` those for people."""
+        """`heard` receives the notifications for the supervisor, and `write` the log lines."""
         self._write = write
         self._heard = heard
         self._ended = ended
@@ -234,10 +234,7 @@ class _Output(ProcessProtocol):
 
 
 class WorkerProcess:
-    """One worker as its supervisor sees it: a process that is started, tells what it has reached, writes lines, and ends.
-
-    It can be started again each time that it has ended.
-    """
+    """The supervisor's handle on one worker process, which reports its stages and writes log lines. It can be restarted after it exits."""
 
     log = Logger()
 
@@ -250,7 +247,7 @@ class WorkerProcess:
         write: Callable[[str], None],
         ended: Callable[[int], None],
     ) -> None:
-        """`ended` hears the exit code of a process that was not to end; a signal's number is negative."""
+        """`ended` is called with the exit status of a process that exited unexpectedly; a signal's number is negative."""
         self.name = name
         self._command = command
         self._environ = environ
@@ -274,7 +271,7 @@ class WorkerProcess:
             )  # fmt: skip
 
     def reached(self, stage: WorkerStage) -> bool:
-        """Has the present process come so far?"""
+        """Whether the current process has reached `stage`."""
         return stage in self._reached
 
     def wait(self, stage: WorkerStage) -> Deferred[None]:
@@ -331,7 +328,7 @@ class WorkerProcess:
         for stage, done in waiting:
             if stage in self._reached:
                 self._reactor.callLater(0, _fire, done)
-            elif not done.called:  # nobody has cancelled it
+            elif not done.called:  # not cancelled
                 self._waiting.append((stage, done))
 
     def _has_ended(self, code: int) -> None:

@@ -17,7 +17,7 @@ from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.supervisor import WATCHDOG_S, Supervisor
 
 CAUGHT_UP = "X_NEBULA_CAUGHT_UP=1"
-"""A state beside those of sd_notify(3)."""
+"""Nebula's addition to the states of sd_notify(3)."""
 NOTICES = 3
 """The worker's end of the pipe."""
 PAUSE_S = 0.5
@@ -40,7 +40,7 @@ class CaughtUpNotice:
     """Attached to a node that is a worker."""
 
     def __init__(self, say: Callable[[str], None], missing: Callable[[], Deferred[list[str]]], clock: Clock) -> None:
-        """`missing` tells what the node lacks to be ready for clients, as /readyz does."""
+        """`missing` returns the node's unmet readiness conditions, as /readyz does."""
         self._say = say
         self._missing = missing
         self._clock = clock
