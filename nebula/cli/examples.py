@@ -66,6 +66,8 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "nebula backup create orders.tar -t orders",
         "nebula backup create s3://events/prod --s3-keys-file s3.env",
     ),
+    "tier": ("nebula tier check",),
+    "tier check": ("nebula tier check", "nebula tier check -o json"),
     "backup list": ("nebula backup list ./kept",),
     "backup restore": (
         "nebula backup restore ./kept -b 10.0.0.9:7001",

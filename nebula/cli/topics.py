@@ -12,6 +12,7 @@ from nebula.cli import names, replica_moves
 from nebula.cli.cluster import brokers_option, cluster_report, connect, fetch_report_rows, place_of
 from nebula.cli.output import counted, output_option, show, show_one
 from nebula.cli.running import FAILED, UNHEALTHY
+from nebula.cli.tier import COLUMNS, tier_columns
 from nebula.cluster.config_units import in_words, plain_number
 from nebula.cluster.configs import BadConfig
 from nebula.errors.client import ClientError, OffsetOutOfRange
@@ -128,7 +129,10 @@ def _row(info: Any, more: Mapping[str, Any]) -> dict[str, Any]:
 @brokers_option
 @output_option
 def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
-    """Show the leader, term, replicas and offsets of each partition of NAME. Exits with status 10 if a partition has no leader."""
+    """Show the leader, term, replicas and offsets of each partition of NAME. Exits with status 10 if a partition has no leader.
+
+    A tiered topic also shows the first offset on the leader's disk, the end of the uploaded offsets, and the bytes in the bucket.
+    """
     with connect(brokers) as client:
         if with_configs:
             rows = [
@@ -142,7 +146,10 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
             return 0
         name, only = place_of(client, name)
         info = client.describe_topic(name)
-        own = [f"{c.name}={c.value}" for c in client.topic_configs(name).values() if not c.default]
+        configs = client.topic_configs(name).values()
+        own = [f"{c.name}={c.value}" for c in configs if not c.default]
+        is_tiered = any((c.name, c.value) == ("remote.storage.enable", "true") for c in configs)
+        tiers = tier_columns(client, name, (each.leader for each in info.partitions)) if is_tiered else {}
         nodes = {each.id: each.name for each in replica_moves.members(client)} if output == "table" else {}
     show(
         [
@@ -152,6 +159,7 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
                 "in_step": [nodes.get(node, node) for node in each.isr], "start": each.low if each.low >= 0 else None,
                 "end": each.high if each.high >= 0 else None,
                 "records": each.high - each.low if min(each.low, each.high) >= 0 else None,
+                **tiers.get(each.partition, dict.fromkeys(COLUMNS if is_tiered else ())),
             }
             for each in info.partitions
             if only in (None, each.partition)
