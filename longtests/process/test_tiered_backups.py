@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
-from contextlib import suppress
+import shutil
 from typing import Any
 
 from longtests.process.test_bucket_backups import BucketCase
+from nebula.records.tier_objects import ObjectName
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import records
@@ -66,7 +68,7 @@ class TieredBackupTests(TierCase):
         """If this failed, a lost cluster's committed records would be missing from a restore, or aborted ones would appear."""
         producer = self.old.client(transactional_id="writer")
         for value in ("aborted", "committed", "aborted"):
-            with suppress(Abandoned), producer.transaction():
+            with contextlib.suppress(Abandoned), producer.transaction():
                 for _ in range(3):
                     producer.publish("clicks", "k", value * 1500, partition=0)
                 if value == "aborted":
@@ -105,7 +107,9 @@ class TieredBackupTests(TierCase):
         expected = records(self.client, "clicks")
         self.old.stop()
         with Broker() as new:
-            self.assertIn("clicks is restored without tiering", self.backup("restore", new).err)
+            said = self.backup("restore", new, code=1).err
+            self.assertRegex(said, "except.* remote.storage.enable=true of topic clicks .*--tier")
+            self.backup("restore", new, "-t", "clicks=plain", "-c", "remote.storage.enable=false")
             self.assertEqual(records(new.client(), "clicks"), expected)
             self.assertEqual(new.client().topic_configs("clicks")["remote.storage.enable"].value, "false")
 
@@ -132,11 +136,39 @@ class TieredBackupTests(TierCase):
             self.publish(1)
             self.backup("create", self.old)
             self.wait_for_uploads(self.old)
-        self.client.alter_topic_configs("clicks", {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"})
-        eventually("the topic's objects are deleted", lambda: not self.names("tiers"))
+        self.client.alter_topic_configs(
+            "clicks", {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
+        )
+        eventually(
+            "the log starts on the disk", lambda: all(low for low, _end in self.client.offsets("clicks").values())
+        )
         self.backup("create", self.old)
         self.backup("restore", self.old, "-t", "clicks=again")
         self.assertEqual(records(self.client, "again"), records(self.client, "clicks"))
+
+    def test_objects_of_another_history(self) -> None:
+        """If this failed, a restore would take records from objects that the partition's leader has rejected."""
+        self.client.alter_topic_configs("clicks", {"nebula.tier.upload.ms": "3600000", "segment.bytes": "10000000"})
+        self.publish(1)
+        folder, _, last = self.names("tiers")[-1].rpartition("/")
+        end = self.client.offsets("clicks")[1][1]
+        self.store.put(f"{folder}/{ObjectName.parse(last)._replace(end=end, last_crc=1)}", b"other records")
+        self.assertEqual(nebula("tier", "check", "-b", self.old.bootstrap).code, 10)
+        self.assertIn("clicks-1 is copied", self.backup("create", self.old).err)
+        self.backup("restore", self.old, "-t", "clicks=again")
+        self.assertEqual(records(self.client, "again"), records(self.client, "clicks"))
+
+    def test_rescue(self) -> None:
+        """If this failed, `log rescue` would fail on a tiered partition, or would not say that it lacks the older records."""
+        expected = records(self.client, "clicks")
+        start = self.describe(self.old)[0]["local_start"]
+        directory = self.mktemp()
+        shutil.copytree(self.old.cluster.node.settings.data_dir, directory, ignore=shutil.ignore_patterns("*.sock"))
+        ran = nebula("log", "rescue", directory, "-t", "clicks", "--to", "rescued", "--yes", "-b", self.old.bootstrap)
+        self.assertEqual(ran.code, 0, ran.err)
+        self.assertIn("are only in tiered storage", ran.err)
+        local = {row for (partition, offset), row in expected.items() if partition or offset >= start}
+        self.assertLessEqual(set(records(self.client, "rescued").values()), local)
 
 
 class TierCommandTests(TierCase):

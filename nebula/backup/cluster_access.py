@@ -110,6 +110,16 @@ class ClusterAccess:
             return epoch_at(data[: whole(data)[0]], offset)
         return None
 
+    def foreign_partitions(self, topic: str) -> set[int]:
+        """The partitions of a tiered topic whose leaders have found objects of another history in the bucket."""
+        found: set[int] = set()
+        for node in {part.leader for part in self.client.describe_topic(topic, offsets=False).partitions} - {-1}:
+            with suppress(ClientError):
+                report = self.client.report(f"tier/topics/{topic}", node=node, timeout=LAST_TRY_S) or {}
+                rows = report.get("partitions", ())
+                found |= {row["partition"] for row in rows if row["stored_bytes"] and row["uploaded"] < 0}
+        return found
+
     def put_back(self, place: TopicPartition, batches: bytes) -> None:
         """Send batches to a topic that is being restored. They say themselves where they belong. After an error some may be there."""
         part = {"index": place.partition, "records": batches}

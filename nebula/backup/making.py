@@ -185,15 +185,16 @@ class BackupWriter:
 
     def _refer_to_tier(self, name: str, topic: CatalogTopic) -> None:
         ends = self.catalog.tier_ends[name] = {}
+        foreign = self._cluster.foreign_partitions(name) if self._tier.partitions(topic) else ()
         for number, (first, end) in enumerate(topic.partitions):
             place = TopicPartition(name, number)
             objects = self._tier.partitions(topic).get(number)
             if place in self._unread:
                 previous = self._previous.tier_ends.get(name, {}) if self._previous_copy(topic, place) else {}
                 ends[str(number)] = previous.get(str(number), first)
-            elif objects and objects[-1].end > end:
+            elif objects and (objects[-1].end > end or number in foreign):
                 self.notes.append(
-                    f"the tier has objects beyond the end of {place}, so it is copied. Run `nebula tier check`"
+                    f"{place} is copied, because the tier has objects that are not from its log. Run `nebula tier check`"
                 )
             else:
                 ends[str(number)] = self._tier.covered_end(topic, number, first)

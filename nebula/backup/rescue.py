@@ -273,6 +273,11 @@ class Rescue:
             name = self.into(place).topic
             count = 0
             start = files.start.log_start
+            if start < files.start.position.offset:
+                self.notes.append(
+                    f"{place}: offsets {start} to {files.start.position.offset - 1} are only in tiered storage, and are not rescued."
+                    " `nebula backup restore` can read them from the bucket"
+                )
             for _file, batch, batch_state in classified_batches(files, start):
                 records = min(batch.header.count, batch.end.offset - start)
                 if batch_state not in self._states:

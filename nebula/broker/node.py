@@ -72,6 +72,7 @@ from nebula.broker.tiers.service import Tiers
 from nebula.broker.tiers.store import TierStore
 from nebula.broker.upkeep.upkeep import Upkeep
 from nebula.buckets import InvalidBucket
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.model import NebulaError, NodeName, StartRefused
 from nebula.ports import Ports
 from nebula.raft import RaftSettings
@@ -378,6 +379,13 @@ class NebulaNode(MultiService):
             return await self.mirrors.report(reader)
         if path == "security":
             return self.security.security_report(reader)
+        if path == "tier/check":
+            self.broker.authorizer.require(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+            return {"problems": await self.tiers.check(), **self.tiers.status()}
+        if path.startswith("tier/topics/"):
+            topic = path.removeprefix("tier/topics/")
+            self.broker.authorizer.require(reader, Operation.DESCRIBE, Resource.TOPIC, topic)
+            return {"partitions": [row for row in self.tiers.status()["partitions"] if row["topic"] == topic]}
         return {"missing": await self.health.ready()} if path == "ready" else await self.console.report(path, reader)
 
     def startService(self) -> None:

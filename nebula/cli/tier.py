@@ -28,7 +28,11 @@ def tier() -> None:
 
 @click.command()
 @click.option(
-    "--timeout", type=click.FloatRange(1), default=120, show_default=True, help="Seconds to wait for each node's result."
+    "--timeout",
+    type=click.FloatRange(1),
+    default=120,
+    show_default=True,
+    help="Seconds to wait for each node's result.",
 )
 @brokers_option
 @output_option
@@ -44,7 +48,9 @@ def check(timeout: float, brokers: Any, output: str) -> int:
         raise click.ClickException("no node has a tier. Start the nodes with --tier s3://BUCKET/PREFIX")
     problems = [f"{row['node']}: {problem}" for row in rows for problem in row["problems"]]
     if len(urls - {None}) > 1:
-        problems.append("the nodes have different tiers, so nothing is uploaded. Start all of them with the same --tier")
+        problems.append(
+            "the nodes have different tiers, so nothing is uploaded. Start all of them with the same --tier"
+        )
     show(rows if output == "json" else [{**row, "problems": len(row["problems"])} for row in rows], output)
     for problem in problems:
         click.echo(printable(problem), err=True)
@@ -64,7 +70,12 @@ def _check_node(client: NebulaClient, node: replica_moves.NamedNode, timeout: fl
         else:
             if report is not None and "error" not in report:
                 partitions = len(report["partitions"])
-                return {"node": node.name, "tier": report["url"], "partitions": partitions, "problems": report["problems"]}
+                return {
+                    "node": node.name,
+                    "tier": report["url"],
+                    "partitions": partitions,
+                    "problems": report["problems"],
+                }
             reason = "it is not Nebula" if report is None else report["error"]["text"]
     return {"node": node.name, "tier": None, "partitions": None, "problems": [f"not checked: {reason}"]}
 
@@ -73,7 +84,9 @@ def tier_columns(client: NebulaClient, topic: str, leaders: Iterable[int]) -> di
     """`COLUMNS` by partition number, for the partitions whose leader reports them."""
     reports = together(lambda node: fetch_report(client, f"tier/topics/{topic}", node), set(leaders) - {-1})
     return {
-        row["partition"]: {name: row[name] if row["uploaded"] >= 0 or name == "local_start" else None for name in COLUMNS}
+        row["partition"]: {
+            name: row[name] if row["uploaded"] >= 0 or name == "local_start" else None for name in COLUMNS
+        }
         for report in reports
         for row in (report or {}).get("partitions", ())
     }

@@ -101,7 +101,7 @@ def _compare(name: str, copies: Mapping[str, PartitionFiles]) -> Iterator[Violat
 
     Replicas compact at different times. So in a compacted topic only the newest record of each key is compared.
     """
-    start = max(files.start.log_start for files in copies.values())
+    start = max(max(files.start.log_start, files.start.position.offset) for files in copies.values())
     contents = {node: _batches(files, start) for node, files in copies.items()}
     for node, files in copies.items():
         for corruption in files.corruptions:
