@@ -257,7 +257,14 @@ class NebulaNode(MultiService):
             consumed=self.consumed.ask,
         )  # fmt: skip
         self.tiers = Tiers(
-            self._tier_store, s.tier_cache << 20, self.view, self.replicas, peers, clock, self.upkeep.clean
+            self._tier_store,
+            s.tier_cache << 20,
+            self.identity,
+            self.view,
+            self.replicas,
+            peers,
+            clock,
+            self.upkeep.clean,
         )
 
     def _gossip(self) -> None:

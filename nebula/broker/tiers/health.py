@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.tiers.partition import TieredPartition
@@ -25,9 +26,15 @@ class TierProblem(NamedTuple):
 
 class TierHealth:
     def __init__(
-        self, store: TierStore | None, view: ClusterView, links: Links, led: Mapping[GroupID, TieredPartition]
+        self,
+        store: TierStore | None,
+        identity: Identity,
+        view: ClusterView,
+        links: Links,
+        led: Mapping[GroupID, TieredPartition],
     ) -> None:
         self._store = store
+        self._identity = identity
         self._view = view
         self._links = links
         self._led = led
@@ -65,7 +72,7 @@ class TierHealth:
         for partition in self._led.values():
             yield from self._of_partition(partition)
         for folder in sorted(self.unknown - state.tiered):
-            text = f"{self.url}/{cluster_prefix(state.cluster_id)}/{folder} belongs to no topic of this cluster."
+            text = f"{self.url}/{cluster_prefix(self._identity.cluster)}/{folder} belongs to no topic of this cluster."
             yield TierProblem(folder, text, "Nebula never deletes it. Delete it yourself if you do not need it.")
 
     def _of_partition(self, partition: TieredPartition) -> Iterator[TierProblem]:

@@ -10,6 +10,7 @@ from typing import Any, TypedDict
 from twisted.internet.defer import Deferred, DeferredSemaphore, gatherResults
 from twisted.logger import Logger
 
+from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.process.clock import DatedClock
@@ -57,6 +58,7 @@ class Tiers(ReplicaListener):
         self,
         store: TierStore | None,
         cache_bytes: int,
+        identity: Identity,
         view: ClusterView,
         replicas: Replicas,
         links: Links,
@@ -64,13 +66,14 @@ class Tiers(ReplicaListener):
         clean: Callable[[Replica], object],
     ) -> None:
         """:param clean: deletes a replica's files before its local goal."""
+        self._identity = identity
         self._view = view
         self._replicas = replicas
         self._links = links
         self._clock = clock
         self._clean = clean
         self._led: dict[GroupID, TieredPartition] = {}
-        self.health = TierHealth(store, view, links, self._led)
+        self.health = TierHealth(store, identity, view, links, self._led)
         self._context: TierContext | None = None
         if store is not None:
             cache = ObjectCache(store, cache_bytes, clock.seconds)
@@ -131,7 +134,7 @@ class Tiers(ReplicaListener):
         place = state.topics.by_group.get(replica.group)
         topic_id = state.topics.topics[place[0]].topic_id if place is not None else ""
         if self._context is not None and place is not None and topic_id in state.tiered:
-            prefix = partition_prefix(state.cluster_id, topic_id, place[1])
+            prefix = partition_prefix(self._identity.cluster, topic_id, place[1])
             replica.tier = self._led[replica.group] = TieredPartition(replica, topic_id, prefix, self._context)
 
     def _announce(self, replica: Replica) -> None:
@@ -163,7 +166,7 @@ class Tiers(ReplicaListener):
     # ── the cluster's folder ────────────────────────────────────────────────────────────────────────────────────────
 
     async def _probe(self, store: TierStore) -> None:
-        prefix = cluster_prefix(self._view.state.cluster_id)
+        prefix = cluster_prefix(self._identity.cluster)
         try:
             known = set(self._view.state.tiered)
             self.health.unknown = set(await store.request("list", lambda bucket: bucket.folders(prefix))) - known
@@ -186,7 +189,7 @@ class Tiers(ReplicaListener):
 
     async def _empty(self, store: TierStore, topic_id: str) -> None:
         """Delete a deleted topic's objects. The second time, which is for late uploads, the cluster also forgets the topic."""
-        prefix = f"{cluster_prefix(self._view.state.cluster_id)}/{topic_id}"
+        prefix = f"{cluster_prefix(self._identity.cluster)}/{topic_id}"
         for folder in await store.request("list", lambda bucket: bucket.folders(prefix)):
             paths = await store.request("list", partial(_paths, f"{prefix}/{folder}"))
             for first in range(0, len(paths), MAX_DELETED):
@@ -207,7 +210,7 @@ class Tiers(ReplicaListener):
         if self._context is None:
             return [f"{self._view.me.node} has no tiered storage. Start it with --tier s3://BUCKET/PREFIX."]
         store = self._context.store
-        folder = f"checks/{self._view.state.cluster_id}/{self._view.me.node}"
+        folder = f"checks/{self._identity.cluster}/{self._view.me.node}"
         path, data = f"{folder}/{self._clock.wall_ms()}", b"nebula tier check"
         try:
             await store.request("put", lambda bucket: bucket.put(path, data))
