@@ -8,7 +8,7 @@ import shutil
 from typing import Any
 
 from longtests.process.test_bucket_backups import BucketCase
-from nebula.records.tier_objects import ObjectName
+from nebula.records.tier_objects import ObjectName, partition_prefix
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import records
@@ -148,15 +148,14 @@ class TieredBackupTests(TierCase):
 
     def test_objects_of_another_history(self) -> None:
         """If this failed, a restore would take records from objects that the partition's leader has rejected."""
-        self.client.alter_topic_configs("clicks", {"nebula.tier.upload.ms": "3600000", "segment.bytes": "10000000"})
-        self.publish(1)
-        folder, _, last = self.names("tiers")[-1].rpartition("/")
-        end = self.client.offsets("clicks")[1][1]
-        self.store.put(f"{folder}/{ObjectName.parse(last)._replace(end=end, last_crc=1)}", b"other records")
+        self.client.create_topic("local", 1, 1, {"remote.storage.enable": "true"})
+        self.client.publish_many("local", [("k", "v")] * 10)
+        folder = partition_prefix(self.client.cluster_id(), self.client.describe_topic("local").id.hex(), 0)
+        self.store.put(f"{folder}/{ObjectName(10, 0, 1, 1)}", b"other records")
         self.assertEqual(nebula("tier", "check", "-b", self.old.bootstrap).code, 10)
-        self.assertIn("clicks-1 is copied", self.backup("create", self.old).err)
-        self.backup("restore", self.old, "-t", "clicks=again")
-        self.assertEqual(records(self.client, "again"), records(self.client, "clicks"))
+        self.assertIn("local-0 is copied", self.backup("create", self.old).err)
+        self.backup("restore", self.old, "-t", "local=again")
+        self.assertEqual(records(self.client, "again"), records(self.client, "local"))
 
     def test_rescue(self) -> None:
         """If this failed, `log rescue` would fail on a tiered partition, or would not say that it lacks the older records."""
