@@ -51,7 +51,7 @@ class WithTiers:
         state = node.view.state
         for topic_id in state.tiered & state.topics.by_id.keys():
             for index, placement in enumerate(state.topics.by_id[topic_id].partitions):
-                folder = f"tiers/{state.cluster_id}/{topic_id}/{index}"
+                folder = f"tiers/{node.identity.cluster}/{topic_id}/{index}"
                 self._groups[folder] = placement.group
                 if placement.group in node.replicas.groups:
                     yield folder, node.replicas.groups[placement.group]
