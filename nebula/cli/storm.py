@@ -7,6 +7,7 @@ import shutil
 import tempfile
 
 import click
+from click.core import ParameterSource
 
 from nebula.cli.running import INTERRUPTED
 from nebula.platforms import require_linux
@@ -49,6 +50,8 @@ def storm(
     require_linux("`nebula storm`")
     from nebula.testing.storm.playing import Order, known_faults, play, tier_problem
 
+    if click.get_current_context().get_parameter_source("upgrade_from") is ParameterSource.DEFAULT:
+        upgrade_from = ""  # click has resolved the empty default to the current directory
     chosen = None if faults is None else tuple(name.strip() for name in faults.split(",") if name.strip())
     unknown = sorted(set(chosen or ()) - set(known_faults()))
     if unknown:
