@@ -29,21 +29,21 @@ class BackupFailed(NebulaError):
 
     code = "NEB-3401"
     advises = True
-    """Its text says what to do, so the command adds no general remedy."""
+    """The message already includes a remedy, so the command adds no general one."""
 
 
 @dataclass(frozen=True, slots=True)
 class CatalogTopic:
     id: str
-    """In hex. Its chunks are filed under it, so a topic that was made again under the same name has others. A compacted topic is
-    copied anew from time to time: behind its id stands when the copy was begun."""
+    """The topic ID in hex, under which its chunks are stored, so a recreated topic gets new chunks. A compacted topic is periodically
+    copied afresh, and its ID is then followed by the time of that copy."""
     replicas: int
     configs: dict[str, str]
-    """Those that were set for it."""
+    """The configs that were set on the topic."""
     partitions: list[tuple[Offset, Offset]]
-    """Of each partition: its first offset, and its end."""
+    """Each partition's start offset and end offset."""
     epochs: dict[str, int] = field(default_factory=dict)
-    """By partition number: the leader epoch of the batch with its last offset. It tells whether the cluster still has that batch."""
+    """The leader epoch of each partition's last batch, by partition number. It shows whether the cluster still has that batch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ class CatalogOffset:
 
 @dataclass(frozen=True, slots=True)
 class Catalog:
-    """All that is not a record."""
+    """Everything in a backup except the records."""
 
     made: str
     """When, in UTC; also the name of its file."""
@@ -72,14 +72,14 @@ class Catalog:
     defaults: dict[str, str] = field(default_factory=dict)
     """Configs of the whole cluster."""
     users: list[list[Any]] | None = None
-    """Credentials, each as the cluster tells it. None: the cluster did not tell them."""
+    """The users' credentials, as the cluster exports them; None if it did not."""
     rules: list[dict[str, Any]] | None = None
     """The ACLs; None if authorization is disabled in the cluster."""
     quotas: list[dict[str, Any]] = field(default_factory=list)
     group_configs: dict[str, dict[str, str]] = field(default_factory=dict)
-    """By group, which need not exist."""
+    """The configs of each group, which need not exist."""
     node_configs: dict[str, dict[str, str]] = field(default_factory=dict)
-    """By node id."""
+    """The configs of each node, by node ID."""
     users_without_credentials: list[str] = field(default_factory=list)
     """Users whose credentials the cluster does not give out."""
     incomplete: list[list[str]] = field(default_factory=list)

@@ -14,7 +14,7 @@ from nebula.records.batch import Header, crc_ok, walk
 
 BackupChunk = ChunkName | TierChunk
 NAMED = 20
-"""Most faults that one message names."""
+"""The maximum number of problems that one message lists."""
 
 
 class Gap(NamedTuple):

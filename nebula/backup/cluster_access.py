@@ -44,7 +44,7 @@ class ShareProgress(NamedTuple):
 
 
 def is_transient(error: ClientError) -> bool:
-    """Is this an outage, and no refusal that would come again?"""
+    """Whether the error is an outage, and not a rejection that would recur."""
     return error.retriable or isinstance(error, ConnectError | TimedOut)
 
 
@@ -82,7 +82,7 @@ class ClusterAccess:
         return self._run(ask, timeout) if wanted else {}
 
     def available_offsets(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, tuple[Offset, Offset]]:
-        """As `offsets`, without the partitions that do not answer. :raises ClientError: the whole cluster does not."""
+        """Like `offsets`, but omits partitions that do not respond. :raises ClientError: the whole cluster does not respond."""
         with suppress(ClientError):
             return self.offsets(places)
         self.client.nodes()
@@ -156,7 +156,7 @@ class ClusterAccess:
         return self._run(self._core.groups.of_all_coordinators)
 
     def commits(self, group: str) -> dict[TopicPartition, CommittedOffset]:
-        """All that a group has committed."""
+        """All committed offsets of a group."""
         return self._run(lambda deadline: self._core.groups.offsets(group, deadline))
 
     def commit(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:

@@ -112,7 +112,7 @@ def _set_at(configs: Mapping[str, Config], source: int) -> dict[str, str]:
 
 
 class BackupWriter:
-    """One backup. `notes` says what a person should know of it afterwards, and `catalog.incomplete` what could not be copied."""
+    """Writes one backup. `notes` collects warnings for the user, and `catalog.incomplete` lists what could not be copied."""
 
     def __init__(self, cluster: ClusterAccess, place: Place, now: datetime | None = None) -> None:
         self._cluster = cluster
@@ -122,7 +122,7 @@ class BackupWriter:
         self._made, self._now_ms = now.strftime(MOMENT), int(now.timestamp() * 1000)
         self._chunks = chunks(place.names())
         self._copies = {folder[:ID_DIGITS]: folder for folder, _number in sorted(self._chunks)}
-        """By a topic's id, under which name its newest chunks are filed."""
+        """The folder of each topic's newest chunks, by topic ID."""
         self._were_compacted: set[str] = set()
         self._unread: set[TopicPartition] = set()
         """Partitions that stay as the previous backup has them."""
@@ -434,7 +434,7 @@ class BackupWriter:
         self._place.write(f"catalogs/{self._made}.json", self.catalog.encode())
 
     def _carry_over(self, topic: CatalogTopic, place: TopicPartition) -> None:
-        """Give a topic that is copied anew the earlier chunks of a partition that cannot be read."""
+        """Reuse the earlier chunks of an unreadable partition, for a topic that is being copied afresh."""
         previous = self._previous_copy(topic, place)
         begin = self._begin(topic.id, place.partition, 0)
         for chunk in self._chunks.get((previous.id, place.partition), ()) if previous is not None else ():

@@ -1,4 +1,4 @@
-"""Where a backup is kept: a directory, a bucket, or one tar file to which each later backup is added."""
+"""Backup targets: a directory, a bucket, or one tar file to which each later backup is appended."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from nebula.buckets import ObjectMissing, ObjectStore, StoreError
 from nebula.platforms import changing_directory, try_lock
 
 PART = ".part"
-"""How a file's name ends while it is written. An interruption may leave one; it counts for nothing."""
+"""The suffix of a file that is being written. An interruption may leave such a file, which is ignored."""
 FOLDERS = ("catalogs", "topics")
 """The folders that belong to a backup. Other files in its directory may belong to someone else."""
 LOCK = "lock" + PART
-"""The file of a directory that is locked while somebody writes there. Its name keeps it out of the backup."""
+"""The file that is locked while a command writes to a directory. Its name keeps it out of the backup."""
 NO_LOCKS = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP)
 """The errors of file systems that do not support locks."""
 BLOCK = tarfile.BLOCKSIZE
@@ -32,7 +32,7 @@ IN_BUCKET = "backup/"
 """The folder of a backup below a bucket's URL. A cluster's tier may use the same URL."""
 LEASES = IN_BUCKET + "locks/"
 DELETED_AT_ONCE = 1000
-"""The most objects that S3 deletes in one request."""
+"""The maximum number of objects that S3 deletes in one request."""
 RENEW_S = 10.0
 """Interval at which a command renews its lease."""
 TRUSTED_S = 90.0
@@ -42,32 +42,32 @@ EXPIRY_S = 300.0
 
 
 class Place(Protocol):
-    """Where a backup's files are, of some 32 MB at most. Names have slashes between their parts."""
+    """The storage of a backup's files, each of at most about 32 MB. File names use slashes as separators."""
 
     path: str
 
     def alone(self) -> AbstractContextManager[None]:
-        """Nobody else writes there as long as this lasts. :raises BackupFailed: somebody does already."""
+        """Hold the exclusive write lock. :raises BackupFailed: another command holds it."""
         ...
 
     def names(self) -> list[str]:
-        """The files that are whole, sorted."""
+        """The sorted names of the complete files."""
         ...
 
     def read(self, name: str) -> bytes: ...
 
     def write(self, name: str, data: bytes) -> None:
-        """Keep a file; it is there as a whole or not at all. :raises BackupFailed: it cannot be written."""
+        """Store a file atomically. :raises BackupFailed: it cannot be written."""
         ...
 
     def remove(self, names: Iterable[str]) -> int:
-        """Remove files. Returns how many could be."""
+        """Remove files, and return how many were removed."""
         ...
 
 
 @contextmanager
 def _written(path: str) -> Iterator[None]:
-    """Says what could not be written. The error of a full disk names no file."""
+    """Add the file's name to a write error, because the error of a full disk names none."""
     try:
         yield
     except OSError as error:
@@ -92,7 +92,7 @@ def _locked(path: str, place: str) -> Iterator[None]:
 
 
 class BackupDirectory:
-    """A backup in a directory that only its owner can read: it has what passwords are checked with."""
+    """A backup in a directory that only its owner can read, because it contains the users' credentials."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -152,15 +152,15 @@ class BackupDirectory:
 
 
 class BackupFile:
-    """A backup in one file. Nothing can be removed from it."""
+    """A backup in one tar file. Files cannot be removed from it."""
 
     def __init__(self, path: str) -> None:
-        """:raises BackupFailed: there is another kind of file."""
+        """:raises BackupFailed: the file exists and is not a backup."""
         self.path = path
         self._members: dict[str, tuple[int, int]] = {}
-        """Where each one's data begins, and how long it is."""
+        """The position and length of each member's data."""
         self._end = 0
-        """Where the last whole member ends. What an interruption has left behind it is written over."""
+        """The end of the last complete member. Anything that an interruption left after it is overwritten."""
         self._look()
 
     @contextmanager

@@ -93,7 +93,7 @@ class Survivor:
 
     @property
     def has_all_groups(self) -> bool:
-        """Does the node have a replica of every partition that holds positions of groups?"""
+        """Whether the node has a replica of every partition that stores group positions."""
         known = self.state.topics.topics if self.state is not None else {}
         wanted = {
             (name, number) for name in GROUP_TOPICS if name in known for number in range(len(known[name].partitions))
@@ -207,7 +207,7 @@ class PlannedTopic(NamedTuple):
 
 
 class Rescue:
-    """One rescue. `notes` says what a person should know, and `missing` what the cluster has refused."""
+    """One rescue. `notes` collects warnings for the user, and `missing` lists what the cluster has rejected."""
 
     def __init__(
         self,
@@ -242,7 +242,7 @@ class Rescue:
         self.notes: list[str] = []
         self.missing: dict[str, None] = {}
         self._topics: dict[str, PlannedTopic] = {}
-        """By their names in the new cluster."""
+        """The topics, by their names in the new cluster."""
         self._existing: set[str] = set()
 
     def into(self, place: TopicPartition) -> TopicPartition:

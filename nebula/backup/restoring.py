@@ -50,13 +50,13 @@ class TopicToRestore(NamedTuple):
     """A topic to restore."""
 
     name: str
-    """Its name in the backup."""
+    """The topic's name in the backup."""
     into: str
-    """Its name in the cluster."""
+    """The topic's name in the cluster."""
 
 
 class Restorer:
-    """One restoration. `notes` says what a person should know of it afterwards."""
+    """Restores one backup. `notes` collects warnings for the user."""
 
     def __init__(
         self,
@@ -138,7 +138,7 @@ class Restorer:
                 self.notes.append(f"{name} includes {later:,} offsets that were uploaded to the tier after the backup")
 
     def _are_full(self, wishes: list[TopicToRestore]) -> bool:
-        """Do the cluster's topics reach as far as those of the backup?"""
+        """Whether the cluster's topics reach the end offsets in the backup."""
         for wish in wishes:
             wanted = self._catalog.topics[wish.name].partitions
             if len(self._client.describe_topic(wish.into, offsets=False).partitions) < len(wanted):
@@ -150,7 +150,7 @@ class Restorer:
         return True
 
     def _is_filled(self, topic: str) -> bool:
-        """Was its restoration interrupted?"""
+        """Whether the topic's restore was interrupted."""
         mark = self._client.topic_configs(topic).get(RESTORING)
         return mark is not None and mark.value == "true"
 
@@ -285,7 +285,8 @@ class Restorer:
         side_by_side(lambda wish: self._writer.open_topic(wish.into, self._own(wish), WHILE_FILLED), closed)
 
     def _within(self, rows: Iterable[Sequence[Any]]) -> Iterator[tuple[TopicPartition, Offset, Sequence[Any]]]:
-        """Of rows that begin with topic and partition, those of restored partitions: each with the partition's end, and its other fields.
+        """Filter rows that begin with topic and partition to the restored partitions. Each is returned with the partition's end, and
+        its other fields.
 
         No group is set beyond the end. It may have read records of a transaction that was still open, and their offsets will be those of
         other records.

@@ -38,7 +38,8 @@ def _refusal(act: Callable[[], object]) -> ClientError | None:
 
 
 class StateWriter:
-    """`notes` has what a person should know afterwards, and `missing` what was refused."""
+    """Writes a backup's users, ACLs, configs and group positions to a cluster. `notes` collects warnings, and `missing` what was
+    rejected."""
 
     def __init__(self, cluster: ClusterAccess) -> None:
         self._cluster = cluster
@@ -185,7 +186,7 @@ class StateWriter:
             self.notes.append(f"users that the cluster has already keep their passwords: {', '.join(both)}")
 
     def _set_credential(self, nodes: list[Node], row: list[Any]) -> None:
-        """Have any node do it: some may be down."""
+        """Set a credential through any node, because some may be down."""
         with self.unless_refused(f"the user {row[0]}"):
             for node in nodes:
                 try:

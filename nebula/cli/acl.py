@@ -83,7 +83,7 @@ def row_of(rule: Acl) -> dict[str, Any]:
 
 
 def _refuse_unseen(what: str, word: str) -> None:
-    """A rule that denies something to a name with a letter that nobody sees, or that a word processor put in, denies nothing."""
+    """Reject a name with invisible or typographic characters, because a deny ACL for it would deny nothing."""
     suspicious = [letter for letter in word if not letter.isprintable()] + [
         end for end in word[:1] + word[-1:] if end in CURLY
     ]

@@ -24,7 +24,7 @@ SIZE = click.option(
     "-s", "--size", default=100, show_default=True, type=click.IntRange(1, 1_000_000), help="Bytes per record."
 )
 IN_FLIGHT = 20_000
-"""Most records that wait for their acknowledgement at a time: enough for full batches."""
+"""The maximum number of unacknowledged records: enough for full batches."""
 PERCENTILES = (50, 90, 99, 99.9, 99.99)
 
 

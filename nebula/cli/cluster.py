@@ -139,9 +139,9 @@ def named(text: str) -> str:
 
 
 def connect(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
-    """A client that has met its cluster. If the given nodes do not answer, the other nodes that the cluster had lately are asked.
+    """Return a client that has contacted its cluster. If the given nodes do not respond, the cluster's last known nodes are tried.
 
-    :raises nebula.errors.ClientError: nobody answers.
+    :raises nebula.errors.ClientError: no node responds.
     """
     from nebula.errors import AuthenticationFailed, ClientError
 
@@ -201,7 +201,7 @@ def _ways(given: list[tuple[str, int]]) -> list[tuple[list[tuple[str, int]], str
 
 
 def meet(client: NebulaClient, timeout: float | None = None) -> str | None:
-    """Ask for the nodes, and remember them. Returns the cluster's id. :raises nebula.errors.ClientError: nobody answers."""
+    """Fetch and remember the nodes. Returns the cluster ID. :raises nebula.errors.ClientError: no node responds."""
     nodes, cluster = client.nodes(timeout=timeout), client.cluster_id()
     if cluster:
         contexts.remember(cluster, [(node.host, node.port) for node in nodes])
@@ -298,7 +298,7 @@ def together(ask: Callable[[T], R], items: Iterable[T]) -> list[R]:
 
 
 def first_result(ask: Callable[[T], R | None], items: Iterable[T]) -> R | None:
-    """Call `ask` for all items at the same time; the first answer that is something. Nobody waits for the others."""
+    """Call `ask` for all items concurrently, and return the first result that is not None without waiting for the others."""
     from concurrent.futures import ThreadPoolExecutor, as_completed
 
     pool = ThreadPoolExecutor(AT_ONCE)
@@ -310,7 +310,7 @@ def first_result(ask: Callable[[T], R | None], items: Iterable[T]) -> R | None:
 
 
 def why_silent(address: tuple[str, int]) -> str | None:
-    """Why a node does not answer clients at this address; None if it does."""
+    """The reason why a node does not serve clients at this address; None if it does."""
     error = contact_error(address)
     return None if error is None else error.text or error.what
 
@@ -343,7 +343,7 @@ def trusted() -> ssl.SSLContext | None:
 
 
 def is_nebula(client: NebulaClient, nodes: list[Node]) -> bool:
-    """Are the nodes Nebula's? Other brokers have no configs named `nebula.…`. If no node answers, they are taken for Nebula's."""
+    """Whether the brokers are Nebula nodes, which have configs named `nebula.…`. True if none responds."""
     from concurrent.futures import ThreadPoolExecutor, as_completed
 
     from nebula.errors import ClientError

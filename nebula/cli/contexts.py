@@ -46,7 +46,7 @@ class KnownCluster(NamedTuple):
     """A cluster that a command has reached before."""
 
     cluster: str
-    """Its id."""
+    """The cluster ID."""
     nodes: list[HostPort]
 
 
@@ -56,7 +56,7 @@ def folder() -> str:
 
 
 def good_name(name: str) -> bool:
-    """Can a context have this name? It names a file, and must not look like an address."""
+    """Whether this is a valid context name. It is used as a file name, and must not look like an address."""
     return re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}", name) is not None and name != CHOSEN
 
 

@@ -318,7 +318,7 @@ class Counter:
 TOPICS = {"clicks": 9, "orders": 6, "payments": 6}
 """Partitions of each."""
 ROUND_S = 0.2
-"""Between two rounds of records."""
+"""Seconds between two rounds of records."""
 READERS = {"billing": ("orders", 0.0), "search-index": ("clicks", 0.045)}
 """Groups: what each reads, and how long it thinks about a record. The slow one falls behind."""
 STATES = ("paid", "paid", "paid", "sent", "sent", "failed")

@@ -115,7 +115,7 @@ def _upgrade(levels: dict[str, Any] | None) -> Iterator[Finding]:
 
 
 def _check_nodes(client: Any, first: Any) -> list[Finding]:
-    """Look at the nodes, and ask those that are said to run whether they answer clients, too."""
+    """Fetch the nodes' states, and check that the running ones also serve clients."""
     addresses = {node.id: (node.host, node.port) for node in client.nodes()}
 
     def silent(report: Any) -> dict[int, ClientError | None]:
@@ -367,7 +367,7 @@ def _fast_path(node: dict[str, Any]) -> Finding:
 
 
 def _ready(client: Any, node: dict[str, Any]) -> Finding:
-    """Whether the node says that it is ready, or what it still misses."""
+    """Check the node's readiness, and report any unmet conditions."""
     try:
         missing = client.report("ready", node=node["id"])["missing"]
     except ClientError as error:
@@ -481,7 +481,7 @@ def examine(client: Any, foreign: bool = True) -> Iterator[Finding]:
 
 
 def _advertised(node: Any) -> Finding:
-    """Can the address that clients connect to be reached from here?"""
+    """Check that the node's advertised address is reachable from this machine."""
     why, at = why_silent((node.host, node.port)), text_of((node.host, node.port))
     if why is not None:
         return Finding(

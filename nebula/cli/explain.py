@@ -240,10 +240,7 @@ def _group(client: Any, name: str) -> Iterator[str]:
 
 
 class _Names:
-    """Nodes as somebody named them. Kafka's have numbers alone, and so do those of a cluster of which no node answers.
-
-    The nodes are asked once, when the first name is wanted.
-    """
+    """The names of the nodes, fetched on first use. Kafka's brokers, and the nodes of an unresponsive cluster, have only numbers."""
 
     def __init__(self, client: Any) -> None:
         self._client = client

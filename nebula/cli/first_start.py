@@ -1,4 +1,4 @@
-"""FirstStart: what a node tells that has just secured itself. It writes the administrator's context, and shows no secret."""
+"""FirstStart: after a node has generated the cluster secret, saves the administrator's context and logs that, without any secret."""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ def describe_problems(portrait: GroupDescription, reads: Mapping[str, Sequence[s
 
 
 def named(member: Mapping[str, Any]) -> str:
-    """A member as people know it: what it calls itself, and where it runs."""
+    """A member's display name: its own name and its host."""
     return f"{member['instance'] or member['client'] or member['member']} on {member['host']}"
 
 

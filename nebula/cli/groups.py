@@ -19,7 +19,7 @@ OFFSETS = "__consumer_offsets"
 """The leaders of this topic's partitions coordinate the groups."""
 WATCH_S = 2.0
 ASKED = 20
-"""Most groups whose lag is asked for group by group, so that it is of now."""
+"""The maximum number of groups whose current lag is fetched individually."""
 MEASURED_S, AGAIN_S = 5.0, 0.3
 """How long a command waits until the nodes have measured the lag of all groups, and between two looks."""
 AT = "nebula.cli.groups:"

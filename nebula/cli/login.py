@@ -79,7 +79,7 @@ def _of_cluster(secrets: tuple[Secret, ...], brokers: list[tuple[str, int]]) -> 
 
 
 def _fit(secrets: tuple[Secret, ...], brokers: list[tuple[str, int]]) -> bool:
-    """Does a node show a certificate that these secrets have signed?"""
+    """Whether a node presents a certificate signed by one of these secrets."""
     from nebula.errors import AuthenticationFailed
 
     refusal = _refusal(secrets, brokers)

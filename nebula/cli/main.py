@@ -54,7 +54,7 @@ ALIASES = {
     "status": "doctor", "health": "doctor", "check": "doctor", "nodes": "members", "brokers": "members",
     "contexts": "context list", "users": "user list", "profile": "context", "start": "node", "server": "node", "error": "errors",
 }  # fmt: skip
-"""Words that people who know other tools begin with."""
+"""Command names that users of other tools expect."""
 
 
 def _version(context: click.Context, _option: click.Parameter, asked: bool) -> None:

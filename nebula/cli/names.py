@@ -15,7 +15,7 @@ Complete = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
 def _of_cluster(ask: Callable[[Any], Iterable[str]]) -> Complete:
-    """Completes with what the cluster answers."""
+    """A shell completion function that queries the cluster."""
 
     def complete(context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
         from nebula.errors import ClientError

@@ -45,7 +45,7 @@ def raft(group: str | None, watch: bool, internal: bool, brokers: Any, output: s
 
 
 def replicas(client: Any, group: str | None, internal: bool) -> list[dict[str, Any]]:
-    """A row for each replica. What is not heard from its node is None."""
+    """A row for each replica. Values that its node has not reported are None."""
     query: dict[str, Any] = {"rows": PAGE, "internal": "1"} if internal else {"rows": PAGE}
     if group is not None:
         topic, partition = place_of(client, group)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from nebula.client import NebulaClient
 
 BATCH, BATCH_BYTES = 5000, 4 << 20
-"""Most lines that are published together, and the size at which no more follow: each batch waits for its acknowledgement."""
+"""The maximum lines and bytes that are published together. Each batch waits for its acknowledgement."""
 
 
 def typed(text: str) -> bytes:
@@ -58,7 +58,7 @@ def batches(
 
 
 def _waiting(file: BinaryIO) -> bool:
-    """Has a pipe more to give at once?"""
+    """Whether a pipe has more input ready."""
     try:
         return input_is_ready(file.fileno())
     except (OSError, ValueError):
@@ -183,7 +183,7 @@ class JsonPublisher(LinePublisher):
     def __init__(self, client: NebulaClient, topic: str, partition: int | None, by_key: bool) -> None:
         super().__init__(client, topic, partition)
         self._named = partition is None and not by_key
-        """Do the lines' partitions count?"""
+        """Whether the partitions named in the lines are used."""
         self._count = len(client.offsets(topic)) if self._named and topic in client.topics(internal=True) else 0
         """The topic's partitions."""
         self._new = not self._count
@@ -271,7 +271,7 @@ NAMED_SEPARATOR = re.compile(r'"?sep=(.)"?[,;\t]*\s*', re.IGNORECASE)
 LINE = re.compile(r"[^\r\n]*(?:\r*\n|\r)|[^\r\n]+")
 """A line with its end, which is a CR alone in "CSV (Macintosh)"."""
 TITLE_LINES = 10
-"""Most lines with text above the one that names the columns."""
+"""The maximum number of title lines above the header row."""
 MAX_CELL_LENGTH = 64 << 20
 """Characters. No record can have more bytes."""
 

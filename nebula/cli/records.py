@@ -297,7 +297,7 @@ def _goal(client: Any, topics: Iterable[str], partitions: list[int] | None) -> i
 
 
 def _tell_missing(client: Any, topics: Iterable[str]) -> None:
-    """Say if a topic does not exist: it may be mistyped, and in a group one would wait for it for ever."""
+    """Warn about topics that do not exist. The name may be mistyped, and a group would wait for it forever."""
     known = client.topics(internal=True)
     for topic in topics:
         if topic not in known:
@@ -379,7 +379,7 @@ def _json(record: Message) -> bytes:
 # Selecting a topic's records: the newest, those since some time, or those that contain something.
 
 NEWEST = 100_000
-"""Most records that `-s -NUMBER` shows: they are held in memory, to be put in order."""
+"""The maximum number of records that `-s -NUMBER` shows. They are held in memory for sorting."""
 
 
 def newest_of(text: str) -> int | None:

@@ -41,10 +41,11 @@ class NamedNode(NamedTuple):
 
 
 def members(client: Any) -> list[NamedNode]:
-    """The nodes of the cluster. Kafka's have numbers alone.
+    """The nodes of the cluster. Kafka's have only numbers.
 
-    All nodes are asked at the same time: people take a node off the cluster when it hangs, and then it answers nobody. The
-    others may be slow then, so they are given the usual time."""
+    All nodes are queried concurrently, because a node is often being removed because it hangs. The others may be slow then, so they get
+    the usual timeout.
+    """
     nodes = client.nodes()
     response = first_result(lambda node: fetch_report(client, "cluster", node.id, timeout=None), nodes) or {"nodes": []}
     known = {row["id"]: row for row in response["nodes"]}

@@ -68,7 +68,7 @@ def _not_utf8(error: UnicodeEncodeError) -> int:
 
 
 def _wrong(wrong: click.ClickException) -> str:
-    """A line that says what is wrong, and for wrong usage one that says where to look."""
+    """The error line and, for a usage error, a line that points to the help."""
     path = wrong.ctx.command_path if isinstance(wrong, click.UsageError) and wrong.ctx is not None else "nebula"
     said = no_such_option(wrong) if isinstance(wrong, click.NoSuchOption) else wrong.format_message()
     text = f"{path}: {' '.join(said.split())}"
@@ -120,7 +120,7 @@ def sentence(error: NebulaError) -> str:
     return said if getattr(error, "advises", False) else f"{said} {entry.remedy}"
 
 
-# Options that people type who know Kafka's own commands or kcat, and what to type here.
+# Options of Kafka's tools and kcat, and their equivalents here.
 
 CLUSTER = ("-b", "--brokers", "--bootstrap-server", "--bootstrap-servers", "--broker-list")
 HERE = {
@@ -132,7 +132,7 @@ HERE = {
     "--to-latest": ("--to", "Use --to latest"),
     "--to-datetime": ("--to", "Use --to, as in --to 2026-11-25T10:00:00"),
 }
-"""Their option → ours, and what to say where a command has ours."""
+"""For each foreign option, Nebula's option and the hint to show if the command has it."""
 
 
 def no_such_option(wrong: click.NoSuchOption) -> str:
@@ -153,5 +153,5 @@ def no_such_option(wrong: click.NoSuchOption) -> str:
 
 
 def _topic(command: click.Command) -> bool:
-    """Does the command have a topic as its argument?"""
+    """Whether the command takes a topic as its argument."""
     return any(isinstance(each, click.Argument) and each.name in ("topic", "topics") for each in command.params)

@@ -66,13 +66,14 @@ NEXT = "secret.next"
 ROTATION_TIMEOUT_S = 40.0
 """How long to wait for the rotation. It takes a few seconds, unless a node is down."""
 PAUSE_S, MAX_PAUSE_S = 0.3, 4.0
-"""Between two looks. It grows while nobody answers."""
+"""The initial and the maximum interval between progress checks. It grows while no node responds."""
 
 
 def replace(brokers: Any, expelled: int | None = None) -> None:
-    """Have the nodes replace their secret, and wait until they have. :param expelled: the id of a node that is not to have it.
+    """Rotate the cluster secret, and wait until all nodes have done so.
 
-    :raises click.ClickException: they are not done yet; or it cannot be done.
+    :param expelled: the ID of a node that must not get the new secret.
+    :raises click.ClickException: the rotation is not finished yet, or is not possible.
     """
     path = os.path.join(contexts.folder(), NEXT + (f".without-{expelled}" if expelled else ""))
     with connect(brokers) as client:
@@ -175,7 +176,7 @@ def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
                     _again(client, new, expelled, reports)
             missing = ", ".join(f"{name} ({why})" if why else name for name, why in sorted(waits.items()))
             pause = PAUSE_S
-        except ClientError as error:  # perhaps a login too early or too late: who fails too often is made to wait
+        except ClientError as error:  # the password may be changing just now, and repeated failures cause a lockout
             missing, pause = f"a response ({error})", min(2 * pause, MAX_PAUSE_S)
     raise click.ClickException(
         f"the old secret may still be accepted: this command is waiting for {missing or 'a response'}. "

@@ -33,7 +33,7 @@ ENDINGS = {
     ".feather": "arrow",
 }
 SHOWN, WIDEST = 1000, 80
-"""Most rows of a table for people, and the letters of a cell."""
+"""The maximum rows of a displayed table, and characters of a cell."""
 ROWS = 100_000
 """Rows that DuckDB hands over at once."""
 

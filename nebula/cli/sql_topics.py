@@ -59,7 +59,7 @@ class TopicCatalog:
         self._tokens = list(_tokens(text))
         self._placeholders: list[str] = []
         self.opened: dict[str, TableBatches] = {}
-        """By the table name in lower case."""
+        """The opened topics, by lowercase table name."""
 
     def prepare(self) -> None:
         """Configure the database, and create the placeholders. :raises click.ClickException: an unquoted name would read a file."""

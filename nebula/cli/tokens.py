@@ -29,7 +29,7 @@ def token() -> None:
 
 
 def security_reports(client: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
-    """The nodes that answer, and what each says of its security."""
+    """Each responding node, with its security report."""
     for node in client.nodes():
         try:
             report = client.report("security", node=node.id)

@@ -106,7 +106,7 @@ def _ago(row: Mapping[str, Any], name: str) -> Any:
 
 
 def _row(info: Any, more: Mapping[str, Any]) -> dict[str, Any]:
-    """A topic. `more` is what the nodes tell of it; Kafka's tell nothing."""
+    """A topic's row. `more` is the nodes' report on it, which Kafka does not provide."""
     known = all(each.low >= 0 and each.high >= 0 for each in info.partitions)
     return {
         "topic": info.name,

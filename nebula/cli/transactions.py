@@ -27,7 +27,7 @@ def txn() -> None:
 
 
 def age(each: OpenTransaction) -> float:
-    """For how many seconds it has been open."""
+    """The seconds for which a transaction has been open."""
     return max(0.0, time.time() - each.since_ms / 1000)
 
 

@@ -32,7 +32,7 @@ class Breaker:
             """One order."""
 
             def handle(self) -> None:
-                """Answer what was done, and the command that does the same."""
+                """Inject the requested fault, and respond with a description and the equivalent command."""
                 order = json.loads(self.rfile.readline(10_000))
                 self.wfile.write(json.dumps(breaker.carry_out(order["node"], order["do"])).encode() + b"\n")
 

@@ -124,7 +124,7 @@ class ForkServer:
 _present: ForkServer | None = None
 _lock = Lock()
 usual = False
-"""Do clusters of this process start their nodes as forks, where nobody says otherwise? Tests of Nebula set it."""
+"""Whether this process's clusters fork their nodes by default. Nebula's own tests set it."""
 
 
 def prepare() -> None:
@@ -175,11 +175,11 @@ def fork_from_here(prepare: Callable[[], object] = prepare) -> None:
             os._exit(0)
     theirs.close()
     _present = ForkServer(ours, partial(os.waitpid, pid, 0))
-    atexit.register(_present.close)  # whoever waits for this process hears what its nodes have cost
+    atexit.register(_present.close)  # so that this process's resource usage includes its nodes'
 
 
 def _serve(connection: socket.socket) -> None:
-    """Do what the owner says, until its end of the connection is closed. A dictionary is a process to start, a number one to look after."""
+    """Serve the owner's requests until it closes the connection. A dict describes a process to start, and a number one to check."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     running: set[int] = set()
     with connection.makefile("rw") as lines:

@@ -72,7 +72,7 @@ def _is_free(port: int) -> bool:
 
 
 PATIENT_S = 60.0
-"""For what takes a moment: the machine may be busy with something else, and whoever waits goes on as soon as it has happened."""
+"""The timeout for operations that normally take a moment. It is generous because the machine may be busy."""
 
 
 def eventually(what: str, check: Callable[[], Any], seconds: float = PATIENT_S) -> Any:
@@ -116,7 +116,7 @@ class NodeProcess(Protocol):
 
 
 START_S = 120.0
-"""For a first start: Python compiles all modules, and the machine may be busy. A process that ends is noticed at once."""
+"""The timeout of a first start, when Python compiles all modules on a possibly busy machine. An exit is noticed at once."""
 
 
 class ProcessCluster:
@@ -216,7 +216,8 @@ class ProcessCluster:
         return self._environ
 
     def _forks(self, name: str) -> bool:
-        """Does this node start as a fork? Not where it has another command, or an environment that the fork's imports did not see."""
+        """Whether this node starts as a fork. It cannot if it has another command, or an environment that the fork's imports did not
+        see."""
         usual = getattr(self.command, "__func__", None) is ProcessCluster.command and not self.wrapper
         environ = self.environ(name)
         seen = all(environ.get(each) == os.environ.get(each) for each in fork_server.READ_AT_IMPORT)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 COLUMNS = 24
-"""Of Grafana's grid."""
+"""The width of Grafana's grid."""
 NODE, TOPIC, GROUP = 'instance=~"$node"', 'topic=~"$topic"', 'group=~"$group"'
 """Selectors of the three lists above the dashboard."""
 

@@ -20,7 +20,7 @@ class KnownRecord(NamedTuple):
     tombstone: bool = False
     """Whether the record has no value, so that compaction deletes its key, and later the record itself."""
     at: float | None = None
-    """When a client heard of it, in seconds by the run's own clock. No rule looks at it; it is shown to people."""
+    """When a client learned of it, in seconds on the run's clock. Only for display; no rule uses it."""
     epoch: int = 0
     """The producer's epoch, if its client may begin a new one and then send unanswered records again. No broker recognises those."""
 
@@ -90,7 +90,7 @@ class GroupReads:
     since: int = 0
     """The offset that it began at."""
     over: bool = False
-    """Its offsets were set by hand afterwards, so retention need not spare anything for it."""
+    """Whether the group's offsets were reset afterwards, so that retention need not keep records for it."""
     late: bool = False
     """The group's offset was seen only once. So the first commit may have come after retention, which spares nothing before it."""
     asked: int = -1

@@ -78,7 +78,7 @@ def refused(case: Case) -> Iterator[Found]:
 
 
 def deleted_unasked(case: Case) -> Iterator[Found]:
-    """Nothing is deleted that nobody asked to delete."""
+    """No record is deleted without a request or a policy that deletes it."""
     start, trimmed = case.history.start, case.history.trimmed
     if start > trimmed and not case.history.retained:
         yield Found(trimmed, f"the log begins at offset {start}, and deletion was asked for up to {trimmed}")
@@ -133,7 +133,7 @@ def unseen(case: Case) -> Iterator[Found]:
 
 
 def changed(case: Case) -> Iterator[Found]:
-    """An offset has the same record for everybody and for ever."""
+    """An offset always has the same record, for every reader."""
     known = {record.offset: record for record in case.log}
     acknowledged = (record for record in case.history.acknowledged if case.deleted(record.offset))
     for records, verb in ((acknowledged, "acknowledged"), (case.history.seen(), "read")):
@@ -229,13 +229,13 @@ class Found(NamedTuple):
 
 
 class Case:
-    """One partition's history, with the log as far as anybody knows it."""
+    """One partition's history, with all known records of its log."""
 
     def __init__(self, history: PartitionHistory, writers: Mapping[str, Writer]) -> None:
         self.history = history
         self.writers = writers
         self.log = [*self._beginning(), *(history.stored or ())]
-        """All known records by offset: those that are stored, and before them those that somebody knew before they were deleted."""
+        """All known records by offset: the stored ones, preceded by those that a client saw before they were deleted."""
         self.places: dict[Name, list[int]] = {}
         """The offsets of each record in `log`."""
         for record in self.log:
@@ -264,11 +264,11 @@ class Case:
         return newest
 
     def deleted(self, offset: int) -> bool:
-        """Does it lie before what is there in the end?"""
+        """Whether the offset lies before the log's final start."""
         return self.history.stored is None or offset < self.history.start
 
     def replaceable(self, record: KnownRecord) -> bool:
-        """May compaction have removed it? It keeps the newest record of each key, and removes records without a key."""
+        """Whether compaction may have removed the record. It keeps the newest record of each key, and removes records without a key."""
         return self.history.compacted and (
             record.key is None
             or record.tombstone

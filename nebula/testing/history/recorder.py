@@ -153,12 +153,12 @@ class RecordedTopic:
         part.start, part.stored = start, list(records)
 
     def reader(self, name: str, partition: int, first: int | None = None) -> RecordedReader:
-        """Somebody begins to read a partition, at offset `first` if that is known."""
+        """Record that a client starts reading a partition, at offset `first` if that is known."""
         part = self.part(partition)
         return RecordedReader(self, part, ReaderRun([], name, first, after=part.start))
 
     def observer(self, name: str, partition: int) -> RecordedObserver:
-        """Somebody who asks for offsets. A node that starts again is another observer."""
+        """Record a client that queries offsets. A restarted node counts as another observer."""
         return RecordedObserver(self, self.part(partition), name)
 
     def group(self, name: str) -> RecordedGroup:
@@ -195,14 +195,14 @@ class RecordedReader:
 
 
 class RecordedObserver:
-    """Somebody who asks where a partition begins and ends, one question at a time."""
+    """A client that queries a partition's start and end offsets, one request at a time."""
 
     def __init__(self, topic: RecordedTopic, part: _Part, name: str) -> None:
         self._topic, self._part, self._name = topic, part, name
         self._views: dict[str, list[Observation]] = {}
 
     def ask(self) -> None:
-        """Call it before a question whose answer must be as new as everything that was answered before, like ListOffsets."""
+        """Call this before a request whose response must reflect all earlier responses, such as ListOffsets."""
         self.ends(self._part.end)
         self.starts(self._part.start)
 

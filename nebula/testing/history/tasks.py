@@ -35,7 +35,7 @@ class RecordedTasks:
         self._sent.difference_update(tasks)
 
     def given_up(self, tasks: Iterable[bytes]) -> None:
-        """Nobody knows whether these are in the queue."""
+        """Record that it is unknown whether these tasks are in the queue."""
         self._sent.difference_update(tasks)
 
     # ── what workers know ───────────────────────────────────────────────────────────────────────────────────────────

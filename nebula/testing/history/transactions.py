@@ -15,7 +15,7 @@ class RecordedTransactions:
 
     def __init__(self) -> None:
         self.outcomes: dict[bytes, bool | None] = {}
-        """By transaction: did it commit? None if its producer never heard."""
+        """Whether each transaction committed; None if its producer never learned the outcome."""
         self._places: dict[bytes, Counter[int]] = {}
 
     def begins(self, name: bytes, partitions: Iterable[int]) -> None:

@@ -1,24 +1,24 @@
-"""The node's side of the console: one source for the whole cluster, on whichever node somebody looks at.
+"""The node's side of the console: any node serves the data of the whole cluster.
 
-A browser reaches one node only. So that node asks the others over the links for Raft, once a second, and only while somebody looks. Begin
-with `console`: it answers the paths that `nebula.broker.http.console.responses` describes, and `nebula.broker.http` serves them.
+A browser reaches one node only. That node polls the others over the peer links, once a second, and only while the console is in use. Begin
+with `console`: it handles the paths that `nebula.broker.http.console.responses` describes, and `nebula.broker.http` serves them.
 
-What a node tells:
+What each node reports:
 
-- `node_report`: its replicas, groups, events and numbers of now, as far as they are new to whoever asks.
+- `node_report`: its replicas, groups, events and current figures, as far as they are new to the requester.
 - `traffic_history`: the traffic of the last hour. `group_reports`: the consumer groups that it coordinates.
 - `event_archive`: events on disk, and what the node led.
 
-What is made of it:
+What the serving node makes of the reports:
 
-- `report_rounds`: asks all nodes. `cluster_snapshot`: all news, joined. `partition_health`: how one partition is.
+- `report_rounds`: polls all nodes. `cluster_snapshot`: all reports, merged. `partition_health`: the health of one partition.
 - `merged_events`: the events of all nodes, also in sentences.
-- `cluster`, `raft`, `topics`, `groups`, `permissions`: what the paths answer. `cluster` also says whether all is well, and what may be
-  stopped.
-- `search`, `partition_search`: records that somebody looks for. `console_users`: who looks, and what they may.
+- `cluster`, `raft`, `topics`, `groups`, `permissions`: the handlers of the paths. `cluster` also computes the verdict, and which nodes
+  may be stopped.
+- `search`, `partition_search`: record search. `console_users`: authentication and authorization.
 - `queues`: the jobs of share groups.
-- `actions`, `record_actions`: what can be changed. `internal_calls`: the calls that are made for that.
-- `chaos`, `injected_faults`: nodes of clusters for coding are broken on purpose.
+- `actions`, `record_actions`: state-changing actions. `internal_calls`: the Kafka requests that they make.
+- `chaos`, `injected_faults`: fault injection in development clusters.
 - `responses`: the types of the API's responses. `static`: the files that browsers load.
-- `tables`: parameters, and what is answered: pages of lists, what changed, what came of an action.
+- `tables`: parameters, paging, differences between responses, and the outcomes of actions.
 """

@@ -1,4 +1,4 @@
-"""Actions: what can be changed from the console. Each says what it does or would do, and the command that does the same."""
+"""The console's actions. Each reports what it did or would do, and the equivalent command."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ AskSpan = Callable[[str, int, int, int], Awaitable[tuple[Offset, Offset, int]]]
 
 
 class Actions:
-    """By their names in /api/actions. Each gets its parameters, the reader, and whether to do it."""
+    """The actions, by their names in /api/actions. Each gets its parameters, the user, and whether to execute or only preview."""
 
     def __init__(
         self,
@@ -82,7 +82,7 @@ class Actions:
         }  # fmt: skip
 
     async def act(self, name: str, body: ActionBody, reader: Caller) -> ActionResponse:
-        """Do what an action says, or tell what it would do. :raises BadRequest: it cannot be done."""
+        """Execute or preview an action. :raises BadRequest: it is not possible."""
         if name not in self._all:
             raise BadRequest(f"There is no action {name!r}.", near(name, self._all), 404)
         doing = not body.get("preview")
@@ -496,7 +496,7 @@ class NodeRemoval:
         return name
 
     async def give_up(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
-        """Have a node give its leaderships to others. Partitions that prefer it come back to it after some seconds."""
+        """Transfer a node's leaderships to others. Partitions that prefer it return after a few seconds."""
         name = self._node(body, reader)
         if name not in self._snapshot.heard:
             raise BadRequest(f"{name} is not heard.", "Others lead in its place if they can.", 409)
@@ -507,7 +507,7 @@ class NodeRemoval:
         return ActionOutcome(f"{name} {gives} the lead of {partitions_in_words(led)} to other nodes.")
 
     async def drain(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
-        """Have all replicas of a node move to the others."""
+        """Move all of a node's replicas to the other nodes."""
         name, state = self._node(body, reader), self._snapshot.state
         places = {
             (topic.name, index): info.goal
@@ -570,7 +570,7 @@ class NodeRemoval:
             raise BadRequest(f"{name} runs.", "Stop it first.", 409)
 
     async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
-        """Have the cluster forget a node that was drained and stopped."""
+        """Unregister a node that was drained and stopped."""
         name = self._node(body, reader)
         if not doing:
             self._check_gone(name)

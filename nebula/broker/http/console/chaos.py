@@ -42,7 +42,7 @@ class Chaos:
 
     @property
     def there(self) -> bool:
-        """Is this a cluster for coding?"""
+        """Whether this is a development cluster, in which faults can be injected."""
         return bool(self._path())
 
     def _actions(self) -> list[str]:
@@ -58,7 +58,7 @@ class Chaos:
         return {"deeds": self._actions() if self.there else [], "mishaps": rows}
 
     async def act(self, body: ActionBody, nodes: list[NodeName], doing: bool) -> ActionOutcome:
-        """Do to a node what somebody asks for. :raises BadRequest: this is no cluster for coding, or it cannot be done."""
+        """Inject the requested fault into a node. :raises BadRequest: this is not a development cluster, or the fault is not possible."""
         if not self.there:
             raise BadRequest("These nodes are not broken on purpose.", "`nebula demo --keep` has nodes for that.", 403)
         do = text(body, "do")
@@ -87,7 +87,7 @@ class Chaos:
         return ActionOutcome(f"For {fault.until - time.time():.0f} s, {_describe_fault(fault)}.")
 
     async def _heal(self, doing: bool) -> ActionOutcome:
-        """All that was broken on purpose works again."""
+        """Undo all injected faults."""
         if doing:
             note(self._path(), [])
             if "start" in self._actions():
@@ -101,7 +101,7 @@ class Chaos:
         return ActionOutcome(response["text"], response["command"])
 
     def _request_fault(self, node: str, do: str) -> dict[str, Any]:
-        """On a thread, for the other side may take a moment."""
+        """Send a fault to the process that manages the nodes. Runs on a thread, because that may take a moment."""
         try:
             with socket.socket(socket.AF_UNIX) as line, short_path(self._path()) as short:
                 line.settimeout(TIMEOUT_S)

@@ -36,7 +36,7 @@ from nebula.model import NodeName
 
 
 class ClusterHandlers:
-    """Answers about the cluster and its nodes, from the snapshot of now."""
+    """The handlers for the cluster and its nodes, which use the current snapshot."""
 
     def __init__(self, snapshot: ClusterSnapshot, links: Links, since: Callable[[NodeName], float | None]) -> None:
         """:param since: when gossip found out that a node is gone."""
@@ -56,7 +56,7 @@ class ClusterHandlers:
         news = self._snapshot.news[name]
         if name not in self._snapshot.heard:
             since = self._since(name)
-            silence = self._links.silence(name)  # its news may be old only because nobody looked
+            silence = self._links.silence(name)  # its report may be old only because the console was not in use
             # The silence is endless once the process has ended.
             if since is None and silence is not None and silence < float("inf"):
                 since = round(time.time() - silence, 1)
@@ -127,7 +127,7 @@ class ClusterHandlers:
     # ── the whole ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def stop(self, names: list[NodeName]) -> StopResponse:
-        """May these nodes be stopped?"""
+        """Check whether these nodes can be stopped safely."""
         return may_stop(names, self.seen(), self._snapshot.health.values())
 
     def _problems(self) -> list[HealthProblem]:
@@ -263,11 +263,13 @@ def verdict(
     problems: Sequence[HealthProblem] = (),
     lost: Sequence[LostPartition] = (),
 ) -> Verdict:
-    """The most urgent cause.
+    """The verdict for the most urgent cause.
 
-    :param dead: partitions that nobody leads. :param tight: those that one more failure stops.
-    :param few: those that stop with a node, for they have fewer than three replicas. :param problems: the most urgent first.
-    :param lost: those of `dead` that no election can help.
+    :param dead: partitions without a leader.
+    :param tight: partitions that one more failure would stop.
+    :param few: partitions that any node's failure stops, because they have fewer than three replicas.
+    :param problems: the health problems, most urgent first.
+    :param lost: those of `dead` that no election can recover.
     """
     older = [node.name for node in nodes if node.is_older]
     if older:
@@ -341,7 +343,7 @@ def _absent(node: NodeSeen) -> str:
 
 
 def remedy(missing: Sequence[NodeSeen]) -> str:
-    """Say what brings missing nodes back, or removes those that are drained."""
+    """Describe how to bring missing nodes back, or to remove those that are drained."""
     retired = [node.name for node in missing if node.drained and node.empty]
     missing = [node for node in missing if node.name not in retired]
     silent = [node.name for node in missing if node.state != "away"]
@@ -373,7 +375,7 @@ def some(health: Sequence[PartitionHealth]) -> str:
 
 
 def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Iterable[PartitionHealth]) -> StopResponse:
-    """May these nodes be stopped now, all together?"""
+    """Check whether these nodes can all be stopped now."""
     stopped = []
     for each in health:
         left = each.isr.difference(names)

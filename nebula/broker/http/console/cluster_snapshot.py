@@ -1,4 +1,4 @@
-"""ClusterSnapshot: the whole cluster as its nodes tell of it, joined on the node that somebody looks at."""
+"""ClusterSnapshot: the reports of all nodes, merged on the node that serves the console."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ class ClusterSnapshot:
         self.heard: frozenset[NodeName] = frozenset()
         """The nodes whose news are fresh."""
         self._beyond: frozenset[NodeName] = frozenset()
-        """Those of the others that a heard one has a connection to."""
+        """The unreachable nodes to which a reporting node is still connected."""
         self._topics: dict[str, Topic] = {}
-        """As they were when their partitions were last judged."""
+        """The topics as they were when their partitions were last assessed."""
 
     @property
     def state(self) -> ClusterState:
@@ -68,7 +68,7 @@ class ClusterSnapshot:
         return round(max(0.0, age), 1) if age < float("inf") else None
 
     def reached(self, name: NodeName) -> bool:
-        """Has any node that is heard a connection to `name`?"""
+        """Whether any reporting node is connected to `name`."""
         return any(self.news[other].now["links"].get(name, (False,))[0] for other in self.heard)
 
     # ── joining ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -199,7 +199,7 @@ class NodeSnapshot:
         self.whole = False
         """Whether the node has reported all its replicas and groups. Long reports arrive in parts."""
         self.rates: dict[GroupID, Rate] | None = None
-        """Of the partitions that had traffic since the account before; None after the first."""
+        """The rates of the partitions that had traffic since the previous report; None after the first report."""
         self.commits: dict[GroupID, Offset] = {}
         """The commits of the account before the latest, where they have changed since."""
         self.changed: set[GroupID] = set()
@@ -209,7 +209,7 @@ class NodeSnapshot:
         self.event = 0
         """The last event that is known."""
         self.beats: deque[TrafficSample] = deque(maxlen=KEPT)
-        """Its traffic of the last hour."""
+        """The node's traffic of the last hour."""
         self._replica_serial = self._group_serial = 0
         self._look = 0
         """The look at all replicas that the latest account is of."""
@@ -227,7 +227,7 @@ class NodeSnapshot:
         ]
 
     def heard(self, now: float) -> bool:
-        """Is the latest account young enough to be believed?"""
+        """Whether the node's latest report is recent enough to be used."""
         return now - self.heard_at < HEARD_S
 
     def take(self, account: NodeReport, now: float) -> None:

@@ -1,6 +1,6 @@
-"""Console: one source for the whole cluster, on whichever node somebody looks at.
+"""Console: serves the data of the whole cluster from any node.
 
-It keeps a snapshot of the cluster up to date while somebody asks (`report_rounds.py`). Answers are made of what is in memory, and long
+It keeps a snapshot of the cluster up to date while there are requests (`report_rounds.py`). Responses are built from memory, and long
 ones in slices.
 """
 
@@ -82,7 +82,7 @@ AskNode = Callable[[NodeName, str, object], Awaitable[Any]]
 
 
 class Console:
-    """One node's. It fits `nebula.broker.http`'s `ConsoleSource` by shape. Whoever asks is a `Caller`, which `reader` gives."""
+    """One node's console. It implements `nebula.broker.http`'s `ConsoleSource`. Each requester is a `Caller`, which `reader` returns."""
 
     def __init__(
         self,
@@ -106,8 +106,8 @@ class Console:
         past: Callable[[int, int], Deferred[ArchivedPeriod]],
         chaos: Chaos,
     ) -> None:
-        """:param links: those to the other nodes. :param hand_over: gives this node's leaderships away.
-        :param tell: notes an event: its type, and what was done by whom. :param past: what this node remembers of a time."""
+        """:param links: the links to the other nodes. :param hand_over: transfers this node's leaderships.
+        :param tell: records an event: its type, and what was done by whom. :param past: returns this node's archive for a period."""
         self._cluster, self._identity, self._settings, self._authorizer = cluster, identity, settings, authorizer
         self._links, self._turns, self._clock, self._wall_ms = links, turns, turns.clock, wall_ms
         self._tell = tell
@@ -215,9 +215,9 @@ class Console:
         }  # fmt: skip
 
     def admit(self, authorization: str, host: str, whole: bool) -> None:
-        """May whoever sends this header see the pages, or those that tell of the whole cluster?
+        """Check that the sender of this header may see the pages or, with `whole`, those about the whole cluster.
 
-        :raises BadRequest: they are no user with the right password, or lack the right.
+        :raises BadRequest: the credentials are wrong, or the user lacks the permission.
         """
         reader = self.reader(authorization, host)
         if whole:
@@ -327,7 +327,7 @@ ResponseBody = dict[str, Any]
 
 
 class PathHandlers:
-    """Which path of the console's API is answered by what, of those that are read once. `console.responses` has their types."""
+    """The handlers of the API paths that are not streams. `console.responses` has their response types."""
 
     def __init__(
         self,
@@ -559,7 +559,7 @@ class LiveStreams:
         self._all: list[LiveStream] = []
 
     def add(self, follower: LiveStream) -> None:
-        """Tell it all that is known, and from now on what is new, unless it has ended."""
+        """Send a stream the current state, and from now on all updates, unless it has ended."""
         if not follower.ended:
             self._all.append(follower)
             Deferred.fromCoroutine(self._news([follower])).addErrback(
@@ -572,7 +572,7 @@ class LiveStreams:
             self._all.remove(follower)
 
     async def send_updates(self) -> bool:
-        """There was a look at the cluster. True if anybody follows."""
+        """Send the streams the updates from the latest round of reports. Returns whether there are any streams."""
         await self._news(list(self._all))
         return bool(self._all)
 
@@ -627,7 +627,7 @@ def timeline(events: Iterable[Event], query: Query) -> TimelineResponse:
 
 
 def _rebalance(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:
-    """From what caused it until all members have their partitions."""
+    """The steps of a rebalance, from its cause until all members have their partitions."""
     over = row.event
     mine = [
         event
@@ -642,7 +642,7 @@ def _rebalance(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:
 
 
 def _failover(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:
-    """From the last sign of life until clients can publish again."""
+    """The steps of a failover, from the last heartbeat until clients can publish again."""
     since, until, node = row.began - BEFORE_S, row.newest + BEFORE_S, row.node
     near = [event for event in events if since <= event["ts"] <= until]
     raft = [event for event in near if event["kind"] == "raft" and event["group"] in row.moved]

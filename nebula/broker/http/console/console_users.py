@@ -39,10 +39,10 @@ class NoConnection:
         self.at_close: set[object] = set()
 
     def pause_requests(self, leave: object) -> None:
-        """There is no other request."""
+        """Do nothing: the connection has no other requests."""
 
     def resume_requests(self, leave: object) -> None:
-        """There is no other request."""
+        """Do nothing: the connection has no other requests."""
 
     def max_response_bytes(self) -> int:
         """Enough for everything that is asked here."""
@@ -53,7 +53,7 @@ class NoConnection:
 
 
 def caller(principal: str, host: str) -> Caller:
-    """Somebody who asks through HTTP, as a client."""
+    """The `Caller` for a user who sends requests over HTTP."""
     return Caller(cast(KafkaConnection, NoConnection()), "console", f"/{host}", principal=principal)
 
 
@@ -76,9 +76,9 @@ class ConsoleUsers:
         """By the digest of an `Authorization` header: its user, and the key that verified it (`Authenticator.key_of`)."""
 
     def prove(self, authorization: str, host: str) -> Deferred[None] | None:
-        """Check a password that is not known yet, on the thread that checks those of clients. `reader` knows it then. None: there is none.
+        """Verify a password that is not cached yet, on the thread that verifies those of clients, so that `reader` finds it.
 
-        Failures count like those of clients.
+        Returns None if there is nothing to verify. Failures count like those of Kafka clients.
         """
         if not authorization or not self._authorizer.enabled or self._who(authorization) is not None:
             return None
@@ -129,15 +129,15 @@ class ConsoleUsers:
     # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def sees(self, reader: Caller, resource: Resource, name: str) -> bool:
-        """May the reader know that this is there?"""
+        """Whether the reader may know that this resource exists."""
         return self._authorizer.may(reader, Operation.DESCRIBE, resource, name)
 
     def sees_any(self, reader: Caller, resource: Resource) -> bool:
-        """May the reader know of anything of this kind, whether it exists or not?"""
+        """Whether the reader may see any resource of this type, existing or not."""
         return self._authorizer.somewhere(reader, Operation.DESCRIBE, resource)
 
     def writes(self, reader: Caller, topic: str) -> bool:
-        """May the reader publish to this topic?"""
+        """Whether the reader may publish to this topic."""
         return self._authorizer.may(reader, Operation.WRITE, Resource.TOPIC, topic)
 
     def check(self, reader: Caller, operation: Operation, resource: Resource, name: str) -> None:
@@ -147,7 +147,7 @@ class ConsoleUsers:
 
     @contextmanager
     def without_suggestions(self, reader: Caller) -> Iterator[None]:
-        """Name nothing like what was misspelt to somebody who may not see everything."""
+        """Suppress suggestions for misspelt names, for a reader who may not see everything."""
         try:
             yield
         except BadRequest as wrong:
@@ -156,10 +156,12 @@ class ConsoleUsers:
             raise
 
     def check_path(self, reader: Caller, path: list[str]) -> None:
-        """May the reader see this path? The whole cluster is for those who may describe it; a topic or a group for those who may describe
-        that. Everybody may ask about themselves, and for lists, which have only what they may see.
+        """Check that the reader may see this path.
 
-        :raises BadRequest: the right is missing.
+        The cluster, a topic or a group requires the permission to describe it. Every user may request their own details, and lists,
+        which contain only what they may see.
+
+        :raises BadRequest: the permission is missing.
         """
         if len(path) == 2 and path[0] == "topics":
             self.check(reader, Operation.DESCRIBE, Resource.TOPIC, path[1])

@@ -1,7 +1,7 @@
-"""EventArchive: the node's events on disk, with a note each minute of what it leads. So they outlive the process, and the past can be
-looked at.
+"""EventArchive: the node's events on disk, with a note each minute of what it leads. So they outlive the process, and the console can
+show the past.
 
-Two files take turns and hold 8 MB together. Each line has a time, a letter and JSON: `b` the process begins, `e` an event, `s` what the
+Two files alternate and hold 8 MB together. Each line has a time, a letter and JSON: `b` the process begins, `e` an event, `s` what the
 node leads at that moment. The files are never synced, because the last seconds before a power cut are not worth a sync.
 """
 
@@ -83,7 +83,7 @@ class EventArchive:
             self._background.submit(lambda: self._write(lines), lambda _error: None)
 
     def _write(self, lines: list[str]) -> None:
-        """On the thread for files that nobody waits for. A full disk loses events, and nothing else."""
+        """Write lines, on the background file thread. A full disk loses events, and nothing else."""
         with suppress(OSError):
             descriptor = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
             with open(descriptor, "ab") as file:
@@ -194,7 +194,7 @@ def past(lines: list[str], since: float, until: float) -> Generator[None, None, 
 
 
 def _follow(led: dict[tuple[str, int], None], event: Event) -> None:
-    """Change what is led as an event says."""
+    """Apply an event to the set of partitions that are led."""
     topic, _, index = (event["group"] or "").rpartition("-")
     if event["kind"] == "raft" and topic and index.isdecimal():
         if event["type"] == "elected":

@@ -19,7 +19,7 @@ from nebula.cluster.groups.description import awaited, awaited_members
 from nebula.cluster.groups.share import ShareGroup
 
 POINTS = 360
-"""Of a group's lag: an hour, one every ten seconds while somebody looks."""
+"""The number of points in a group's lag history: an hour, at one every ten seconds while the console is in use."""
 KEPT_S = 3600.0
 SHORT_STEP_S, SHORT_S = 15, 900.0
 """A short history has a value for each quarter of a minute: the lag is measured a little less often than each ten seconds."""
@@ -29,7 +29,7 @@ MIN_TREND_S = 20.0
 QUIET_S = 10.0
 """Seconds of silence after which a member is reported. Clients send a heartbeat every three."""
 LAG_TIMEOUT_S = 0.2
-"""Seconds to wait for the lag of now. A leader that hangs must not hold up what else this node has to tell."""
+"""Seconds to wait for the current lag. A hung leader must not delay the rest of this node's report."""
 OLD_S = 2 * ROUND_S
 """Seconds after which a lag is not of now any more."""
 UNITS, PART_UNITS = 20, 3
@@ -89,7 +89,7 @@ class GroupReports:
             self._history.setdefault(name, deque(maxlen=POINTS)).append((now, sum(part.records for part in parts)))
 
     def _parts(self, group: AnyGroup) -> list[PartitionLag]:
-        """Its lag by partition. What it has committed since the lag was measured counts."""
+        """The group's lag by partition, allowing for offsets committed since it was measured."""
         if isinstance(group, ShareGroup):
             places = group.places
             return [part for part in self._by_group.get(group.name, ()) if (part.topic, part.partition) in places]

@@ -64,7 +64,7 @@ class GroupDetails:
 
 
 class GroupHandlers:
-    """Answers about consumer groups, from the snapshot of now."""
+    """The handlers for consumer groups, which use the current snapshot."""
 
     def __init__(self, snapshot: ClusterSnapshot, ask: DescribeGroup, details: GroupDetails) -> None:
         self._snapshot = snapshot

@@ -48,7 +48,7 @@ class InjectedFault(NamedTuple):
     other: NodeName
     """The other end of a link that is cut; empty for all."""
     until: float
-    """In seconds since 1970."""
+    """The time at which the fault ends, in seconds since 1970."""
 
     def parts(self, me: NodeName, others: Iterable[NodeName]) -> set[NodeName]:
         """The nodes that `me` does not reach because of it."""
@@ -72,7 +72,7 @@ def current(path: str) -> list[InjectedFault]:
 
 
 def note(path: str, faults: list[InjectedFault]) -> None:
-    """Have this be wrong, and nothing else."""
+    """Set the faults that are active, replacing all others."""
     temporary = f"{file_of(path)}.tmp"
     with open(temporary, "w") as file:
         json.dump(faults, file)
@@ -80,7 +80,7 @@ def note(path: str, faults: list[InjectedFault]) -> None:
 
 
 class InjectedFaults:
-    """Those of one node, which it makes come true. To be attached to it."""
+    """Applies the injected faults of the node to which it is attached."""
 
     def __init__(self, node: FaultyNode) -> None:
         self._node = node
@@ -101,7 +101,7 @@ class InjectedFaults:
         """Nothing is held."""
 
     def tick(self, _late: float = 0.0) -> None:
-        """Do as the file says."""
+        """Apply the faults that the file lists."""
         node, faults = self._node, current(self._node.breaker)
         me, peers = node.identity.node, node.peers
         apart = frozenset(name for fault in faults for name in fault.parts(me, peers.addresses))

@@ -46,7 +46,7 @@ class InternalCalls:
         self._ask = ask
 
     def here(self, call: str, body: dict[str, Any], principal: str, host: str) -> Deferred[Any]:
-        """Make a call on this node, for a reader of this or another one."""
+        """Execute a Kafka request on this node, for a console user of this or another node."""
         if call not in VERSIONS:
             raise BadRequest(f"the console does not make the call {call!r}")
         request = wire.Request(wire.NUMBERS[call], VERSIONS[call], 1, "console", body)
@@ -64,7 +64,7 @@ class InternalCalls:
         """
         params = [call, body, reader.principal, reader.host.removeprefix("/")]
         doubt = False
-        """May an earlier try have succeeded? Then "this is done already" means that it has."""
+        """Whether an earlier attempt may have succeeded. An "already done" error then means success."""
 
         async def attempt() -> Any:
             nonlocal doubt
@@ -153,7 +153,7 @@ def check(rows: Iterable[dict[str, Any]]) -> None:
     for code, message in ((row["error_code"], row.get("error_message")) for row in rows):
         if code:
             known, status = BY_KAFKA.get(code), 403 if code in DENIED else 409
-            if message or known is None:  # it says by itself what is to be done
+            if message or known is None:  # the message includes its own remedy
                 raise BadRequest(message or f"Refused with Kafka's error {code}.", "", status)
             raise BadRequest(known.what, known.remedy, status)
 

@@ -34,7 +34,7 @@ class MergedEvent(NamedTuple):
 
     @property
     def as_stream_event(self) -> tuple[str, Event | EventGap]:
-        """Its name in a stream, and what it says."""
+        """The event's name in a stream, and its data."""
         if self.event is not None:
             return "event", self.event
         assert self.gap is not None
@@ -78,7 +78,7 @@ class MergedEvents:
             self._entries.append(MergedEvent(self.place, node, number, event))
 
     def _gossip(self, event: Event) -> None:
-        """Remember who is gone, from when it was first said."""
+        """Record which nodes are down, and since when."""
         name = event["to"] or ""
         if event["type"] == "alive":
             self._gone.pop(name, None)
@@ -130,7 +130,7 @@ class Bundle:
             self.ended = event["ts"]
 
     def as_change(self) -> RecentChange:
-        """As the API has it."""
+        """The bundle in the API's format."""
         text = self.text
         if self.moved:
             partitions, to = partitions_in_words(self.moved), ", ".join(sorted(self.to))
@@ -161,7 +161,7 @@ class Bundles:
         """The nodes that led the partitions which have no leader now."""
 
     def add(self, event: Event) -> None:
-        """Put one event where it belongs. Most tell what another one tells, too."""
+        """Add an event to its bundle. Most events duplicate another node's."""
         kind, what, name = event["kind"], event["type"], event["group"] or ""
         if kind == "raft" and what == "leaderless" and event["from"]:
             self._led[name] = event["from"]
@@ -214,7 +214,7 @@ def recent_changes(events: Iterable[Event]) -> list[RecentChange]:
 
 
 def _mistaken(row: Bundle, rows: list[Bundle]) -> bool:
-    """Was it a node that had lost the others, and not they that were lost? They took it for lost, and were more."""
+    """Whether the reporting node was itself cut off: the nodes that it reported lost reported it lost, and were more."""
     return any(
         row.tellers == {other.node} and len(other.tellers) > 1 and abs(other.began - row.began) < TOGETHER_S
         for other in rows

@@ -1,7 +1,7 @@
-"""Node report: what this node tells the others of itself, at most every half second, and only what has changed since they last asked.
+"""Node report: this node's state for other nodes' consoles, gathered at most every half second and sent as changes.
 
-Whichever node is looked at asks all others for their accounts (`report_rounds.py`). So every value that the console shows comes from the
-node that it is about. Thousands of replicas are gone through in slices, and one round of that serves all who ask.
+The node that serves the console polls all others (`report_rounds.py`), so every value comes from the node that it describes. Thousands
+of replicas are scanned in slices, and one scan serves all requesters.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ last event, and the last beat.
 
 
 class ReplicaRow(NamedTuple):
-    """One replica, as its node tells of it."""
+    """One replica, as its node reports it."""
 
     group: GroupID
     role: str
@@ -75,7 +75,7 @@ class ReplicaRow(NamedTuple):
     matches: tuple[tuple[NodeName, Offset], ...]
     """How far the others have the log on disk. Only a leader knows."""
     sound: bool
-    """Is its disk whole, and the one that votes?"""
+    """Whether the replica's log is intact, and its disk is the one that has the vote."""
     newest_ms: int = -1
     """The largest timestamp of its records; -1 if it is not known."""
 
@@ -189,7 +189,7 @@ V = TypeVar("V")
 
 
 class VersionedRows(Generic[K, V]):
-    """Rows by key that know when they changed, so that whoever asks again gets only what is new to it.
+    """Rows by key that know when they changed, so that a reader gets only the changes since its last request.
 
     Every change has a serial number. A reader names the last one that it knows.
     """
@@ -198,7 +198,7 @@ class VersionedRows(Generic[K, V]):
         self.serial = 0
         self._rows: dict[K, tuple[int, V]] = {}
         self._gone: dict[K, int] = {}
-        """Keys that were dropped, and when. Whoever does not know them need not hear of it."""
+        """The deleted keys, with the serial number of each deletion. A reader that never saw them need not be sent them."""
 
     def put(self, key: K, row: V) -> None:
         """Keep `row`, and count it as a change if it differs from the one before."""
@@ -246,9 +246,9 @@ class NodeFacts(TypedDict):
     address: str
     client_addresses: list[str]
     settings: dict[str, str]
-    """Those that were given."""
+    """The settings that were given explicitly."""
     all: dict[str, str]
-    """Those that should be the same on all nodes, given or not."""
+    """The settings that should be the same on all nodes, explicit or not."""
 
 
 class NodeGauges(TypedDict):
@@ -265,7 +265,7 @@ class NodeGauges(TypedDict):
     histograms: dict[str, list[int]]
     """How many durations there were in each bucket, since the process began."""
     links: dict[NodeName, tuple[bool, str]]
-    """For each other node: is there a connection for Raft, and what does gossip believe of it?"""
+    """For each other node, whether the Raft link is up, and its state according to gossip."""
     troubles: NotRequired[list[HealthProblem]]
     long_turns: NotRequired[tuple[int, str | None]]
     """The number of recent event-loop stalls, and a description of the longest. Earlier releases report neither these
@@ -279,7 +279,7 @@ class GroupNumbers(LagForecast):
     group: str
     state: str
     topics: dict[str, tuple[int, float] | None]
-    """For each topic that it reads: records that it is behind, and the age of the oldest in seconds."""
+    """For each of the group's topics, its lag in records, and the age of the oldest unread record in seconds."""
     lag: int | None
     seconds: float | None
     protocol: str
@@ -296,7 +296,7 @@ class GroupReport(GroupNumbers):
 
 
 class GroupPortrait(GroupNumbers):
-    """All that a coordinator knows of a group."""
+    """The coordinator's full description of a group."""
 
     members: list[MemberRow]
     partitions: list[GroupPartition]
@@ -321,7 +321,7 @@ class NodeReport(TypedDict):
     replicas: tuple[int, list[Sequence[object]], list[GroupID]]
     """The serial number to ask with next time, new rows, and what is gone."""
     more: bool
-    """Does another part follow?"""
+    """Whether another part follows."""
     groups: tuple[int, list[GroupReport], list[str]]
     beats: Sequence[tuple[int, float, float, float | None]]
     events: list[Event]
@@ -403,7 +403,7 @@ class Gauges:
         }  # fmt: skip
 
     def _links(self) -> dict[NodeName, tuple[bool, str]]:
-        """For each other node: is there a connection for Raft, and what does gossip believe of it?"""
+        """For each other node, whether the Raft link is up, and its state according to gossip."""
         members = self._gossip.cluster.members()
         others = [name for name in self._cluster.state.nodes if name != self._cluster.me.node]
         return {

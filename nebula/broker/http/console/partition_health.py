@@ -58,7 +58,7 @@ class PartitionHealth(NamedTuple):
 
     @property
     def internal(self) -> bool:
-        """Is it one of the cluster's own?"""
+        """Whether the partition is internal to the cluster."""
         return self.place.topic is None or self.place.topic in INTERNAL
 
     @property
@@ -77,11 +77,11 @@ class Totals:
         self.needed: Counter[NodeName] = Counter()
         """Partitions that would stop without the node, also internal ones."""
         self.dead: dict[GroupID, PartitionHealth] = {}
-        """Those that nobody leads."""
+        """The partitions without a leader."""
         self.tight: dict[GroupID, PartitionHealth] = {}
-        """Those that one more failure stops, though they have three replicas or more."""
+        """The partitions with three or more replicas that one more failure would stop."""
         self.few: dict[GroupID, PartitionHealth] = {}
-        """Those that any failure of a node with a replica stops, for they have fewer than three."""
+        """The partitions with fewer than three replicas, which the failure of any of them stops."""
 
     def count(self, health: PartitionHealth, times: int) -> None:
         """Add a partition's health (1), or take the one that it had before out again (-1)."""
@@ -141,7 +141,7 @@ def _from_followers(
     before: Mapping[NodeName, Offset],
     beyond: Collection[NodeName],
 ) -> PartitionHealth | None:
-    """The health if the leader is cut off from whoever looks, and not from its followers: they say who it is."""
+    """The health according to the followers, for a leader that they can reach but this node cannot."""
     name = max(rows, key=lambda name: (rows[name].term, rows[name].commit), default=None)
     if name is None or rows[name].follows not in beyond:
         return None
@@ -167,7 +167,7 @@ def _state(
 
 
 def letters(health: PartitionHealth, nodes: Mapping[NodeName, int]) -> tuple[str, str]:
-    """The partition's two letters in the map: who leads, and how it is. `nodes` maps names to their places."""
+    """The partition's two letters in the map: its leader and its state. `nodes` maps names to their indices."""
     if len(health.claims) > 1:
         leads = SEVERAL
     elif health.leader is None:
@@ -184,7 +184,7 @@ CONTROLLER_NAME = "controller"
 
 
 def is_internal(name: str) -> bool:
-    """Is a partition, by its name, one of the cluster's own?"""
+    """Whether the partition with this name is internal to the cluster."""
     return name == CONTROLLER_NAME or name.rpartition("-")[0] in INTERNAL
 
 

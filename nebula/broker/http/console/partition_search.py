@@ -49,11 +49,11 @@ class SearchedPiece(NamedTuple):
     """The results of searching one piece of a partition."""
 
     records: list[RecordRow]
-    """Those that are wanted, oldest first."""
+    """The matching records, oldest first."""
     until: Offset
     """The piece ends here."""
     number: int
-    """Of records that were looked at."""
+    """The number of records scanned."""
     nbytes: int
     oldest_ms: int
     """The smallest time of its batches: what comes before is older, as a rule."""
@@ -91,7 +91,7 @@ class PartitionSearcher:
         self._decoders: dict[str, Decoder] | None = None
 
     def has(self, topic: str, partition: int) -> bool:
-        """Can this node look through the partition by itself?"""
+        """Whether this node can search the partition locally."""
         replica = self._replicas.by_name.get(TopicPartition(topic, partition))
         if replica is None or replica.stopped:
             return False
@@ -165,7 +165,7 @@ class PartitionSearcher:
         uncommitted: UncommittedRecords,
         marked: bool,
     ) -> Generator[None, None, SearchedPiece]:
-        """On the thread for searches."""
+        """Scan the chunks, on the search thread."""
         if self._decoders is None:
             self._decoders = installed()
         found: list[RecordRow] = []
@@ -263,7 +263,7 @@ class RecordFilter:
         self, key: str = "", value: str = "", header: str = "", from_ms: int = 0, to_ms: int = 1 << 62
     ) -> None:
         self.said = {"key": key, "value": value, "header": header, "from_ms": from_ms, "to_ms": to_ms}
-        """As it travels between nodes."""
+        """The filter as it is sent between nodes."""
         self.from_ms, self.to_ms = from_ms, to_ms
         self._key, self._value = _test(key), _test(value)
         self._header = header
@@ -275,7 +275,7 @@ class RecordFilter:
         return cls(str(said["key"]), str(said["value"]), str(said["header"]), int(said["from_ms"]), int(said["to_ms"]))
 
     def may_be_in(self, data: bytes) -> bool:
-        """Can a record of these bytes be wanted? Most batches are passed over by this, without a look at their records."""
+        """Whether these bytes may contain a matching record. This skips most batches without decoding them."""
         return all(needle in data for needle in self._needles)
 
     def matches(self, record: Record) -> bool:
@@ -309,7 +309,7 @@ def _test(text: str) -> FieldTest | None:
 
 
 def _has(data: bytes, path: list[str], value: str) -> bool:
-    """Is it JSON with this value at this path?"""
+    """Whether `data` is JSON with this value at this path."""
     if data[:1] != b"{":
         return False
     try:

@@ -75,7 +75,7 @@ def resource_of(text: str, name: str) -> tuple[Resource, str]:
 
 
 def principal_of(text: str) -> str:
-    """User:alice for alice; what has a kind stays as it is. :raises BadRequest: nobody is named."""
+    """The principal for a name: User:alice for alice. A name with a type is unchanged. :raises BadRequest: the name is empty."""
     if not text:
         raise BadRequest("Who?", "Name a user, or * for everybody.")
     return text if ":" in text else f"User:{text}"
@@ -96,7 +96,7 @@ def needed(authorizer: Authorizer) -> list[Rule] | None:
 
 
 class AclHandlers:
-    """Answers about who may do what, from this node's copy of the rules."""
+    """The handlers for ACLs and users, which use this node's copy of the ACLs."""
 
     def __init__(self, snapshot: ClusterSnapshot, authorizer: Authorizer, reactor: Clock, used: AskUsedRules) -> None:
         self._snapshot = snapshot
@@ -106,7 +106,7 @@ class AclHandlers:
         self._asked_at = float("-inf")
 
     async def list_acls(self, query: Query, pace: Pace) -> AclsResponse:
-        """The rules. With `unused` those that nobody needed."""
+        """List the ACLs or, with `unused`, those that no request has needed."""
         rules = self._snapshot.state.access.acls.rules if self._authorizer.enabled else set()
         used, since = await self._needed() if rules else (set(), None)
         rows: list[UsedRuleRow] = [
@@ -143,7 +143,7 @@ class AclHandlers:
         return Deferred.fromCoroutine(ask())
 
     async def users(self, query: Query, reader: Caller, pace: Pace) -> UsersResponse:
-        """Everybody who has a password, a right of their own, or every right."""
+        """List the users that have a password or an ACL of their own, and the super users."""
         access = self._snapshot.state.access
         quotas = self._authorizer.may(reader, Operation.DESCRIBE_CONFIGS, Resource.CLUSTER, CLUSTER_NAME)
         acl_counts: dict[str, int] = dict.fromkeys((f"User:{name}" for name in access.users.credentials), 0)
@@ -173,7 +173,7 @@ class AclHandlers:
         }
 
     def may(self, query: Query) -> AccessCheckResponse:
-        """May somebody do something, and which rule says so?"""
+        """Check whether a user may perform an operation, and which ACL decides that."""
         name, host = one(query, "user"), one(query, "host")
         principal, operation = principal_of(name), operation_of(one(query, "do", "read"))
         resource, about = resource_of(one(query, "kind", "topic"), one(query, "name"))

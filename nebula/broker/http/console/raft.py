@@ -29,7 +29,7 @@ UNKNOWN = cast(ReplicaReport, dict.fromkeys(ReplicaReport.__annotations__))
 
 
 class RaftHandlers:
-    """Answers about the Raft groups, from the snapshot of now."""
+    """The handlers for Raft groups, which use the current snapshot."""
 
     def __init__(self, snapshot: ClusterSnapshot) -> None:
         self._snapshot = snapshot
@@ -46,7 +46,7 @@ class RaftHandlers:
         return {"nodes": list(places), "topics": topics}
 
     def _chosen(self, query: Query) -> list[PartitionHealth]:
-        """Those of a topic, or of one of its partitions, or all that are not internal."""
+        """The partitions that the query selects: those of a topic, a single one, or all that are not internal."""
         topic, partition = one(query, "topic"), one(query, "partition")
         health = self._snapshot.health
         if topic and partition.isdecimal():

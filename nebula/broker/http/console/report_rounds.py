@@ -1,5 +1,4 @@
-"""ReportRounds: once a second this node asks all others for what is new, for everybody who looks at the console, and only while somebody
-does."""
+"""ReportRounds: polls all other nodes for changes once a second, on behalf of all console users, and only while there are any."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ from nebula.model import NebulaError, NodeName
 
 EVERY_S = 1.0
 ROUND_TIMEOUT_S = 0.5
-"""Seconds that a round waits for answers. A node that hangs is not waited for again until it has answered."""
+"""Seconds that a round waits for reports. A hung node is not waited for again until it has responded."""
 IDLE_S = 5.0
 """Seconds without a question after which the rounds end."""
 AskReport = Callable[[NodeName, list[object]], Deferred[NodeReport]]
@@ -48,7 +47,7 @@ class ReportRounds:
         self._asked: set[NodeName] = set()
         """Nodes that have not answered yet."""
         self._awaited: set[NodeName] = set()
-        """Those of them that this round waits for."""
+        """The polled nodes that this round waits for."""
         self._enough: Deferred[None] = Deferred()
         self._waiting = WaitList[None]()
         self._wanted_until = self._ended = float("-inf")
@@ -112,7 +111,7 @@ class ReportRounds:
         self._waiting.fire(None)
 
     async def _round(self) -> None:
-        """Ask all who have answered, and wait a little for them."""
+        """Poll every node that has no request in flight, and wait briefly for the reports."""
         names = [name for name in self.snapshot.meet() if name not in self._asked]
         self._asked.update(names)
         self._awaited = set(names)

@@ -38,7 +38,7 @@ AskPartition = Callable[[int, str, list[object]], Awaitable[Any]]
 
 
 class SearchedPartition:
-    """One partition of the search: looked through from one end to the other."""
+    """The progress of a search through one partition."""
 
     def __init__(self, index: int, span: tuple[Offset, Offset, int], newest: bool) -> None:
         self.index = index
@@ -48,7 +48,7 @@ class SearchedPartition:
         self._step = max(1, PIECE_BYTES // max(1, each))
         self._newest = newest
         self.reached = float("inf") if newest else float("-inf")
-        """Nothing that is left is newer than this, or older if the oldest come first. In seconds."""
+        """The timestamp, in seconds, that the search has reached. No remaining record is newer or, if the oldest come first, older."""
 
     @property
     def done(self) -> bool:
@@ -57,7 +57,7 @@ class SearchedPartition:
     async def piece(
         self, look: Callable[[Offset, Offset], Awaitable[SearchedPiece]]
     ) -> tuple[list[RecordRow], int, int]:
-        """Look through the next piece: what it had, in the order of the search, how many records, and how many bytes."""
+        """Search the next piece. Returns its matches in search order, and the number of records and bytes scanned."""
         low = max(self.low, self.high - self._step) if self._newest else self.low
         until, rows, count, nbytes, times = low, list[RecordRow](), 0, 0, list[float]()
         high = self.high if self._newest else min(self.high, low + self._step)
@@ -83,7 +83,7 @@ class SearchRequest(NamedTuple):
     """First; else the oldest."""
     limit: int = 100
     live: bool = False
-    """Go on with what is published from now on."""
+    """Whether to keep searching newly published records."""
     whole: bool = False
     """Cut nothing."""
     offset: Offset | None = None

@@ -1,4 +1,4 @@
-"""Tables and parameters: how long lists are searched, sorted and paged, what changed between two answers, and what an action takes."""
+"""Tables and parameters: searching, sorting and paging of lists, differences between two responses, and the parameters of actions."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class BadRequest(NebulaError):
 
 
 def near(name: str, known: Iterable[str]) -> str:
-    """A hint for somebody who misspelt a name; empty if nothing is like it."""
+    """A suggestion for a misspelt name; empty if no known name is similar."""
     names, name = list(known), name[:MAX_DIGITS]
     if len(names) > 2 * COMPARED:  # a slip leaves the beginning or the end as it is
         forwards, backwards = sorted(names), sorted(each[::-1] for each in names)

@@ -36,7 +36,7 @@ def _records(health: list[PartitionHealth]) -> int | None:
 
 
 class TopicHandlers:
-    """Answers about topics, from the snapshot of now."""
+    """The handlers for topics, which use the current snapshot."""
 
     def __init__(
         self, snapshot: ClusterSnapshot, readers: Callable[[], Awaitable[Mapping[str, list[TopicReader]]]]

@@ -1,5 +1,7 @@
-"""TrafficHistory: the traffic of the last hour, noted on each node every ten seconds whether somebody looks or not. A graph that begins
-when the page is opened helps nobody who was woken up."""
+"""TrafficHistory: the traffic of the last hour, which each node samples every ten seconds even while the console is unused.
+
+A graph that starts only when the page is opened would be useless during an incident.
+"""
 
 from __future__ import annotations
 

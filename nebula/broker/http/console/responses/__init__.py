@@ -1,13 +1,13 @@
-"""The console's API as types: what each path below /api answers, with a line about each field.
+"""The console's API as types: the response of each path below /api, with a line about each field.
 
 The broker's console returns these types, so that mypy holds it to them, and `reference` writes the manual's page of them.
 
-- `lists`: what all answers and all lists have.
-- `cluster`: the overview, the nodes, what may be stopped, what happened lately. `partitions`: who leads, now and in the past.
-- `topics`, `groups`: lists, and one of each. `access`: users and their rights. `records`: the lines of a search.
-- `changes`: what actions answer, and what is broken on purpose.
-- `events`: streams of what happens and of answers that change, and errors.
-- `paths`: which path answers with what, and its parameters. `reference`: the manual's page.
+- `lists`: the fields of all responses and all lists.
+- `cluster`: the overview, the nodes, what may be stopped, recent changes. `partitions`: current and past leaders.
+- `topics`, `groups`: lists, and one of each. `access`: users and ACLs. `records`: the lines of a search.
+- `changes`: the responses of actions, and injected faults.
+- `events`: streams of events and of changing responses, and errors.
+- `paths`: each path's response type and parameters. `reference`: the manual's page.
 
-Rule: a field that was released stays, with its name and its meaning. New ones may come. `None` says that a value is not known.
+Rule: a field that was released stays, with its name and its meaning. New ones may be added. `None` means that a value is unknown.
 """

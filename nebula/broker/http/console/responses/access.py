@@ -35,7 +35,7 @@ class AclsResponse(PageNumbers):
 
 
 class UserRow(TypedDict):
-    """Somebody who has a password, a rule of their own, or every right."""
+    """A user who has a password or an ACL of their own, or is a super user."""
 
     user: Annotated[str, "the name"]
     password: Annotated[bool, "false: they log in with a certificate"]
@@ -60,7 +60,7 @@ class UsersResponse(PageNumbers):
 
 
 class AccessCheckResponse(TypedDict):
-    """May somebody do something, and which rule says so?"""
+    """Whether a user may perform an operation, and the ACL that decides it."""
 
     allowed: Annotated[bool, "the answer"]
     text: Annotated[str, "the same as a sentence"]

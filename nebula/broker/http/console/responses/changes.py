@@ -18,7 +18,7 @@ ChangedValue.__doc__ = "One thing that an action changes."
 
 
 class ActionResponse(TypedDict):
-    """What an action did, or with `preview` would do."""
+    """The effect of an action or, with `preview`, the effect that it would have."""
 
     done: Annotated[bool, "false: it was only a preview"]
     text: Annotated[str, "what it does"]
@@ -38,7 +38,7 @@ class FaultRow(TypedDict):
 
 
 class ChaosResponse(TypedDict):
-    """What can be broken on purpose here, and what is. Both are empty in other clusters than those of `nebula dev` and `nebula demo`."""
+    """The faults that can be injected, and the active ones. Both are empty except under `nebula dev` and `nebula demo`."""
 
     deeds: Annotated[list[str], "what the action `chaos` takes as `do`"]
     mishaps: Annotated[list[FaultRow], "what is broken now"]

@@ -11,7 +11,7 @@ NodeState = Literal["up", "silent", "away"]
 
 
 class Verdict(TypedDict):
-    """Is the cluster well, in a sentence."""
+    """The cluster's health, in one sentence."""
 
     status: Annotated[VerdictStatus, "`warn`: everything works, but something needs you"]
     text: Annotated[str, "the sentence"]
@@ -20,7 +20,7 @@ class Verdict(TypedDict):
 
 
 class NodeNumbers(TypedDict):
-    """What a node tells of itself; all of it is null while the node is not heard."""
+    """The figures that a node reports. All are null while the node is unreachable."""
 
     version: Annotated[str | None, "its version of Nebula"]
     kernel: Annotated[str | None, "`C` if it has loaded the C extension, otherwise `Python`"]
@@ -137,7 +137,7 @@ class RecentChange(TypedDict):
 
 
 class ConsolePermissions(TypedDict):
-    """What whoever asks may do here."""
+    """The requester's permissions in the console."""
 
     writes: Annotated[bool, "does this console take changes?"]
     values: Annotated[bool, "does it show keys and values of records?"]
@@ -147,7 +147,7 @@ class ConsolePermissions(TypedDict):
 
 
 class ReaderResponse(ConsolePermissions):
-    """What whoever asks may do here, and how their programs connect. Everybody who has logged in may ask."""
+    """The requester's permissions, and how their programs connect. Available to every authenticated user."""
 
     addresses: Annotated[list[str], "where clients connect"]
     tls: Annotated[bool, "do clients need TLS there?"]
@@ -156,7 +156,7 @@ class ReaderResponse(ConsolePermissions):
 
 
 class ClusterHealth(TypedDict):
-    """What the nodes tell together."""
+    """The combined state that the nodes report."""
 
     verdict: Annotated[Verdict, "is it well?"]
     troubles: Annotated[list[HealthProblem], "the most urgent first; the verdict may say the same as one of them"]
@@ -167,7 +167,7 @@ class ClusterHealth(TypedDict):
 
 
 class ClusterResponse(ClusterHealth):
-    """Is the cluster well, and what is to be done?"""
+    """The cluster's health, and the action to take."""
 
     cluster: Annotated[str, "the cluster's id"]
     seen_from: Annotated[NodeName, "the node that answers"]
@@ -180,7 +180,7 @@ class ClusterResponse(ClusterHealth):
 
 
 class StopResponse(TypedDict):
-    """May these nodes be stopped now, all together?"""
+    """Whether these nodes can all be stopped now."""
 
     nodes: Annotated[list[NodeName], "those that you named"]
     ok: Annotated[bool, "do all partitions keep their majority?"]

@@ -17,19 +17,19 @@ class EventSpan(TypedDict):
 
 
 class EventGap(TypedDict):
-    """What the stream has in the place of lost events, as an event named `gap`."""
+    """An event named `gap`, which replaces lost events in a stream."""
 
     gap: Annotated[EventSpan, "what is missing"]
 
 
 class EventsResponse(TypedDict):
-    """What happened since a place, for those who cannot read a stream."""
+    """The events since a position, for clients that cannot read a stream."""
 
     entries: Annotated[list[tuple[str, Event | EventGap]], "`event` or `gap`, and what the stream would have"]
 
 
 class ErrorText(TypedDict):
-    """Why there is no answer."""
+    """The reason why a request failed."""
 
     code: Annotated[str, "one of [Nebula's errors](errors.md)"]
     text: Annotated[str, "what is wrong"]
@@ -37,7 +37,7 @@ class ErrorText(TypedDict):
 
 
 class WatchedResponse(TypedDict, total=False):
-    """What the stream has for a path that is watched, as an event named `answer`."""
+    """An event named `answer`, which carries the current response of a watched path."""
 
     path: Annotated[str, "the path"]
     patch: Annotated[Any, "first the whole answer, then what changed, as a merge patch (RFC 7396)"]

@@ -19,7 +19,7 @@ class LagForecast(TypedDict):
 
 
 class GroupSummary(LagForecast):
-    """What a list and a page tell of a group."""
+    """The fields of a group that both its list row and its page have."""
 
     group: Annotated[str, "its name"]
     state: Annotated[str, "as Kafka names it: `Stable`, `Empty`, `PreparingRebalance` and others"]
@@ -49,7 +49,7 @@ class GroupsResponse(PageNumbers):
 
 
 class MemberReads(TypedDict):
-    """What a member reads of a topic."""
+    """The partitions of one topic that a member reads."""
 
     topic: Annotated[str, "the topic"]
     partitions: Annotated[list[int], "their numbers"]

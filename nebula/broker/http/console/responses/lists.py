@@ -14,7 +14,7 @@ class PageNumbers(TypedDict):
 
 
 class ResponseTime(TypedDict):
-    """What every answer has."""
+    """The fields of every response."""
 
     at: Annotated[float, "the moment that it is of"]
     last_event: Annotated[str, "the place in `/api/events` up to which it is true"]

@@ -37,7 +37,7 @@ class LeaderClaim(TypedDict):
 
 
 class ReplicaReport(TypedDict):
-    """What a replica tells of itself."""
+    """The state that a replica reports."""
 
     role: Annotated[str | None, "`leader`, `follower`, `candidate` or `learner`"]
     follows: Annotated[NodeName | None, "whom it takes for the leader"]
@@ -47,7 +47,7 @@ class ReplicaReport(TypedDict):
 
 
 class ReplicaSeen(ReplicaReport):
-    """A replica. What it tells is null while its node is not heard."""
+    """A replica. Its reported state is null while its node is unreachable."""
 
     node: Annotated[NodeName, "where it is"]
     heard: Annotated[bool, "is its node heard?"]

@@ -1,4 +1,4 @@
-"""The paths below /api: for each the type of its answer, and its parameters. Whatever answers them has the type `ApiPages`."""
+"""The paths below /api, each with its response type and parameters. Their handlers have the type `ApiPages`."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ INTERNAL = {"internal": "`1`: the cluster's own topics, too"}
 
 
 class ApiPages(TypedDict):
-    """What is read once."""
+    """The paths that return a single response."""
 
     cluster: PageResponse[ClusterResponse]
     me: PageResponse[ReaderResponse]

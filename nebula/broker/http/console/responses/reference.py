@@ -145,7 +145,7 @@ def _about(of: type) -> str:
 
 
 def _anchor(path: str) -> str:
-    """As the manual makes one of a heading."""
+    """The anchor that the manual generates for a path's heading."""
     return path.replace("/", "").lower()
 
 

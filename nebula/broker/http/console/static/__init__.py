@@ -72,10 +72,10 @@ def _sent(path: Path, _changed_ns: int) -> EncodedFile:
 
 
 class StaticFile(Resource):
-    """One file, compressed for those who take that. A browser that has it already is told so.
+    """One static file, compressed for clients that accept that. A browser that has it cached gets status 304.
 
-    Twisted's wrapper that compresses is no help here: it also ends answers without a body with some bytes. The browser takes them for the
-    beginning of the next answer, and the page stays empty.
+    Twisted's compressing wrapper is unusable here, because it appends bytes even to responses without a body. The browser takes them
+    for the start of the next response, and the page stays empty.
     """
 
     isLeaf = True
