@@ -99,12 +99,12 @@ class SlipTests(SynchronousTestCase):
             for name, said in (
                 ("group_id", 'consume(topic, group="mailers")'), ("since", "use offset"),
                 ("isolation_level", "use isolation; it is an argument of the client"),
-                ("partitions", "did you mean 'partition'?"), ("xyz", "known are partition, offset, until, until_end"),
+                ("partitions", "did you mean 'partition'?"), ("xyz", "the valid arguments are partition, offset, until, until_end"),
             ):  # fmt: skip
                 self.assertIn(said, self.said(TypeError, client.consume, "a", **{name: 1}))
             for name, said in (
                 ("timestamp", "use timestamp_ms"), ("header", "did you mean 'headers'?"),
-                ("callback", "publish_later returns a future"), ("xyz", "known are topic, key, value, partition"),
+                ("callback", "publish_later returns a future"), ("xyz", "the valid arguments are topic, key, value, partition"),
             ):  # fmt: skip
                 self.assertIn(said, self.said(TypeError, client.publish, "a", "k", "v", **{name: 1}))
             self.assertIn("use replicas", self.said(TypeError, client.create_topic, "a", replication_factor=1))
