@@ -200,6 +200,7 @@ class FastPathTests(SynchronousTestCase):
                 for compare in (compare_publishes, compare_appends, compare_fetches):
                     compare(compiled_extension(), rng)
             gc.collect()
+            sys._clear_type_cache()  # it keeps the names of the methods that C has called
             return sys.getallocatedblocks()
 
         counts = [blocks(range(40)) for _ in range(4)]
