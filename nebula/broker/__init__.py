@@ -1,7 +1,7 @@
-"""The broker: the half of a node that performs I/O. Only it has a reactor, sockets, threads and a real disk.
+"""The broker: the half of a node that performs I/O, with a reactor, sockets, threads and a real disk.
 
-The packages beside it (`nebula.raft`, `nebula.storage`, `nebula.cluster` and others) decide: they are given messages
-and the time, and return what is to be done. The broker does it.
+The packages beside it (`nebula.raft`, `nebula.storage`, `nebula.cluster` and others) make the decisions: they receive messages
+and the time, and return actions, which the broker performs.
 
 The layers
 ==========
@@ -14,11 +14,11 @@ The layers
     mirrors         topics that follow another cluster
     kafka           Kafka's APIs, authentication and authorization       monitoring        metrics, health checks and events
     coordinators    consumer groups, transactions                        tiers             tiered storage
-    control         the cluster's state, followed    network    bytes to and from others    upkeep    logs lose what is old
-    replicas        from an accepted batch to its commit
-    disk            files, and rounds of syncs
-    trust           what the nodes of a secured cluster prove to each other
-    process         the event loop, threads, counters, the log
+    control         the controller, membership       network    listeners and peer links    upkeep    retention, compaction
+    replicas        appends, replication and commits
+    disk            files and group commit
+    trust           the cluster secret, certificates and TLS between nodes
+    process         the event loop, threads, counters, logging
 
 Each layer's `__init__.py` says what its modules do, and where to begin.
 
@@ -27,11 +27,11 @@ The path of a produce request
 
 The C extension performs these steps for nearly all produce requests (`replicas/fast_path.py`). In Python they are:
 
-1. `kafka/server.py` has the clients' connections.
+1. `kafka/server.py` reads requests from the clients' connections.
 2. `kafka/client_sockets.py` handles produce requests with one plain batch. All other requests go through the table in
    `kafka/api_table.py`, and the remaining produce requests to `kafka/apis/produce.py`.
-3. `replicas/replica.py` gives each batch its offsets, and gives it to Raft. The request waits.
-4. At the end of the reactor's turn `replicas/drain.py` sends, writes and syncs what all replicas want. Its order is a
+3. `replicas/replica.py` assigns each batch its offsets, and passes it to Raft. The request waits.
+4. At the end of the reactor's turn `replicas/drain.py` sends, writes and syncs the batches of all replicas. Its order is a
    contract: read it before you change anything there.
 5. When a majority has the batch on disk, `replicas/appends.py` acknowledges it.
 

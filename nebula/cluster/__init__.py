@@ -1,12 +1,12 @@
 """The replicated state machines: the cluster's state, and the rules that its topics impose.
 
 The controller's log (Raft group 0) holds *commands*. Every node applies them to its own `ClusterState`, in the log's
-order. So after the same command all nodes know the same topics, nodes and placements, and each answers Metadata from
-its own memory. Nothing here asks a peer, a clock or a disk: the state and the bytes of a command decide what it does.
+order. So after the same command all nodes know the same topics, nodes and placements, and each serves Metadata from
+its own memory. Nothing here uses a peer, a clock or a disk: a command's effect depends only on its bytes and the state.
 
 - `commands`: all commands, and their JSON form, which is what the log holds.
 - `state`: `ClusterState`, and what each command does to it. A snapshot of it can replace the log's beginning.
-- `needed_levels`: which commands must wait until all nodes know them.
+- `needed_levels`: which commands must wait until all nodes support them.
 - `topics`, `placement`, `moves`: topics as applied, where new replicas go, and how a partition's row changes while replicas move.
 - `configs`, `config_edits`: the configs that a topic can have, and changes of them.
 - `admission`: which batches a topic accepts. `json_forms`: commands and snapshots are read by their types.

@@ -1,6 +1,6 @@
 """Tools for tests of Nebula, and of programs that use it: clusters inside the test, clusters of real processes, and storms.
 
-For tests of your own program take `Broker`, a real broker inside the test's process. With pytest, the fixture `nebula` is one.
+To test your own program, use `Broker`, a real broker inside the test's process. With pytest, the fixture `nebula` provides one.
 """
 
 from __future__ import annotations

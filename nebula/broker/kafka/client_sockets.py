@@ -1,8 +1,9 @@
 """Attaches client connections to the fast path, and keeps the responses that a connection is waiting for.
 
-A client is attached after Python has handled a produce request or a fetch of it (`replicas/fast_path.py`). The fast path accepts batches
-only for topics that the client was *granted*, under the client id and transactional id that it had then. At any other request the
-connection returns, and Python handles that request. A produce request with one plain batch has a shortcut in Python (`ProduceShortcut`).
+A client is attached after Python has handled one of its produce or fetch requests (`replicas/fast_path.py`). The fast path accepts batches
+only for topics that the client was *granted*, under the client ID and transactional ID that it had then. Any other request detaches the
+connection, and Python handles it.
+A produce request with one plain batch has a shortcut in Python (`ProduceShortcut`).
 """
 
 from __future__ import annotations
@@ -224,7 +225,7 @@ class PendingProduceResponse(ResponseSlot):
         self._version, self._headers, self._left = version, headers, len(headers) // HEADER_SIZE
 
     def committed(self) -> None:
-        """One of the batches is committed."""
+        """Count one committed batch, and fill the slot after the last."""
         self._left -= 1
         if not self._left:
             self.fill(self.chunks)
@@ -274,7 +275,7 @@ class WritableTopics:
         self.caller: Caller | None = None
         """The holder of the grants."""
         self.is_fetching = False
-        """The request after which it was offered is a fetch."""
+        """Whether the connection was offered to the fast path after a fetch request."""
         self.skipped = 0
         self.backoff = 0
         """The number of requests until the connection is next offered to the fast path, and the previous such interval."""
@@ -321,13 +322,13 @@ class ProduceShortcut:
         return self._quotas.allowance(caller) if caller is not None and self._cluster.state.access.quotas.rows else None
 
     def current_rules(self) -> object:
-        """Return how far the cluster's state is applied, and whether ACLs are checked. That may begin while the node runs."""
+        """Return how far the cluster's state is applied, and whether ACLs are checked. Checking can start while the node runs."""
         controller = self._cluster.controller
         return controller and controller.applied, self._authorizer.enabled
 
     def try_append(self, connection: RespondingConnection, single: SingleBatch) -> bool:
         """Append the batch without copying it, and queue a response on `connection`. Otherwise do nothing and return False."""
-        if self._quotas.on:  # each publish is charged by itself
+        if self._quotas.on:  # quotas are charged per request, on the normal path
             return False
         self._replicas.step_down_after_pause()
         (layout, serial, index, records), topics = single, self._cluster.state.topics

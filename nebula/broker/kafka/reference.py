@@ -49,6 +49,6 @@ def with_calls(page: str) -> str:
 
 
 if __name__ == "__main__":
-    _rights, _protocol = (Path(sys.argv[1], name) for name in ("required-acls.md", "protocol.md"))
-    _rights.write_text(acls_page())
+    _acls, _protocol = (Path(sys.argv[1], name) for name in ("required-acls.md", "protocol.md"))
+    _acls.write_text(acls_page())
     _protocol.write_text(with_calls(_protocol.read_text()))

@@ -1,10 +1,10 @@
-"""The operating system's process that a node runs in: its reactor, its threads, its counters, its log.
+"""The process in which a node runs: its reactor, threads, counters and logging.
 
-Nothing here knows of streams, replicas or Kafka. Every other layer may use it.
+This package does not depend on topics, replicas or Kafka. Every other layer may use it.
 
-- `reactor`, `epoll`, `portable_reactor`: Nebula's reactor. `clock`: what most parts need of a reactor.
-- `turns`: work at the end of a turn, and long work in short steps. `jobs`: on threads. `repeated`: what is done again and again.
-- `counters`, `limited_warnings`, `logs`: what is counted, and what is written to the log.
-- `stalls`: event-loop stalls, and what they did.
-- `signals`: what stops the process in order. `supervisor`, `attached`: what runs beside the node in it.
+- `reactor`, `epoll`, `portable_reactor`: Nebula's reactor. `clock`: the subset of it that most components need.
+- `turns`: work at the end of a reactor turn, and long work in short steps. `jobs`: work on threads. `repeated`: periodic calls.
+- `counters`, `limited_warnings`, `logs`: counters for metrics, rate-limited warnings, and log output.
+- `stalls`: event-loop stalls and their causes.
+- `signals`: graceful shutdown. `supervisor`, `attached`: services that run beside the node in its process.
 """

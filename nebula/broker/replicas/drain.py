@@ -1,24 +1,25 @@
-"""The one drain: once per turn of the reactor it carries out what Raft asks for, in every replica where something happened.
+"""The drain: once per reactor turn, it performs the writes and sends that Raft has requested in any replica.
 
 The order is the contract of `RaftNode.ready()` (durability rule 2):
 
-1. messages to peers are collected; a leader's appends may leave before our own disk is done;
+1. messages to peers are collected; a leader's appends may leave before its own disk has synced them;
 2. ballots go to the ballot journal, entries to the partitions' segments, by one write each;
 3. everything collected for one peer leaves in one burst;
 4. one sync round covers all that was written this turn: by one frame of the node's journal (`storage/journal.py`), or by the
-   segments themselves. Only when it is done do the partitions hear `persisted`, and only then do Raft's replies, votes and
-   acknowledgements exist at all.
+   segments themselves. Only after it is `persisted` called on the partitions, and only then does Raft create its replies, votes and
+   acknowledgements.
 
-A topic with write.caching hears `persisted` at once, and is synced within a second. A power cut of a majority loses what was acknowledged
-in between, which is reported (acknowledgement rule 4). Its rounds share the queue of all others, so the config may change at any time.
+For a topic with write.caching, `persisted` is called at once, and the sync follows within a second. If a majority loses power, the records
+acknowledged in between are lost, which is reported (acknowledgement rule 4). Its sync rounds share the queue of all others, so the config
+may change at any time.
 
-Nearly all that happens to a partition under load goes a shorter way in the same order (`SteadyState`).
+Under load, nearly all events of a partition take a shorter path in the same order (`SteadyState`).
 
-A partition that is stopped (deleted, damaged, closed) wants nothing any more: neither its `Ready` nor the end of a sync round
-reaches it. Closing one, deleting its files and making a new one wait until the turn's work is done (`afterwards`), because a
-committed command is applied in the middle of that work.
+A stopped partition (deleted, corrupt or closed) gets no further calls, neither for its `Ready` nor at the end of a sync round. Closing a
+partition, deleting its files and creating a new one wait until the drain has finished (`afterwards`), because committed commands are
+applied in the middle of it.
 
-Links, sync rounds and the end-of-turn hook are the environment's (`environment.py`), so the simulator runs this very code.
+Links, sync rounds and the end-of-turn hook come from the environment (`environment.py`), so the simulator runs the same code.
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ class PartitionTierStatus(TypedDict):
 
 @dataclass(frozen=True, slots=True)
 class TierContext:
-    """What all tiered partitions of a node share."""
+    """The dependencies that all tiered partitions of a node share."""
 
     store: TierStore
     cache: ObjectCache

@@ -6,6 +6,6 @@ blocking client, the reactor of the Twisted client, or a test. `network` defines
 `loop` runs coroutines when the host says so. `connection` is one connection; `cluster` has all of them, with metadata and retries.
 `producer`, `batches` and `sender` publish. `consumer` reads, from positions that `starts` parses and `start_offsets` resolves.
 `group` is the member of a consumer group; in a `classic_group` one member
-assigns the partitions with `nebula.assignors`, in a `coordinated_group` the coordinator does, and in a `share_group` all read all.
+assigns the partitions with `nebula.assignors`, in a `coordinated_group` the coordinator does, and a `share_group` is a queue.
 `admin`, `groups`, `acls` and `open_transactions` send the admin requests. `committed_batches` prepares batches for backups and mirrors.
 """

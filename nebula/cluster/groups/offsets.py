@@ -111,7 +111,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         return sum(map(size_of, self.values())) + self.waiting.nbytes
 
     def move(self, grown: Callable[[int], None]) -> None:
-        """Transfer the offsets to another group, whose `grown` is told about changes of their size from now on."""
+        """Transfer the offsets to another group, and report changes of their size to its `grown` from now on."""
         self._grown(-self.nbytes)
         self._grown = grown
         self._grown(self.nbytes)

@@ -1,17 +1,17 @@
 """Share partitions: a partition as one share group sees it, which many members read together like a queue (KIP-932).
 
-The partition's leader gives records out for a while. A member answers for each of them, and what it does not answer for in time goes to
-another one. What has been answered is kept by the group's state coordinator, on a topic of its own.
+The partition's leader delivers records to a member under a time-limited acquisition lock. The member acknowledges each record, and one that
+it does not acknowledge in time goes to another member. The group's state coordinator stores the outcomes in an internal topic.
 
-- `partition`: the state machine: what is out, to whom, until when, and what came of it.
+- `partition`: the state machine: which member has acquired which records until when, and their outcomes.
 - `records`: the records of the state's topic.
 
 Rules:
 
 1. Pure: time is an argument, and reading the log and storing the state are the caller's.
-2. A record is out to one member at most.
+2. A record is acquired by at most one member.
 3. A record ends acknowledged or archived, and only then may the start of the partition pass it; or retention has passed it.
-4. What is out is never stored: where its leader dies, others get it again. Nothing is lost, though a record may come once too often.
+4. Acquisitions are not stored, so those records are redelivered after a leader fails. None is lost, but one may be delivered once too often.
 5. A record is given up for failing only after it has failed alone.
 """
 

@@ -5,10 +5,10 @@ a row for each id:
 
     Empty ──partitions are added──> Ongoing ──EndTxn──> PrepareCommit ──every partition has its marker──> CompleteCommit
       ^                               ^  └──EndTxn, too late, or fenced──> PrepareAbort ──────────────> CompleteAbort
-      └──a producer begins anew       └───────────────────partitions are added────────────────────────────────┘
+      └──the producer restarts        └───────────────────partitions are added────────────────────────────────┘
 
-Once PrepareCommit is committed to the log, the transaction is committed, whoever dies then: each coordinator after that
-goes on to send markers to the partitions until all have theirs. Readers of committed records wait for the markers.
+Once PrepareCommit is committed to the log, the transaction is committed, whichever nodes fail: each later coordinator
+continues to send markers to the partitions until all have theirs. Readers of committed records wait for the markers.
 
 Clients use one of two protocol versions, and each keeps its own whatever the cluster can do. In the older one a
 producer keeps its epoch over many transactions. In the newer one (KIP-890) each end gives it the next epoch, so that a

@@ -124,7 +124,7 @@ typedef struct Partition {
     Cursor latest_read;
     VECTOR(FetchRow *) readers;
 
-    bool is_changed; /* `unreported` has something, and Python was told or will be */
+    bool is_changed; /* `unreported` has something, and Python has been or will be notified */
     bool is_urgent;
     Unreported unreported;
 

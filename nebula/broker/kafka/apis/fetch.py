@@ -1,4 +1,4 @@
-"""Fetch: whole batches as stored, below the high watermark, once there is enough (gotchas 10-17)."""
+"""The Fetch API: returns stored batches below the high watermark, once there is enough data (gotchas 10-17)."""
 
 from __future__ import annotations
 
@@ -72,13 +72,13 @@ class FetchAttempts:
         """The consumer's rack, if it has named one."""
         self._min_bytes = max(0, body["min_bytes"])
         self._more = False
-        """More is there than the response takes. Then it is sent at once, because whole batches seldom fill the limits exactly."""
+        """Whether more data is available than fits. The response is then sent at once, because batches seldom fill it exactly."""
         self._reported: list[tuple[FetchedPartition, bodies.FetchResponsePartitions]] = []
         """Rows that the session remembers once the response is sent."""
-        self._bad_news: list[tuple[Replica, bodies.FetchResponsePartitions]] = []
+        self._offset_errors: list[tuple[Replica, bodies.FetchResponsePartitions]] = []
         """Rows that would make a consumer reset its offset."""
         self._read_to: Offset = 0
-        """Where the latest read ended."""
+        """The offset at which the latest read ended."""
         self._max_bytes = int(min(MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
 
     def start(self) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
@@ -110,11 +110,11 @@ class FetchAttempts:
         return outcome
 
     def _checked(self, response: bodies.FetchResponse) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
-        return Deferred.fromCoroutine(self._confirmed(response)) if self._bad_news else self._remember(response)
+        return Deferred.fromCoroutine(self._confirmed(response)) if self._offset_errors else self._remember(response)
 
     async def _confirmed(self, response: bodies.FetchResponse) -> bodies.FetchResponse:
         """Return the response once its errors are known not to come from a deposed leader."""
-        await all_done(confirm_leadership(replica, row) for replica, row in self._bad_news)
+        await all_done(confirm_leadership(replica, row) for replica, row in self._offset_errors)
         return self._remember(response)
 
     def _remember(self, response: bodies.FetchResponse) -> bodies.FetchResponse:
@@ -149,8 +149,8 @@ class FetchAttempts:
         return failure
 
     def _attempt(self) -> Iterator[AttemptResult | None]:
-        """Examine the partitions that are not quiet. Yields None whenever other work should have a turn, and then the outcome."""
-        self._bad_news = []
+        """Examine the partitions that are not quiet. Yields None whenever other work should run, and finally the outcome."""
+        self._offset_errors = []
         self._more = False
         session = self._session
         left = min(self._body["max_bytes"], self._max_bytes, self._caller.connection.max_response_bytes())
@@ -189,7 +189,7 @@ class FetchAttempts:
         failed = [row["error_code"] for _part, row in reported if row["error_code"] or "diverging_epoch" in row]
         if self._version >= ENDPOINTS and any(code in MOVED for code in failed):
             response["node_endpoints"] = self._api.partitions.brokers(self._caller)
-        if is_long:  # remembering and encoding it takes a turn too
+        if is_long:  # recording and encoding a long response needs its own reactor turn
             yield None
         is_enough = self._more or total >= self._min_bytes or self._body["max_wait_ms"] <= 0
         yield response, bool(failed) or is_enough or not session.size
@@ -259,11 +259,11 @@ class FetchAttempts:
         if follows:
             return self._read(replica, part, row, left, first)
         if self._diverges(replica, part, row):
-            self._bad_news.append((replica, row))
+            self._offset_errors.append((replica, row))
             return row, 0, replica
         if not replica.log_start <= offset <= replica.end.offset:
             row["error_code"] = errors.OFFSET_OUT_OF_RANGE
-            self._bad_news.append((replica, row))
+            self._offset_errors.append((replica, row))
             return row, 0, replica
         if self._rack:
             row["preferred_read_replica"] = self._api.partitions.nearby(replica, offset, self._rack)

@@ -9,7 +9,7 @@ A group is a small state machine. Its coordinator, the leader of one partition o
 `GroupTransition` lists these transitions, and those by which a group is loaded and ends.
 
 Members ask to join. When all have, or the rebalance timeout is over, the group has a new *generation*. One member, the
-leader, gets everybody's subscriptions, decides who reads what, and sends that assignment with its SyncGroup. The
+leader, gets all subscriptions, computes the assignment, and sends it with its SyncGroup. The
 SyncGroups of the others wait for it. Every later request carries the generation, so a client that slept through a
 rebalance is fenced (KIP-62, KIP-345, KIP-394).
 
@@ -24,6 +24,6 @@ Rules:
 5. What members send is bounded before it is kept. A member that sends too much does not harm the others.
 
 Caveats: a member that waits in JoinGroup or SyncGroup counts as alive, as in Kafka. After the coordinator moved, every
-member has a whole session to be heard again. If a static member comes back during a rebalance, and the coordinator dies
+member has a full session timeout to send a heartbeat. If a static member comes back during a rebalance, and the coordinator dies
 before the assignment is committed, the member is fenced, as in Kafka: the next coordinator knows only its old id.
 """

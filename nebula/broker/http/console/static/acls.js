@@ -1,5 +1,5 @@
 // @ts-check
-/** Rights: who may do what, by which rule, and which rules nobody needs. */
+/** The ACLs page: access checks, the list of ACLs and users, and unused ACLs. */
 
 import { html, useState } from "./vendor/preact.js";
 import { clock, count } from "./format.js";

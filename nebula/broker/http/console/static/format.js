@@ -9,7 +9,7 @@ export function count(n, digits = 0) {
   return digits ? n.toLocaleString("en", { maximumFractionDigits: digits }) : plain.format(n);
 }
 
-/** "1.2 M": for places where a long number has no room. @param {number | null | undefined} n */
+/** "1.2 M": for places where a long number does not fit. @param {number | null | undefined} n */
 export function short(n) {
   if (n == null || !Number.isFinite(n)) return "–";
   if (Math.abs(n) < 100000) return count(n, Math.abs(n) < 10 ? 1 : 0);

@@ -17,7 +17,7 @@ const MAX_LABELLED = 1100;
 /** States with a mark: how it looks in the legend, and what it means. @type {Record<string, string[]>} */
 const MARKS = { ".": ["", "under-replicated"], "-": ["unheard", "a replica is unreachable"], "~": ["moves", "being reassigned"] };
 
-/** Topics in trouble come first. A copy may be behind for a moment, and the map is not to jump for that. @param {{states: string}} topic */
+/** Unhealthy topics come first. A replica that lags briefly must not reorder the map. @param {{states: string}} topic */
 const urgency = ({ states }) => (/[!x]/.test(states) ? 2 : states.includes("-") ? 1 : 0);
 
 /** With names: topics as lines in columns, in the largest size that leaves room for what is below. @param {[string, any][]} topics @param {number} width @returns {Plan} */

@@ -1,5 +1,5 @@
 // @ts-check
-/** What the node tells: one stream for the whole page, with the answers that somebody looks at and all events. */
+/** The console's data: one stream for the whole page, with the watched responses and all events. */
 
 import { useEffect, useReducer } from "./vendor/preact.js";
 
@@ -13,7 +13,7 @@ import { useEffect, useReducer } from "./vendor/preact.js";
 const SILENT_MS = 4000;
 /** A connection that broke has so long to come back. */
 const BROKEN_MS = 1000;
-/** Whoever does not want to log in is not asked again and again. */
+/** The error after which the stream does not reconnect, so that a user who declines to authenticate is not prompted repeatedly. */
 const CREDENTIALS_REQUIRED = "NEB-2404";
 /** The user may not see this. */
 export const DENIED = "NEB-2401";
@@ -132,7 +132,7 @@ export function hold(held = !live.held) {
   tell();
 }
 
-/** Draw the component again when something is told. */
+/** Render the component again when new data arrives. */
 export function useNews() {
   const [, draw] = useReducer((n) => n + 1, 0);
   useEffect(() => {

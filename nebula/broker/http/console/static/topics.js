@@ -81,7 +81,7 @@ function CopyAs({ topic, query, close }) {
     ${(login || me.tls) && html`<p class="soft">${!me.open && html`<code>${me.user}.password</code> is a file with your password. `}${me.tls && html`<code>ca.pem</code> is the certificate that clients trust: <code>nebula secret certificate</code> prints it.`}</p>`}</div></${Window}>`;
 }
 
-/** What programs need beside the address: a login, and whom to trust. @param {any} me */
+/** The client settings besides the address: credentials and the CA certificate. @param {any} me */
 function entry({ open, tls, user }) {
   const file = `${user}.password`;
   const set = [["NEBULA_CA", tls && "ca.pem"], ["NEBULA_USER", !open && user], ["NEBULA_PASSWORD_FILE", !open && file]];
