@@ -6,7 +6,7 @@ Rules:
    `receive(data, address, now)`. After each of these calls the caller fetches `outgoing()` and `events()`.
 2. `receive` never raises, whatever the datagram, and its work is bounded by the datagram's size. Only sending the full state
    costs more, and that is rationed.
-3. Nothing from an address is believed or remembered before the address has proved itself (`cluster.py`).
+3. Nothing from an address is believed or remembered before the address has proved itself (`Cookies`).
 """
 
 from __future__ import annotations

@@ -31,14 +31,14 @@ still needed of it (the terms, the voters in force, the producers, group 0's sna
 no failure that Raft survives can lose or change it. `end` is where the log ends; what lies between commit and end may still
 be cut off. `persisted_end` is how much of the log is on this node's disk.
 
-Here the leader of term 1 took two batches and was replaced. Its second batch had reached nobody else:
+Here the leader of term 1 took two batches and was replaced. Its second batch had reached no other replica:
 
     entry         marker   3 records   2 records   marker   1 record   membership change
     old leader    0@1      3@1         5@1
     new leader    0@1      3@1                     3@2      4@2        5@2
     follower      0@1      3@1                     3@2      4@2
 
-Each entry is shown by the position behind it. The first two logs both end at offset 5, but 5@2 is later than 5@1, and so is
+Each entry is shown by the position after it. The first two logs both end at offset 5, but 5@2 is later than 5@1, and so is
 3@2: the old leader gets no vote from the others. When it hears the new one, it cuts its log back to 3@1, the last position
 that they share. Two of three have 4@2, so the commit is there; the membership change may still be cut off.
 
@@ -68,8 +68,7 @@ Election
 A follower that hears no leader for one to two election timeouts, drawn anew each time, asks for *pre-votes* (dissertation
 §9.6): would you vote for me? The question changes no state anywhere. A node refuses if it hears the leader, leads itself,
 or has the longer log. With a majority of pre-votes the follower takes the next term, votes for itself, and asks for votes
-once that ballot is on disk. So a node that was cut off for an hour comes back without having raised a term, and deposes
-nobody.
+once that ballot is on disk. So a node that was cut off for an hour comes back without having raised a term, and deposes no leader.
 
 A leader that hears no majority for an election timeout steps down (*check quorum*, dissertation §6.2), even if its own
 messages still arrive. If a leader's process did not run for longer than an election timeout (stopped, paused, overloaded),
@@ -80,13 +79,13 @@ before it answers anything.
 that it is dead. Evidence shortens the wait before a pre-vote to a fraction of a heartbeat, staggered between the voters,
 and allows other nodes to grant that pre-vote. It changes no vote, no term and no leader. False evidence causes at worst an
 orderly change of leaders. With true evidence a dead leader is replaced in tens of milliseconds. If the first candidate's
-log is too short, the voter that refuses it stands at once.
+log is too short, the voter that refuses it campaigns at once.
 
 A node whose disk lost data that it had acknowledged is in *quarantine* until a leader has brought its log back to where it
-was: it does not stand, and votes only for logs that came as far as its own had.
+was: it does not campaign, and votes only for logs that reach as far as its own did.
 
-A healthy group need not be ticked. Its nodes agree to stop, and `resume` it later. The silence in between counts against
-nobody (`broker/replicas/dormancy.py`). Appends and acknowledgements need no clock, so they go on meanwhile. The shell then does the
+A healthy group need not be ticked. Its nodes agree to stop, and `resume` it later. The silence in between is not taken for a
+failure (`broker/replicas/dormancy.py`). Appends and acknowledgements need no clock, so they go on meanwhile. The shell then does the
 timers' work: it notices a leader that is gone and an append that is lost (`broker/replicas/steady.py`).
 
 Replication
@@ -116,7 +115,7 @@ Commit
 
 The commit moves to the largest position that a majority of the voters has on disk, if it is of the leader's own term
 (§5.4.2). Older entries are committed with it, never by counting: figure 8 of the paper is a script here. A new leader's
-marker lets it commit the entries that it inherited even when nobody publishes. Followers learn the commit from appends and
+marker lets it commit the entries that it inherited even if no client writes. Followers learn the commit from appends and
 heartbeats, and take `min(commit, verified)`.
 
 The shell acknowledges a record as soon as the commit has passed it. If a topic's `min.insync.replicas` is above a majority,
@@ -141,7 +140,7 @@ of 2015), and so is the change before it. New members are learners first: they r
 promotes a learner that has caught up.
 
 A leader that is removed goes on leading, without counting itself, until the change is committed. Then it asks the voter with
-the most complete log to stand, and steps down. A removed node that never learned of its removal asks for pre-votes, and is
+the most complete log to campaign, and steps down. A removed node that never learned of its removal asks for pre-votes, and is
 refused.
 
 A voter is a name *and* the incarnation of its disk. A node that returns with an empty disk is another voter. It has no vote
@@ -154,13 +153,13 @@ of two voters is gone for good, the shell says so (`continue_without`). The othe
 on alone.
 
 A log that copies another log's offsets has none to spare for a membership change. There the *term marker* carries the change.
-The leader of term t checks the usual conditions, steps down, and stands for t+1 at once. If it wins exactly that term, its marker
-names the new members. Nobody can have led in between, so its committed marker of t still excludes every competing change. If it
+The leader of term t checks the usual conditions, steps down, and campaigns for t+1 at once. If it wins exactly that term, its marker
+names the new members. No other node can have led in between, so its committed marker of t still excludes every competing change. If it
 loses, the change is dropped, and the shell asks again. A leader that is to remain the only voter needs no vote but its own, in
 this one election.
 
 Leadership is handed over by `transfer` (dissertation §3.10). The leader accepts nothing new, brings the target up to its own
-end, and tells it to stand at once. After an election timeout it gives up and goes on leading.
+end, and tells it to campaign at once. After an election timeout it gives up and goes on leading.
 
 What is not done here
 =====================

@@ -1,4 +1,4 @@
-"""Dormancy: groups in which nothing happens cost nothing. No heartbeats, no ticks, until something does.
+"""Dormancy: an idle Raft group sends no heartbeats and gets no ticks until something happens in it.
 
 A *dormant* replica is not ticked, so it sends no heartbeat and misses none. (CockroachDB calls it quiescence.) How a group gets there
 depends on the cluster's level:
@@ -10,17 +10,16 @@ depends on the cluster's level:
 Rules that must not be broken:
 
 1. Dormancy is about time only. It changes no term, vote, log or commit; a dormant leader's reads are confirmed and its
-   appends are counted like any other's. What a wrong guess costs is an election that waits a little longer.
-2. Whatever happens to a dormant group wakes it here first: a message, a write, a transfer. The exceptions are reads (`host.py`), and
+   appends are counted like any other's. A wrong guess only delays an election a little.
+2. Any event in a dormant group first wakes the local replica: a message, a write, a transfer. The exceptions are reads (`host.py`), and
    replication in a steady group.
-3. Somebody must still notice that a leader is gone. So each node says every heartbeat interval to every other, once for
-   all groups, that it lives. The groups led by one that is silent for an election timeout, or known to be dead, find
-   another leader in order (`dormancy.py`); those that it followed in sleep on, as long as a majority is left. A node that
-   lives on without one of its replicas says so itself. One that comes back with another disk is gone as a leader, however
-   soon it is back.
-4. A node that is back may have missed anything, and may have forgotten who leads. It is *greeted*: every leader asks it
-   about the sleeping groups that it has it in, and says by that who leads them. Only where it disagrees the group wakes.
-   A node that has just started is greeted when it has opened its replicas. Until then the groups sleep without it.
+3. A dead leader must still be detected. So each node sends every other one heartbeat per interval, for all groups together.
+   The groups led by a node that is silent for an election timeout, or known to be dead, elect another leader in turn
+   (`ElectionQueue`). The groups in which it was a follower stay dormant as long as a majority is left. A running node that has
+   lost one of its replicas reports that itself. A node that returns with another disk is no longer a leader, however soon it returns.
+4. A node that returns may have missed anything, and may have forgotten who leads. It is *greeted*: every leader queries it
+   about the dormant groups that they share, which also tells it their leader. A group wakes only if the node disagrees.
+   A node that has just started is greeted once it has opened its replicas. Until then the groups stay dormant without it.
 5. Group 0 is never dormant.
 """
 

@@ -11,7 +11,7 @@ Rules:
 1. Pure: time is an argument, and reading the log and storing the state are the caller's.
 2. A record is acquired by at most one member.
 3. A record ends acknowledged or archived, and only then may the start of the partition pass it; or retention has passed it.
-4. Acquisitions are not stored, so those records are redelivered after a leader fails. None is lost, but one may be delivered once too often.
+4. Acquisitions are not stored, so acquired records are redelivered if the leader fails. None is lost, but a delivery may go uncounted.
 5. A record is given up for failing only after it has failed alone.
 """
 
