@@ -50,7 +50,7 @@ from nebula.storage.small_files import Cleaning, decode_start, encode_quarantine
 from nebula.storage.snapshots import Snapshots
 
 SEGMENT_BYTES = 8 << 20
-"""When a batch does not fit, the next segment begins. A batch larger than this has a segment of its own."""
+"""The segment size. A batch that does not fit begins the next segment, and a larger batch gets a segment of its own."""
 
 
 class NebulaLog(Outlined):
@@ -127,10 +127,10 @@ class NebulaLog(Outlined):
     ) -> NebulaLog:
         """Open a log and recover it.
 
-        :param verify: read every byte, and do not believe the checkpoint.
+        :param verify: read every byte, and do not trust the checkpoint.
         :param background: does slow work elsewhere. Without it that is done in place.
-        :param mark: says how far the log was synced. Without it corruption behind the checkpoint looks like a torn tail.
-        :param level: says which releases must be able to read the files. Without it, only this one.
+        :param mark: records how far the log was synced. Without it corruption behind the checkpoint looks like a torn tail.
+        :param level: determines which releases must be able to read the files. Without it, only this one.
         :param journal: the node's journal, if it may hold this log's writes. It must have been replayed.
         :param spares: deprecated and ignored.
         :raises DecodeError: the start file is corrupt. Nothing is deleted because of that.
@@ -207,12 +207,12 @@ class NebulaLog(Outlined):
 
     @property
     def persisted(self) -> Position:
-        """The place up to which the log is known to be on this disk."""
+        """The position up to which the log is known to be on this disk."""
         return self._durability.persisted
 
     @property
     def compacted(self) -> Offset:
-        """Everything before this offset is compacted: only the newest record of each key is left."""
+        """The offset before which the log is compacted, so that only the newest record of each key is left."""
         return self.compaction.clean.offset
 
     # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -230,7 +230,7 @@ class NebulaLog(Outlined):
 
     @property
     def read_to(self) -> Offset:
-        """Where the latest `read_records_at` that found something ended."""
+        """The offset at which the latest non-empty `read_records_at` ended."""
         return self._reader.read_to
 
     def headers_from(self, offset: Offset) -> Iterator[Header]:
@@ -238,7 +238,8 @@ class NebulaLog(Outlined):
         return self._reader.headers_from(offset)
 
     def producers_from(self, offset: Offset) -> Iterator[tuple[Header, TransactionEnd | None]]:
-        """Headers of the batches that have producers, from the one that has `offset` on, and what the ends of transactions say."""
+        """The headers of the batches with a producer ID, from the one that contains `offset` on, with the outcome of each transaction
+        marker."""
         return self._reader.producers_from(offset)
 
     def offset_for_time(self, timestamp_ms: int) -> tuple[int, Offset] | None:
@@ -254,9 +255,10 @@ class NebulaLog(Outlined):
         return scrub(self._files.disk, self._files.segment(row.base), row)
 
     def report_corruption(self, what: str) -> NoReturn:
-        """Durable bytes are corrupt. The next start will read the whole log, and its replica gives no vote before it is repaired.
+        """Report that durable bytes are corrupt. The next start will read the whole log, and its replica is quarantined until it is
+        repaired.
 
-        The only replica of a log cannot be repaired. So the next start reads no more of it than usual, and opens it if that is whole.
+        The only replica of a log cannot be repaired. So the next start reads no more of it than usual, and opens it if that part is intact.
 
         :raises CorruptLog: always.
         """
@@ -283,7 +285,7 @@ class NebulaLog(Outlined):
         return self._chain.hand_out()
 
     def synced(self, end: Position, commit: Position) -> None:
-        """A sync round that covers `end` is done, and `commit` is on a quorum."""
+        """Record that a sync round has covered `end`, and that `commit` is on a quorum."""
         if end == self.end() or self.contains(end):  # otherwise it was truncated meanwhile
             self._durability.persist(end)
         self._durability.commit(commit)
@@ -299,7 +301,7 @@ class NebulaLog(Outlined):
 
     @property
     def behind_checkpoint(self) -> int:
-        """How many bytes the next start reads, nearly, if no other checkpoint is written before."""
+        """The approximate number of bytes that the next start reads, unless another checkpoint is written first."""
         return self._checkpoints.behind
 
     def checkpoint(self) -> bool:
@@ -310,7 +312,7 @@ class NebulaLog(Outlined):
         return self._checkpoints.move(self._durability.sure)
 
     def checkpoint_soon(self, at_least: int, producers: Callable[[], bytes | None]) -> bool:
-        """Move the checkpoint in the background, if at least so many bytes were appended since it last moved.
+        """Move the checkpoint in the background, if at least `at_least` bytes were appended since it last moved.
 
         :param producers: returns the producers' state at the log's end, which is saved with it; None if there is none.
         :return: True if that was begun.
@@ -333,7 +335,7 @@ class NebulaLog(Outlined):
     # ── giving up and starting over ─────────────────────────────────────────────────────────────────────────────────
 
     def truncate(self, place: Position) -> None:
-        """Cut off everything behind `place`, with its terms and memberships. Durable when this returns."""
+        """Truncate everything after `place`, with its terms and memberships. Durable when this returns."""
         if not self.contains(place):
             raise InvariantBroken(f"cannot truncate to {place}: not in this log")
         self._jobs.settle()
@@ -416,11 +418,11 @@ class Ages:
 class Compaction:
     """A pass reads the sealed, committed segments of a log, and replaces them by fewer, smaller ones.
 
-    The slow work is done by jobs (`rewriting.py`), in steps, on files that nobody else changes. Between two jobs the log takes over the
+    The slow work is done by jobs (`rewriting.py`), in steps, on files that nothing else changes. Between two jobs the log takes over the
     result of the last one. Everything in this module is short and runs on the reactor's thread. These are the steps of a pass, and what
     a crash leaves of them:
 
-    1. *Begin*: the `cleaning` file says, durably, that a pass is in progress. If a crash follows, the next start believes neither the
+    1. *Begin*: the `cleaning` file says, durably, that a pass is in progress. If a crash follows, the next start trusts neither the
        checkpoint's rows nor the indexes. It reads the whole log, and the chain of batches decides.
     2. *Map*: find the last offset of each key in the part that was not compacted yet, as far as memory allows (`MAP_BYTES`). Nothing
        is written.
@@ -447,7 +449,7 @@ class Compaction:
 
     @property
     def clean(self) -> Position:
-        """Everything before this place is compacted: only the newest record of each key is left."""
+        """The position before which the log is compacted, so that only the newest record of each key is left."""
         return self._cleaning.clean
 
     # ── a pass ──────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -89,11 +89,11 @@ class ClientProtocol(FramedProtocol):
         self._held = 0
         """The number of reasons to pause: batches under back-pressure (`apis/produce.py`), or a request that spans reactor turns."""
         self._large = False
-        """The latest large request counts in the node's `RequestMemory`."""
+        """Whether the latest large request is counted in the node's `RequestMemory`."""
         self._waits = False
-        """A large request has begun, and there is no memory for it yet."""
+        """Whether a large request has begun, and is waiting for memory."""
         self._leaving = False
-        """The node is stopping and processes no further requests."""
+        """Whether the node is stopping, and processes no further requests."""
         self._later: deque[memoryview] = deque()
         """Requests that were read before the pause took hold: at most a buffer of them."""
         self.open = False
@@ -105,7 +105,7 @@ class ClientProtocol(FramedProtocol):
         """Close callbacks, at most one per pending response."""
         self.made = perf_counter()
         self.asked = 0.0
-        """When the latest request came; 0 before the first."""
+        """The time of the latest request; 0 before the first."""
         self.login: ConnectionAuthentication | None = None
         """The authentication state; None if authentication is disabled."""
         self._gate: ConnectionAuthentication | None = None

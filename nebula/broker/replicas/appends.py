@@ -22,7 +22,7 @@ from nebula.storage import NebulaLog
 
 
 class ReplicasUnreachable(NebulaError):
-    """Fewer voters can be reached than min.insync.replicas asks for; nothing was appended."""
+    """Fewer voters are reachable than min.insync.replicas requires. Nothing was appended."""
 
     code = "NEB-2111"
 
@@ -40,7 +40,7 @@ class ReplicasLost(NebulaError):
 
 
 CommitCallback = Callable[[Offset, Exception | None], None]
-"""Called once: with the offset, or with the error and whatever offset was meant."""
+"""A callback that is called once, with the batch's offset and with an error or None."""
 
 
 class CommitWaiters:
@@ -120,11 +120,11 @@ class TooManyWaits(NebulaError):
 
 
 class LogStartAgreement:
-    """The replicas of a group agree where their logs begin, and calls wait until a majority has got there.
+    """Agreement on the log start offset among a group's replicas. Requests wait until a majority has reached it.
 
-    The furthest start that any replica has on disk is the goal of all (`RaftNode.start_goal`). A leader says its own start with its
-    heartbeats, a follower with its responses. So a start that a majority has survives the loss of any minority: a new leader hears of it
-    from the majority that confirms its leadership.
+    The furthest start that any replica has on disk is the target of all (`RaftNode.start_goal`). A leader reports its start in
+    heartbeats, and a follower in its responses. So a start that a majority has survives the loss of any minority: a new leader learns
+    it from the majority that confirms its leadership.
     """
 
     def __init__(self) -> None:
@@ -167,7 +167,7 @@ class LogStartAgreement:
 
 END_SIZE = 78
 MARKS = 8
-"""Moments remembered within one expiration time. A producer is forgotten late by up to an eighth of that time."""
+"""The number of marks per expiration period. A producer therefore expires up to an eighth of that period late."""
 
 
 class ReplicaProducers:
@@ -183,7 +183,7 @@ class ReplicaProducers:
         """The cluster level, which determines the format of the state's files."""
         self.state = ProducerState()
         self.end = log.end()
-        """`state` includes all batches up to here."""
+        """The position up to which `state` includes all batches."""
         self._marks: deque[tuple[float, Offset]] = deque()
         """(time, where the log ended then), oldest first."""
         self.rebuild()
@@ -226,11 +226,11 @@ class ReplicaProducers:
         return max(transactions.first_undecided(NEVER), self._log.log_start), transactions.aborted.end
 
     def expire(self, now: float, after: float, high: Offset = 0) -> None:
-        """Forget the producers that sent nothing for `after` seconds, and what the high watermark has made certain of transactions.
+        """Forget the producers that sent nothing for `after` seconds, and the transaction state that the high watermark has made final.
 
         Each replica measures the time itself, from when a batch arrived here, and anew after a start. So every replica remembers a
         producer for at least that long, and the next leader recognises its retries. The records' timestamps cannot be used: a producer
-        may send records of last year.
+        may send records with last year's timestamps.
         """
         self.state.transactions.commit(high)  # otherwise this happens only on reads
         self.state.transactions.aborted.forget(max(self._log.log_start, self._log.start().offset))

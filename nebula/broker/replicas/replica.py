@@ -50,16 +50,16 @@ from nebula.storage.disk import is_full
 
 
 class ReplicaListener:
-    """Each method does nothing unless it is overridden. `Replicas.listen` registers a listener for all replicas of a node."""
+    """Receives the events of all replicas of a node, once `Replicas.listen` has registered it. By default each method does nothing."""
 
     def opened(self, replica: Replica) -> None:
         """Called when a replica is opened on this node."""
 
     def closing(self, replica: Replica) -> None:
-        """The replica's log is about to be closed: whatever uses its files must end now."""
+        """Called before the replica's log is closed. Anything that uses its files must stop now."""
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
-        """The replica sees another leader, or another term, than `before`: (term, leader)."""
+        """Called when the replica's term or leader changes. `before` is the previous (term, leader)."""
 
     def members_changed(self, replica: Replica) -> None:
         """Called when the voters of the replica's group change."""
@@ -74,10 +74,10 @@ class ReplicaListener:
         """Called when the replica becomes dormant and needs no ticks (see `dormancy.py`)."""
 
     def woken(self, replica: Replica) -> None:
-        """The replica needs ticks again."""
+        """Called when the replica wakes and needs ticks again."""
 
     def confirmed_asleep(self, replica: Replica) -> Deferred[None] | None:
-        """`Replica.confirmed` for one that sleeps; None: it has to wake for that."""
+        """Like `Replica.confirmed`, for a dormant replica. None means that it must wake for that."""
         return None
 
 
@@ -98,7 +98,7 @@ class Replica(ReplicaState):
         self.group = group
         self.name = name
         self.place = place
-        """Which partition of which topic it is; None for the controller."""
+        """The replica's topic and partition; None for the controller."""
         self._drain = drain
         self._listener = listener or ReplicaListener()
         self._machine: StateMachine | None = None
@@ -120,18 +120,18 @@ class Replica(ReplicaState):
         self._seen_leader: tuple[int, Voter | None] = (0, None)
         self._seen_voters = raft.members.voters
         self.dormant = False
-        """The replica is not ticked, by agreement of the group's members (`dormancy.py`)."""
+        """Whether the replica gets no ticks, by agreement of the group's members (`dormancy.py`)."""
         self.appended_at = -math.inf
         """When records were last appended, by the node's monotonic clock."""
         self._doubted = False
         self.first_choice = False
-        """This replica should lead if no other does."""
+        """Whether this replica is the preferred leader while the group has none."""
         self.led_before = False
-        """The group has had a leader since this node's start. From then on Raft alone decides about elections."""
+        """Whether the group has had a leader since this node started. From then on Raft alone decides about elections."""
         self._corruption = CorruptionReports(name, log, self._stop)
         self.read_failed = self._corruption.found
         self.caching = False
-        """The topic has write.caching: a batch counts as persisted once it is in a majority's page caches."""
+        """Whether the topic has write.caching, so that a batch counts as persisted once it is in a majority's page caches."""
         self.admission = NOTHING_KNOWN
         """The topic's admission rules as of the latest write; `admit` reloads them after a config change."""
 
@@ -149,7 +149,7 @@ class Replica(ReplicaState):
 
     @property
     def doubted(self) -> bool:
-        """This replica led, and the group may have another leader by now (`host.py`)."""
+        """Whether this replica led, and the group may have another leader by now (`host.py`)."""
         return self._doubted
 
     @doubted.setter
@@ -209,7 +209,7 @@ class Replica(ReplicaState):
     # ── set by other packages ───────────────────────────────────────────────────────────────────────────────────────
 
     def configure(self, *, segment_bytes: int, min_durable: int, caching: bool) -> None:
-        """Follow the topic's configs. What write.caching may have lost stays possible until the next start."""
+        """Apply the topic's configs. Once write.caching was on, its possible losses are tolerated until the next start."""
         changed = (self.log.segment_bytes, self.min_durable, self.caching) != (segment_bytes, min_durable, caching)
         self.log.segment_bytes, self.min_durable, self.caching = segment_bytes, min_durable, caching
         self.raft.may_lose = self.raft.may_lose or caching
@@ -232,7 +232,7 @@ class Replica(ReplicaState):
     def admit(self, configs: Mapping[str, str]) -> Admission:
         """Parse the topic's admission rules from its configs, and cache them in `admission` until they change."""
         self.admission = Admission.of(configs)
-        if self.place is not None and self.place.topic in INTERNAL:  # the generic way refuses it
+        if self.place is not None and self.place.topic in INTERNAL:  # the general path rejects it
             self.admission = self.admission._replace(plain=False)
         return self.admission
 
@@ -245,22 +245,22 @@ class Replica(ReplicaState):
 
     @property
     def applied(self) -> Position:
-        """How far the state machine is."""
+        """The position up to which the state machine has applied the log."""
         return self.raft.applied_end
 
     def applied_to(self, place: Position) -> None:
-        """The state machine has applied all before `place`."""
+        """Record that the state machine has applied everything before `place`."""
         self.raft.applied(place)
 
     # ── the log's upkeep ────────────────────────────────────────────────────────────────────────────────────────────
 
     @property
     def start_goal(self) -> Offset:
-        """Where the group wants the log to begin for consumers."""
+        """The log start offset for consumers that the group is moving to."""
         return self.raft.start_goal
 
     def follow_start(self, start: Offset) -> None:
-        """Let the group's logs begin at `start` for consumers; this replica leads."""
+        """As the leader, move the group's log start offset for consumers to `start`."""
         goal = self.raft.start_goal
         self.raft.follow_start(start)
         if self.raft.start_goal != goal:
@@ -268,7 +268,7 @@ class Replica(ReplicaState):
 
     @property
     def compacted(self) -> Offset:
-        """Every replica of the group is known to have compacted all before this offset."""
+        """The offset before which every replica is known to have compacted its log."""
         lead = self.raft.lead
         return min(self.raft.commit.offset, lead.settled if lead is not None else self.raft.settled)
 
@@ -281,7 +281,7 @@ class Replica(ReplicaState):
 
     @property
     def steady(self) -> bool:
-        """The replica is dormant, and stays so while records flow (`steady.py`)."""
+        """Whether the replica is dormant, and stays so while records flow (`steady.py`)."""
         return self.dormant and self._drain.level.now >= STEADY_GROUPS and self._raft.leader is not None
 
     def rest(self) -> None:
@@ -299,7 +299,7 @@ class Replica(ReplicaState):
 
     @property
     def busy(self) -> bool:
-        """A request waits for more than a commit, or the log must move its start: the replica needs ticks."""
+        """Whether the replica needs ticks, because a request waits for more than a commit or the log must move its start."""
         lags = self.log.log_start < min(self.raft.start_goal, self.high_watermark)
         return bool(lags or self._rounds or self.appends.strict or self.start_agreement.waited_for)
 
@@ -311,7 +311,7 @@ class Replica(ReplicaState):
     def step(self, sender: Voter, message: Any) -> None:
         self._drain.detach(self)
         if self.dormant and not (self.steady and type(message) in REPLICATION and message.term == self.raft.term):
-            if type(message) is HeartbeatReply:  # of the last heartbeat before all agreed to rest
+            if type(message) is HeartbeatReply:  # a reply to the last heartbeat before the group became dormant
                 return self.raft.step(sender, message)
             self.wake()
         if type(message) is AppendReply:
@@ -352,9 +352,8 @@ class Replica(ReplicaState):
         self._drain.check_later(self)
 
     def persisted(self, end: Position, cuts: int) -> None:
-        """The log is on disk up to `end`, as it was written after `cuts` cuts.
-
-        If the log was cut since, `end` may be in it again by a later write, whose own sync round is still to come.
+        """Record that the log is on disk up to `end`, as written after `cuts` truncations. If it was truncated since, `end` may be in
+        it again by a later write, whose own sync round is still to come.
         """
         if cuts != self.raft.cuts:
             return
@@ -362,7 +361,7 @@ class Replica(ReplicaState):
         self.cached(end)
 
     def cached(self, end: Position) -> None:
-        """The log is in the page cache up to `end`, which is enough for a topic with write.caching."""
+        """Record that the log is in the page cache up to `end`, which is enough for a topic with write.caching."""
         self.raft.persisted(end)
         fast_path = self._drain.fast_path
         self.steady_state.counted(at_once=fast_path is not None and fast_path.persisted(self))
@@ -558,17 +557,17 @@ class Replica(ReplicaState):
 
 
 class SteadyState:
-    """A replica's common-case events, without a `Ready` and all that the drain asks for it.
+    """A replica's common-case events, handled without a `Ready` and a full pass of the drain.
 
     Under load nearly everything that happens to a partition is one of these:
 
     1. A follower gets batches that continue its log. They are written at once, and synced with the other writes of this reactor turn.
     2. A sync round is over: a follower acknowledges, and a leader counts itself.
-    3. A leader hears that a follower has batches on disk, and responds to clients.
+    3. A leader learns that a follower has batches on disk, and responds to clients.
     4. At the end of a turn a leader sends and writes what was appended.
 
-    Each method first checks that nothing else is pending. Whatever else there is, goes by `Drain.mark` and `Replica.carry_out`,
-    which alone refuse, cut, wait for disk space, and report changes. The promises are the same: nothing is said of a batch
+    Each method first checks that nothing else is pending. Anything else goes through `Drain.mark` and `Replica.carry_out`,
+    which alone refuse, truncate, wait for disk space, and report changes. The guarantees are the same: no batch is acknowledged
     before it is on disk (durability rule 1).
     """
 
@@ -735,7 +734,7 @@ class Appends:
 
     @property
     def full(self) -> bool:
-        """This leader accepts no more until a majority has written some of what waits."""
+        """Whether this leader accepts no more batches until a majority has written some of the pending ones."""
         return self._replica.raft.lead is not None and self._replica.raft.lead.full
 
     def reserve(self, reserved: bool) -> None:

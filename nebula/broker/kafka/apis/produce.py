@@ -395,9 +395,9 @@ def _ignore_commit(_offset: Offset, _error: Exception | None) -> None:
 
 
 ADDS_SINCE = 12
-"""First version of Produce whose clients leave it to the partition to join the transaction (KIP-890)."""
+"""The first Produce version whose clients rely on the broker to add the partition to the transaction (KIP-890)."""
 ABORTABLE_SINCE = 11
-"""First version whose clients know TRANSACTION_ABORTABLE."""
+"""The first Produce version whose clients understand TRANSACTION_ABORTABLE."""
 AppendBatch = Callable[[], None]
 """Puts a batch into the log. It may raise a NebulaError."""
 RefuseBatch = Callable[[Any], None]
@@ -518,7 +518,7 @@ class PublishQueue:
         self._row: OrderedDict[QueuedPublish, None] = OrderedDict()
         self._commit = replica.commit
         self._moved = backlog.reactor.seconds()
-        """When the commit was last seen to have moved."""
+        """The time at which the commit offset was last seen to advance."""
         self._wake = Once(partial(at_turn_end, backlog.reactor), self._go_on)
         """Schedules the queue's processing, outside the drain, after a commit or a leader change."""
         self._over = False
