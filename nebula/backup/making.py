@@ -393,7 +393,7 @@ class BackupWriter:
         return CatalogTopic(info.id.hex(), replicas, own, [(0, 0)] * len(info.partitions)), configs
 
     def _folder(self, name: str, topic: CatalogTopic, configs: Mapping[str, Config]) -> str:
-        """Under which name a topic's chunks are filed: that of its earlier ones, unless it has to be copied anew.
+        """Under which name a topic's chunks are filed: that of its earlier ones, unless it has to be copied afresh.
 
         The record that deletes a key stays in a compacted topic for `delete.retention.ms`. A copy that is older may have the key, and
         never learn of its deletion. Half of that time is left for reading.

@@ -43,7 +43,7 @@ SENT = 1 << 20
 TRIES, PAUSE_S = 20, 0.2
 """How often a request is sent that fails for a passing reason; and the first pause, which grows."""
 COMPARED = 100
-"""Offsets before a partition's end that are compared with the backup before a restore goes on there."""
+"""Offsets before a partition's end that are compared with the backup before a restore continues there."""
 
 
 class TopicToRestore(NamedTuple):

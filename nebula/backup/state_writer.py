@@ -148,7 +148,7 @@ class StateWriter:
                 self._client.alter_quota(quota["entity"], quota["values"])
 
     def mirror(self, options: Mapping[str, Any]) -> None:
-        """Create a mirror. Its source may be gone for good, or unknown to this cluster on purpose, so a refusal is only a note."""
+        """Create a mirror. Its source may be gone permanently, or unknown to this cluster on purpose, so a refusal is only a note."""
         node = next(node for node in self._client.nodes() if node.running)
         refused = _refusal(partial(self._client.order, node.id, "mirror-create", json.dumps(options)))
         if refused is not None:

@@ -1,7 +1,7 @@
 """References from a backup to the objects of tiered storage, which make a second copy of those records unnecessary.
 
 A backup in a bucket can use the objects below the same URL. Their names contain the ids of cluster and topic, so no other cluster's
-records are mistaken for them. The cluster goes on adding and deleting objects after the backup. So a restore lists them again: it
+records are mistaken for them. The cluster continues adding and deleting objects after the backup. So a restore lists them again: it
 may find fewer old records than the catalog describes, and more new ones.
 """
 

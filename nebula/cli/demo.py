@@ -45,7 +45,7 @@ class DemoResult:
 
 
 class DemoPublisher:
-    """Publishes numbered records to one partition, idempotently, through any fail-over."""
+    """Publishes numbered records to one partition, idempotently, through any failover."""
 
     def __init__(self, cluster: ProcessCluster) -> None:
         self._cluster = cluster

@@ -390,7 +390,7 @@ def newest_of(text: str) -> int | None:
 def newest(
     client: Any, topics: Sequence[str], partitions: list[int] | None, count: int
 ) -> tuple[list[Message], dict[TopicPartition, int]]:
-    """The last `count` records of all partitions together, in the order of their times; and where each partition goes on."""
+    """The last `count` records of all partitions together, in the order of their times; and where each partition continues."""
     count = min(count, NEWEST)
     with client.consume(topics, partitions, -count or "latest", until_end=True) as records:
         found = heapq.nlargest(count, records, key=_age)

@@ -1,6 +1,6 @@
 """Moves replicas from node to node: which partition goes where, and how far it is.
 
-The cluster does the work. So a move may be interrupted, and asked for again: what is on its way goes on, and is only watched.
+The cluster does the work. So a move may be interrupted, and asked for again: what is on its way continues, and is only watched.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ def start(client: Any, moves: Mapping[TopicPartition, Sequence[int] | None]) -> 
 
 
 def watch(left: Callable[[], int], label: str) -> None:
-    """Show how far it is, until nothing is left. Nodes may fail meanwhile: the cluster goes on with the moves."""
+    """Show how far it is, until nothing is left. Nodes may fail meanwhile: the cluster continues with the moves."""
     from nebula.errors import ClientError
 
     total = now = left()

@@ -59,7 +59,7 @@ def certificate(brokers: Any) -> None:
 
 # Replaces the secret of a cluster, and keeps this machine's login as its administrator.
 # The command makes the new secret, so that it can compute the administrator's next password from it. It keeps the secret in a file until
-# all nodes are done: who types the command again goes on with the same one.
+# all nodes are done: who types the command again continues with the same one.
 
 NEXT = "secret.next"
 """The file with the new secret, beside the contexts."""
@@ -93,7 +93,7 @@ def _mine() -> contexts.Context | None:
 
 
 def _expect(new: Secret) -> None:
-    """The password of `admin` will be the one of this secret soon, whether this command goes on or not. `connect` finds out when."""
+    """The password of `admin` will be the one of this secret soon, whether this command continues or not. `connect` finds out when."""
     from nebula.broker.trust.secret import admin_password
 
     mine = _mine()

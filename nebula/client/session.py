@@ -294,7 +294,7 @@ def _end() -> None:
 
 
 def abandon() -> None:
-    """The cluster of all open sessions is gone for good, and the program ends: wait for none of them."""
+    """The cluster of all open sessions is gone permanently, and the program ends: wait for none of them."""
     _open.clear()
 
 

@@ -65,7 +65,7 @@ because its position is no longer in the log.
 Election
 ========
 
-A follower that hears no leader for one to two election timeouts, drawn anew each time, asks for *pre-votes* (dissertation
+A follower that hears no leader for one to two election timeouts, drawn afresh each time, asks for *pre-votes* (dissertation
 §9.6): would you vote for me? The question changes no state anywhere. A node refuses if it hears the leader, leads itself,
 or has the longer log. With a majority of pre-votes the follower takes the next term, votes for itself, and asks for votes
 once that ballot is on disk. So a node that was cut off for an hour comes back without having raised a term, and deposes no leader.
@@ -85,7 +85,7 @@ A node whose disk lost data that it had acknowledged is in *quarantine* until a 
 was: it does not campaign, and votes only for logs that reach as far as its own did.
 
 A healthy group need not be ticked. Its nodes agree to stop, and `resume` it later. The silence in between is not taken for a
-failure (`broker/replicas/dormancy.py`). Appends and acknowledgements need no clock, so they go on meanwhile. The shell then does the
+failure (`broker/replicas/dormancy.py`). Appends and acknowledgements need no clock, so they continue meanwhile. The shell then does the
 timers' work: it notices a leader that is gone and an append that is lost (`broker/replicas/steady.py`).
 
 Replication
@@ -139,7 +139,7 @@ truncated; `Membership` keeps the earlier ones. A change may begin only when the
 of 2015), and so is the change before it. New members are learners first: they receive the log and have no vote. The shell
 promotes a learner that has caught up.
 
-A leader that is removed goes on leading, without counting itself, until the change is committed. Then it asks the voter with
+A leader that is removed continues leading, without counting itself, until the change is committed. Then it asks the voter with
 the most complete log to campaign, and steps down. A removed node that never learned of its removal asks for pre-votes, and is
 refused.
 
@@ -149,7 +149,7 @@ that lacks records which its old disk had acknowledged.
 
 Two voters need each other for everything. A leader that was alone before may take the second one's vote back at any time,
 even if the second never confirmed that it votes: all majorities of one and of two include that leader. When the disk of one
-of two voters is gone for good, the shell says so (`continue_without`). The other voter has everything that both committed, and goes
+of two voters is gone permanently, the shell says so (`continue_without`). The other voter has everything that both committed, and goes
 on alone.
 
 A log that copies another log's offsets has none to spare for a membership change. There the *term marker* carries the change.
@@ -159,7 +159,7 @@ loses, the change is dropped, and the shell asks again. A leader that is to rema
 this one election.
 
 Leadership is handed over by `transfer` (dissertation §3.10). The leader accepts nothing new, brings the target up to its own
-end, and tells it to campaign at once. After an election timeout it gives up and goes on leading.
+end, and tells it to campaign at once. After an election timeout it gives up and continues leading.
 
 What is not done here
 =====================

@@ -9,7 +9,7 @@ Rules:
 3. A pre-vote is refused while the leader is heard. *Evidence* that the leader's process is gone (a connection that was
    reset and then refused, or gossip's verdict) lifts that refusal for one election timeout, and shortens the wait before
    a node's own pre-vote. It changes no vote, no term and no leader: false evidence costs a few messages.
-4. Every wait is drawn anew between one and two election timeouts, so that two candidates that collided do not collide
+4. Every wait is drawn afresh between one and two election timeouts, so that two candidates that collided do not collide
    again. While there is evidence that the leader is gone, trying again soon deposes nobody: a lost election is then
    repeated after 0.1 to 0.4 election timeouts. With evidence all voters learn of the death at the same moment, so they
    take turns, half a heartbeat apart.

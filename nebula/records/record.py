@@ -174,7 +174,7 @@ def timed_records(batch: Buffer) -> list[Record]:
 
 
 def _parse(data: bytes, count: int, base_offset: int, base_timestamp: int) -> list[Record]:
-    """Read the records one after the other. Most numbers have one byte and are read in place, because a call costs more."""
+    """Read the records one at a time. Most numbers have one byte and are read in place, because a call costs more."""
     records: list[Record] = []
     at, varints, new = 0, read_varint, tuple.__new__
     try:
@@ -232,7 +232,7 @@ def keys_and_times(batch: Buffer, header: Header) -> Iterator[tuple[int, bool]]:
 
 
 def _each(data: bytes, count: int, base: int) -> Iterator[tuple[int, bool]]:
-    """Read the records one after the other. Most numbers have one byte and are read in place, because a call costs more."""
+    """Read the records one at a time. Most numbers have one byte and are read in place, because a call costs more."""
     end, varint = 0, read_varint
     for _ in range(count):
         size = data[end]

@@ -19,7 +19,7 @@ DEFAULT = "."
 GLOBAL = ":.__GLOBAL:"
 """The scope of the config and the mode that apply to all contexts."""
 LAST_ID = "__last_id"
-"""The subject of a record that other registries pass over. It keeps the highest id when its schema is deleted for good."""
+"""The subject of a record that other registries pass over. It keeps the highest id when its schema is deleted permanently."""
 MAX_IMPORTS, MAX_IMPORTED_LENGTH = 200, 8 << 20
 """The maximum number of schemas that one may reference, directly or not, and their total length in characters."""
 SchemaRecord = tuple[bytes, bytes | None]

@@ -28,7 +28,7 @@ The journal
 The checkpoint and the mark
     The checkpoint is a place that was both committed and synced here. Recovery need not read what lies before it. The mark
     (`durability.py`) is where the last sync round is known to have ended. A batch that fails its checks before either of them has
-    been corrupted, because it was durable once. Behind both it may be a torn write, and recovery cuts the log there. A checksum alone
+    been corrupted, because it was durable once. After both it may be a torn write, and recovery cuts the log there. A checksum alone
     cannot tell corruption from a torn write (durability rule 4).
 
 What each crash leaves behind, and how the next start recovers
@@ -46,10 +46,10 @@ What each crash leaves behind, and how the next start recovers
     *compaction*: old segments, new ones, or some of both; `Compaction` in `log.py` goes through its steps.
     *checkpoint, start, cleaning, quarantine, fence*: the old file or the new one.
     *the process alone*: bytes that are only in the page cache. After a failed fsync the OS counts them as written, and a
-    later fsync skips them. So everything behind the mark is written again, and synced, before Raft may count it as persisted.
+    later fsync skips them. So everything after the mark is written again, and synced, before Raft may count it as persisted.
     If that fails, so does the start.
     *new logs, made together*: start files that are torn, or not on disk yet. A log gets its mark only when its start file is
-    durable. If there is no mark, a whole start file is written again, and a torn one means that the log is made anew.
+    durable. If there is no mark, a whole start file is written again, and a torn one means that the log is made afresh.
 
 Bit rot
     Every start finds corruption in the checkpoint's last batch, and between the checkpoint and the mark. Elsewhere it is found
@@ -72,7 +72,7 @@ Off the hot path
 
 Caveats
     Sealed segments (the full ones, which do not change) are not read at a start. Corruption there is found by a reader, by the scrubber
-    (`scrub.py`), or with ``verify``. After a power cut the marks are up to a second old. Corruption behind them looks like a torn tail
+    (`scrub.py`), or with ``verify``. After a power failure the marks are up to a second old. Corruption after them looks like a torn tail
     and is cut.
 
 All files are used through a `Disk`. Nothing here knows a clock, a thread or a real file.

@@ -117,7 +117,7 @@ class Chain:
     # ── finding ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def at(self, place: Position) -> int:
-        """The number of the segment that has the batch behind `place`."""
+        """The number of the segment that has the batch after `place`."""
         return max(0, bisect_right(self.rows, place, key=lambda s: s.base) - 1)
 
     def view(self, number: int) -> OpenSegment:
@@ -130,7 +130,7 @@ class Chain:
             self.report_corruption(str(corruption))
 
     def locate(self, number: int, place: Position) -> tuple[int, FoundBatch | None]:
-        """Where the batch behind `place` begins in its segment's file. If `place` is inside a filler, also returns that filler."""
+        """Where the batch after `place` begins in its segment's file. If `place` is inside a filler, also returns that filler."""
         segment, (file, index) = self.rows[number], self.view(number)
         known = self.cursors.get(("place", place))
         if known is not None and known[0] == segment.base:
@@ -151,7 +151,7 @@ class Chain:
         return at, None
 
     def _astray(self, number: int, at: int, end: Position) -> None:
-        """A batch ends at `end`, where none should. If a flipped bit in its header says so, the batches behind it do not fit."""
+        """A batch ends at `end`, where none should. If a flipped bit in its header says so, the batches after it do not fit."""
         segment = self.rows[number]
         for batch in walk(self.view(number).file, at, end, segment.size):
             end = batch.end
@@ -188,7 +188,7 @@ class Chain:
         last = before = segment.size
         try:
             file.pwritev([entry.data for entry in entries], before)
-        except OSError:  # a full disk, say: leave nothing behind the end
+        except OSError:  # a full disk, say: leave nothing after the end
             with suppress(OSError):  # the chain ends there all the same, and the next write covers the rest
                 file.truncate(before)
             raise
@@ -306,7 +306,7 @@ class Chain:
     # ── giving up and replacing ─────────────────────────────────────────────────────────────────────────────────────
 
     def cut(self, place: Position) -> None:
-        """Cut off everything behind `place`."""
+        """Cut off everything after `place`."""
         number = self.at(place)
         at, inside = self.locate(number, place)
         if inside is not None:  # a filler stands for committed entries, which are never truncated
@@ -512,7 +512,7 @@ class LogReader:
         """Whole batches, from the one that has `offset` on, up to the offset `below`. A read stops before a marker.
 
         The first batch is checked for corruption. Clients check the others, and ask again for the one that is corrupt: then it
-        is the first. The only replica of a log gives out a corrupt batch: so clients can say what is wrong, and go on behind
+        is the first. The only replica of a log gives out a corrupt batch: so clients can say what is wrong, and continue after
         it.
         """
         number = at = size = 0
@@ -597,6 +597,6 @@ class LogReader:
 
 
 def _rest_of(inside: FoundBatch, place: Position) -> Run:
-    """The part of a filler behind `place`."""
+    """The part of a filler after `place`."""
     data = rest(inside.header, place.offset)
     return Run((data,), inside.end, len(data))

@@ -83,7 +83,7 @@ class SyncMarks:
     A log's mark is written within a second after the sync round. So after a crash it may be old, but never too high. It tells bit rot
     from a torn tail (durability rule 4, scenario 6): a batch before the mark was whole on this disk once, in its segment or in the journal.
     Only a truncation lowers a mark, and that is durable before the log is cut. A mark must not be written in the same sync round as its
-    batch: it could survive a power cut that tears the batch. If that happened on all nodes, none could be elected.
+    batch: it could survive a power failure that tears the batch. If that happened on all nodes, none could be elected.
 
     The file has slots of 32 bytes, one for each group at its number, so that none crosses the border of a sector. A torn slot counts as
     no mark. The node syncs the file about once a second in the background. A start believes that what lies before a mark is durable, and
@@ -94,7 +94,7 @@ class SyncMarks:
         new = not disk.exists(path)
         self._file = disk.open(path, create=True)
         if new:
-            disk.sync_dir(os.path.dirname(path))  # else a power cut may take all marks of the node's first life
+            disk.sync_dir(os.path.dirname(path))  # else a power failure may take all marks of the node's first life
         self._unsynced = False
         self._syncing = False
         self._held: dict[GroupID, tuple[int, Position]] | None = None

@@ -3,7 +3,7 @@
 1. The records of aborted transactions go.
 2. The end of a transaction stays as long as one of its records. After that it stays for `delete.retention.ms`, like a tombstone: a reader
    that has just got some of the records still finds out how it ended.
-3. Then it goes, unless a replica may read the log from a place where the transaction was open: it would wait for the end for ever.
+3. Then it goes, unless a replica may read the log from a place where the transaction was open: it would wait for the end forever.
 4. The end of an aborted transaction stays at least as long as fetch responses list that transaction: readers skip all that its
    producer has written up to there.
 """

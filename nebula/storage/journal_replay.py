@@ -70,7 +70,7 @@ class JournalContents:
         return contents
 
     def entries(self, group: GroupID, layout: LogLayout, read_file: Callable[[str], bytes]) -> LogEntries:
-        """Return the entries of one log that lie behind its fence. With a corrupt fence, all of them count as lost."""
+        """Return the entries of one log that lie after its fence. With a corrupt fence, all of them count as lost."""
         found = LogEntries()
         rows = self.groups.get(group)
         if not rows:

@@ -129,7 +129,7 @@ class NebulaLog(Outlined):
 
         :param verify: read every byte, and do not trust the checkpoint.
         :param background: does slow work elsewhere. Without it that is done in place.
-        :param mark: records how far the log was synced. Without it corruption behind the checkpoint looks like a torn tail.
+        :param mark: records how far the log was synced. Without it corruption after the checkpoint looks like a torn tail.
         :param level: determines which releases must be able to read the files. Without it, only this one.
         :param journal: the node's journal, if it may hold this log's writes. It must have been replayed.
         :param spares: deprecated and ignored.
@@ -428,8 +428,8 @@ class Compaction:
        is written.
     3. *Rewrite*: write a `.cleaned` file for each group of segments that together make one, and sync it. A start removes such files.
     4. *Take over*: the `.cleaned` file gets the name of the group's first segment. That name is durable before the group's other
-       segments are removed. After a crash the first segment's file is the old one or the new one. Behind the old one the chain goes on
-       with the group's other segments. Behind the new one it goes on with what followed the group, and the others are removed.
+       segments are removed. After a crash the first segment's file is the old one or the new one. After the old one the chain continues
+       with the group's other segments. After the new one it continues with what followed the group, and the others are removed.
     5. *End*: write a checkpoint with the present rows. Then the `cleaning` file says that no pass is in progress, and how far the log is
        compacted.
 
@@ -511,7 +511,7 @@ class Compaction:
     # ── what comes in between ───────────────────────────────────────────────────────────────────────────────────────
 
     def cut(self, place: Position) -> None:
-        """The log is cut at `place`. What a leader sends behind it is not compacted: the leader may have compacted less."""
+        """The log is cut at `place`. What a leader sends after it is not compacted: the leader may have compacted less."""
         if self.clean > place:
             self._write(replace(self._cleaning, clean=place))
 
@@ -534,7 +534,7 @@ class LogStart:
     """Where a log may begin, and how its start moves there.
 
     Only whole segments are deleted. So the start record's `position` is always the base of a segment. Its `visible` offset may be any
-    offset behind that, and is where the log begins for consumers. With tiered storage it may also be before that.
+    offset after that, and is where the log begins for consumers. With tiered storage it may also be before that.
 
     The start record is durable before anything in front of it is deleted. It is written in the background (`write`, then
     `begin`), or in place (`move`). If the log is cut meanwhile, the old record is written again: the new one was never reported.
@@ -602,7 +602,7 @@ class LogStart:
         """`start` is durable, so delete the segments that lie wholly before it."""
         self._outline.begin(start)
         self._durability.commit(start.position)
-        if self._checkpoints.written < start.position:  # a checkpoint behind the start is still good for the rest
+        if self._checkpoints.written < start.position:  # a checkpoint after the start is still good for the rest
             self._checkpoints.move_soon(0)
         self._chain.drop_before(start.position)
 

@@ -97,7 +97,7 @@ class MemoryLog(Outlined):
         return True
 
     def truncate(self, place: Position) -> None:
-        """Cut off everything behind `place`, with its terms and memberships."""
+        """Cut off everything after `place`, with its terms and memberships."""
         if not self.contains(place):
             raise InvariantBroken(f"cannot truncate to {place}: not in this log")
         del self._entries[self._number(place) :]

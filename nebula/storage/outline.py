@@ -40,7 +40,7 @@ class Outline:
             self.configs.append((entry.end, *read_voters(entry.data)))
 
     def cut(self, place: Position) -> None:
-        """Forget what lies behind `place`."""
+        """Forget what lies after `place`."""
         self.terms.cut(place)
         self.configs = [config for config in self.configs if config[0] <= place]
 
@@ -150,7 +150,7 @@ class Terms:
 
     (term, first offset) of each term that has a marker in this log or before its start. Both numbers only grow.
 
-    Each row is also the Position right behind that term's marker.
+    Each row is also the Position right after that term's marker.
     """
 
     def __init__(self, rows: Iterable[tuple[Term, Offset]] = ()) -> None:
@@ -160,7 +160,7 @@ class Terms:
         self.rows.append(marker_end)
 
     def cut(self, place: Position) -> None:
-        """Forget terms that begin behind `place`."""
+        """Forget terms that begin after `place`."""
         self.rows = [row for row in self.rows if row <= place]
 
     def upto(self, place: Position) -> tuple[Position, ...]:

@@ -2,14 +2,14 @@
 
 Rules:
 
-1. Up to the checkpoint only its last batch is read. Behind it every batch must continue the chain and have a good checksum. The log
+1. Up to the checkpoint only its last batch is read. After it every batch must continue the chain and have a good checksum. The log
    ends at the first that does not.
 2. If the log ends before the checkpoint, the mark or an older quarantine, that is bit rot. The `quarantine` file is durable before a
    byte is cut.
 3. Everything that is kept is durable before this returns, because Raft counts it as persisted. That the bytes can be read proves
-   nothing: they may be only in the page cache, which also keeps them after a failed fsync. So everything behind the mark is written
+   nothing: they may be only in the page cache, which also keeps them after a failed fsync. So everything after the mark is written
    again, in place, and synced, and so are the names of segments that begin there.
-4. A cut is durable before anything can be appended behind it.
+4. A cut is durable before anything can be appended after it.
 5. The log of a group with one voter is not cut for bit rot. What lies behind the corruption may be whole, and nobody else has all of it.
 6. What is cut off any other log for bit rot is kept beside it until the log has come as far again (`cut_off_segments.py`).
 """
@@ -275,7 +275,7 @@ class Recovery:
         """
         marked, claimed = self._marked, self._claimed
         if marked is not None and batch.header.is_marker and batch.before < marked < batch.end:
-            return False  # what was synced behind `before` had an earlier term
+            return False  # what was synced after `before` had an earlier term
         if claimed is None:
             return True
         if batch.end == claimed.position:

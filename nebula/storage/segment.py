@@ -1,7 +1,7 @@
 """The chain of batches in one segment's file: walking along it, finding its end, and the sparse index of places in it.
 
 The valid part of a file ends where its chain ends, never at the file's size: space may be reserved ahead, and a crash may leave anything
-behind the last synced batch. A batch continues the chain at `place` if its base offset is `place.offset` and its term is not below
+after the last synced batch. A batch continues the chain at `place` if its base offset is `place.offset` and its term is not below
 `place.term`. It must be a marker if its term is higher, and must not be one if its term is the same.
 """
 
@@ -185,7 +185,7 @@ MAGIC = b"NEBi"
 
 
 class IndexMark(NamedTuple):
-    """The batch behind `place` begins at `at` in the file. No record before it in the segment is newer than `newest_ms`."""
+    """The batch after `place` begins at `at` in the file. No record before it in the segment is newer than `newest_ms`."""
 
     place: Position
     at: int
@@ -210,7 +210,7 @@ class SparseIndex:
         self._every = EVERY
 
     def add(self, place: Position, at: int, newest_ms: int) -> None:
-        """Note that the batch behind `place` begins at `at`."""
+        """Note that the batch after `place` begins at `at`."""
         if at - self.marks[-1].at >= self._every:
             self.marks.append(IndexMark(place, at, newest_ms))
             if len(self.marks) > MAX_MARKS:
@@ -228,7 +228,7 @@ class SparseIndex:
         return part
 
     def by_place(self, place: Position) -> IndexMark:
-        """Where to begin the search for the batch behind `place`."""
+        """Where to begin the search for the batch after `place`."""
         return self.marks[max(0, bisect_right(self.marks, place, key=lambda m: m.place) - 1)]
 
     def before(self, place: Position) -> IndexMark:

@@ -1,7 +1,7 @@
 """Snapshots: the producers' state at some place of a log, saved now and then, so that a start need not read all headers.
 
 There are two files. One is overwritten at each save and not synced: it is a cache. The other one is *firm*: it is synced, and its place
-is committed. So after a power cut or a truncation there is still one snapshot. A snapshot is not believed if it is torn, or if the log
+is committed. So after a power failure or a truncation there is still one snapshot. A snapshot is not believed if it is torn, or if the log
 does not have its place.
 """
 
@@ -23,8 +23,8 @@ _HEAD = struct.Struct(">Iqq")
 
 FIRM_EVERY = 4
 """The number of saves after which the synced file is replaced, which costs a sync. A save comes after a MiB of log or more, with a
-checkpoint that costs two syncs, so this adds one sync to eight. In return, a start after a power cut reads the headers of little more
-than 4 MiB, and so does a truncation during a fail-over."""
+checkpoint that costs two syncs, so this adds one sync to eight. In return, a start after a power failure reads the headers of little more
+than 4 MiB, and so does a truncation during a failover."""
 
 
 class Snapshots:

@@ -140,7 +140,7 @@ def prepare() -> None:
     wire.prepare()
     if "twisted.internet.reactor" in sys.modules:
         raise RuntimeError("nodes cannot be forked from this process, because it has a reactor")
-    gc.freeze()  # so that the forks go on sharing this memory
+    gc.freeze()  # so that the forks continue sharing this memory
 
 
 def fork_server() -> ForkServer:

@@ -45,7 +45,7 @@ _claims: set[int] = set()
 def free_base(count: int) -> int:
     """A port P so that P+i, P+1000+i, P+2000+i and P+3000+i are free for i in range(count).
 
-    It is another port each time, because a client may go on connecting to a cluster that is gone, and must not reach the next one.
+    It is another port each time, because a client may continue connecting to a cluster that is gone, and must not reach the next one.
     """
     for base in islice(_bases, (LAST_BASE - FIRST_BASE) // 10):
         if _claim(base) and all(_is_free(port) for i in range(count) for port in Ports.of(base + i)):

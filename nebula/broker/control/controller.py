@@ -4,7 +4,7 @@ Every node has group 0's log, as voter or learner, and applies it; so every node
 command is submitted at group 0's leader: a node that is not it forwards over the control link. Its result is known
 when it is committed *and* applied.
 
-The log does not grow for ever: once enough was applied since the log's start, the state becomes the snapshot in a new
+The log does not grow forever: once enough was applied since the log's start, the state becomes the snapshot in a new
 start record, and what lies before it is deleted. Each node does so by itself, at a quiet moment; a node that lies before
 its leader's start is sent that record. What a crash leaves is either the old start with all of the log, or the new one.
 """

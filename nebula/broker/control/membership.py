@@ -3,7 +3,7 @@
 1. An empty node founds a cluster with others or joins one (`cluster_formation.py`); any other knows its own.
 2. It opens the controller's log (`controller.py`) and holds the replicas that this says (`assigned_replicas.py`).
 3. It registers itself and catches up (`Registration`). Then it is ready.
-4. From then on it moves the groups that it leads to where they belong (`replica_mover.py`), lets replicas go on alone whose partners are
+4. From then on it moves the groups that it leads to where they belong (`replica_mover.py`), lets replicas continue alone whose partners are
    lost (`LoneReplicas`), and deletes those that have left (`ReplicaRemoval`).
 """
 

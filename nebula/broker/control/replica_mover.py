@@ -36,7 +36,7 @@ go back and forth between the two."""
 REST_S = 0.9
 """Seconds between checks of groups that are not moving, so that the faster ticks for moving groups skip them."""
 BACK_FOR_S = 2.0
-"""How long a preferred leader must have been ready at every tick, to show that it is back for good."""
+"""How long a preferred leader must have been ready at every tick, to show that it is back and stable."""
 
 
 class ReplicaMover:

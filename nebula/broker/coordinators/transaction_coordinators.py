@@ -424,7 +424,7 @@ class MarkerSender:
     The markers of many transactions for partitions that one node leads travel in one call. A transaction is complete when all its
     partitions have theirs. Partitions whose topics were deleted meanwhile need none.
 
-    `send` may be called for the same transactions again and again.
+    `send` may be called for the same transactions repeatedly.
     """
 
     log = Logger()

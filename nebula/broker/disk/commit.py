@@ -247,7 +247,7 @@ class GroupCommit:
         return self._failed or DiskFailed("the node is stopping, and no longer syncs writes")
 
     def _run_rounds(self) -> None:
-        """Start the waiting round, and go on while rounds end in place. This is a loop because `done` may request again."""
+        """Start the waiting round, and continue while rounds end in place. This is a loop because `done` may request again."""
         while self._waiting.done and not self._busy:
             current, self._waiting = self._waiting, self._round()
             self._busy = True

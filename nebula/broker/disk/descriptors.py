@@ -9,7 +9,7 @@ Five thousand partitions on three nodes are five thousand active segments on eac
 3. A sync round has a duplicate of its own of each descriptor (`commit.py`), so closing takes nothing away from it.
 4. A closed file is opened again by its path, and only if it is the same file: its device and inode are remembered.
 5. All of this happens on the reactor's thread. Files that other threads use are not kept here.
-6. A few descriptors are kept in reserve. When connections have taken all others, the disk's work goes on with these: a node must not
+6. A few descriptors are kept in reserve. When connections have taken all others, the disk's work continues with these: a node must not
    take "too many open files" for a failed disk. Any thread may take one, and the reactor's thread fills the reserve up again.
 """
 
@@ -138,7 +138,7 @@ class Descriptors:
         self._open[file] = None
 
     def discard(self, file: ClosableFile) -> None:
-        """`file` is closed for good."""
+        """`file` is closed permanently."""
         self._open.pop(file, None)
 
     def _park_one(self) -> None:

@@ -1,6 +1,6 @@
 """Reads a partition's files for `nebula log`, whether the node runs or not. Nothing is changed.
 
-After a power cut, acknowledged batches may be only in the node's journal. They are read from there, as if it had been replayed.
+After a power failure, acknowledged batches may be only in the node's journal. They are read from there, as if it had been replayed.
 """
 
 from __future__ import annotations

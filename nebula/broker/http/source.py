@@ -125,7 +125,7 @@ def json_reply(status: int, body: object) -> HttpReply:
 
 
 def retry_stream(seconds: int, reason: bytes) -> bytes:
-    """An event stream that only tells its client to reconnect. An `EventSource` gives up for good after any status but 200."""
+    """An event stream that only tells its client to reconnect. An `EventSource` gives up permanently after any status but 200."""
     return b"retry: %d\n: %s\n\n" % (1000 * seconds, b" ".join(reason.split()))
 
 

@@ -138,7 +138,7 @@ def requests_paused(connection: KafkaConnection) -> Iterator[None]:
 # partition. So a batch that starts where a rejected one ended gets the same error, and the client resends all of them
 # in order.
 #
-# A resent batch does not start where the latest rejected one ended, so the rejections do not go on forever.
+# A resent batch does not start where the latest rejected one ended, so the rejections do not continue forever.
 
 AGAIN = {
     errors.UNKNOWN_TOPIC_OR_PARTITION,

@@ -87,7 +87,7 @@ class _GivenJob:
 
 
 class JobRunner(Protocol):
-    """Runs jobs somewhere, one after the other, and calls `done` back here."""
+    """Runs jobs somewhere, one at a time, and calls `done` back here."""
 
     def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
         """Queue the job. Returns a function that cancels it: no further step then runs, and `done` is not called."""

@@ -228,7 +228,7 @@ class ReplicaProducers:
     def expire(self, now: float, after: float, high: Offset = 0) -> None:
         """Forget the producers that sent nothing for `after` seconds, and the transaction state that the high watermark has made final.
 
-        Each replica measures the time itself, from when a batch arrived here, and anew after a start. So every replica remembers a
+        Each replica measures the time itself, from when a batch arrived here, and afresh after a start. So every replica remembers a
         producer for at least that long, and the next leader recognises its retries. The records' timestamps cannot be used: a producer
         may send records with last year's timestamps.
         """

@@ -262,7 +262,7 @@ class AttachedReplicas:
             self.commit_changed(replica)
 
     def _attach(self, replica: Replica) -> None:
-        """Attach a replica, if nothing unusual is going on there."""
+        """Attach a replica, if nothing unusual is happening there."""
         raft = replica.raft
         chain = replica.log.chain
         file, index = chain.active

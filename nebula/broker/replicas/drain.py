@@ -346,7 +346,7 @@ class Drain:
         yield "nebula_journal_checkpoints", (), journal.checkpoints
 
     def disk_failed(self, error: BaseException) -> None:
-        """Stop for good: a write or fsync failed, and nothing may be acknowledged after it (durability rule 3)."""
+        """Stop permanently: a write or fsync failed, and nothing may be acknowledged after it (durability rule 3)."""
         self.journal.fail()
         if not self.stopped:
             self.stop()

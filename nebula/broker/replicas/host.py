@@ -54,7 +54,7 @@ class ReplicaHost:
         gave_up: Callable[[Replica, NebulaError], None] = lambda _replica, _error: None,
         repairs: Repairs | None = None,
     ) -> None:
-        """`failed`: the disk failed, and nothing is carried out any more. `gave_up`: one replica is broken, the others go on.
+        """`failed`: the disk failed, and nothing is carried out any more. `gave_up`: one replica is broken, the others continue.
         `repairs`: without them, a replica that is corrupt stays closed until the next start."""
         self.ballots = retry_if_disk_full(
             environment.space, BallotJournal.open, environment.disk, environment.directory

@@ -91,7 +91,7 @@ class CorruptionReports:
     def __init__(self, name: str, records: NebulaLog, stop: Callable[[CorruptLog], None]) -> None:
         self._name, self._records, self._stop = name, records, stop
         self._last_error = ""
-        """The latest corruption that was logged. Consumers ask for the same bytes again and again; one line is enough."""
+        """The latest corruption that was logged. Consumers ask for the same bytes repeatedly; one line is enough."""
 
     def found(self, error: Exception) -> None:
         """Handle a read that failed with `error`. A corrupt replica stops, and is repaired from the others.
@@ -110,7 +110,7 @@ class CorruptionReports:
             )  # fmt: skip
 
     def lost(self, before: Position, now: Position) -> None:
-        """Records that were committed are gone: the price of write.caching after a power cut."""
+        """Records that were committed are gone: the price of write.caching after a power failure."""
         self.log.critical(
             "NEB-1307 {name}: a power failure lost records that a quorum had only in the page cache (write.caching). "
             "The high watermark moves back from {before} to {now}, and the records in between are lost on every replica.",

@@ -191,7 +191,7 @@ class Replicas(ReplicaListener):
         segment_bytes: int,
         term: Term = 0,
     ) -> Replica | None:
-        """Open a replica like `open`. If that fails, log it once and return None; the other replicas go on.
+        """Open a replica like `open`. If that fails, log it once and return None; the other replicas continue.
 
         A replica under repair is opened when the repair is done. On a full disk a replica waits for space. No new one is created there,
         because the ballast's space is reserved for ballots.
@@ -260,7 +260,7 @@ class Replicas(ReplicaListener):
     def forget(self, groups: Iterable[GroupID]) -> None:
         """Drop this node's ballots in deleted groups, whose ids are never used again.
 
-        The ballots of a group that only moved away are kept for good: it may come back.
+        The ballots of a group that only moved away are kept permanently: it may come back.
         """
         self._drain.afterwards(lambda: self._removal.forget(groups))
 

@@ -126,7 +126,7 @@ SAVED_TICKS = 4
 
 
 class Scrubber:
-    """Reads all segments of this node again and again, slowly, and finds bit rot before a reader does.
+    """Reads all segments of this node repeatedly, slowly, and finds bit rot before a reader does.
 
     It also reads the segments that are being written, up to where they ended when it began. Corruption is as bad there
     as elsewhere: a leader sends these bytes to a follower that comes back.

@@ -69,7 +69,7 @@ def unit(node: str, arguments: Sequence[str], *, twistd: str, user: str, directo
 
     :param arguments: more arguments of `twistd nebula`, besides --id and --data-dir.
     :param twistd: absolute path of the program.
-    :param workers: how many nodes the machine runs as one. They stop one after the other, and `systemctl reload` restarts them so.
+    :param workers: how many nodes the machine runs as one. They stop one at a time, and `systemctl reload` restarts them so.
     :param directory: absolute path of the data directory. Below /var/lib systemd creates it; elsewhere it must exist and
         belong to `user`.
     :raises ValueError: a text holds something that a unit cannot express (a newline), or a path is not absolute.

@@ -392,7 +392,7 @@ async def reassignments(cluster: Cluster, deadline: float) -> dict[TopicPartitio
 
 
 async def unregister(cluster: Cluster, node: int, deadline: float) -> None:
-    """Take a node off the cluster for good. :raises ClientError: it runs, or has replicas still."""
+    """Take a node off the cluster permanently. :raises ClientError: it runs, or has replicas still."""
 
     async def ask() -> None:
         response = (await cluster.any_node(apis.UNREGISTER_BROKER, {"broker_id": node}, deadline)).body

@@ -217,7 +217,7 @@ class PartitionQueue:
         self.sequence = 0
         """The next record's sequence number under `identity`."""
         self.broken = False
-        """A batch of the chain is lost for good, so new batches need a new identity."""
+        """A batch of the chain is lost permanently, so new batches need a new identity."""
         self.used: tuple[int, int] | None = None
         """The identity whose chain broke. The next one must differ."""
         self.pause_until = 0.0

@@ -114,7 +114,7 @@ class ClassicGroupConsumer(GroupConsumer):
         self._notify_listener(fresh, [place for place in owned if place not in mine])
 
     async def _starts_meanwhile(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
-        """`_starts`, while heartbeats go on: a transaction of another member may hold the offsets back for longer than a session.
+        """`_starts`, while heartbeats continue: a transaction of another member may hold the offsets back for longer than a session.
 
         :raises ClientError: they cannot be read; or the group wants another rebalance, or has removed this member.
         """
@@ -196,7 +196,7 @@ class GroupMembership:
         self.member, self.generation = "", -1
 
     async def join(self, owned: AssignedPartitions) -> GroupAssignment:
-        """Take part in one rebalance. :raises ClientError: it has to be repeated, or is refused for good."""
+        """Take part in one rebalance. :raises ClientError: it has to be repeated, or is refused permanently."""
         settings = self._cluster.settings
         mine = TopicSubscription(self.topics, owned, self.generation)
         protocols = [{"name": name, "metadata": encode_subscription(mine, name)} for name in self.assignors]

@@ -250,7 +250,7 @@ class Cluster:
         return max(0.001, min(self.settings.request_timeout, deadline - self.loop.now))
 
     async def retried(self, what: str, attempt: Callable[[], Awaitable[T]], deadline: float) -> T:
-        """Repeat `attempt()` until it succeeds, fails for good, or the deadline is over. `what` names it in the error.
+        """Repeat `attempt()` until it succeeds, fails permanently, or the deadline is over. `what` names it in the error.
 
         :raises TimedOut: no attempt succeeded in time; the last error is in the message and is the cause.
         """

@@ -189,7 +189,7 @@ class GroupConsumer(Consumer):
         self.leave_if_dropped()
 
     def leave_if_dropped(self) -> Promise[None] | None:
-        """Leave for good if the program has let go of a loop that is over. The promise is resolved after that."""
+        """Leave permanently if the program has let go of a loop that is over. The promise is resolved after that."""
         if self._leaving is None and self.dropped and self.loop_over:
             self._leaving = self._loop.background(self.leave(self._cluster.settings.timeout))
         return self._leaving

@@ -492,7 +492,7 @@ def _places(assignment: GroupFields, sources: Mapping[str, list[str]]) -> list[T
 
 
 def farewell(group: str, member: MemberInfo) -> dict[str, Any]:
-    """The heartbeat with which a member leaves for good. Fields that a kind does not have are left out by the codec."""
+    """The heartbeat with which a member leaves permanently. Fields that a kind does not have are left out by the codec."""
     return {
         "group_id": group, "member_id": member.id, "member_epoch": LEAVES, "instance_id": member.instance, "rack_id": None,
         "rebalance_timeout_ms": -1, "subscribed_topic_names": None, "subscribed_topic_regex": None, "server_assignor": None,

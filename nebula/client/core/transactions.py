@@ -4,7 +4,7 @@ Rules:
 
 1. One transaction is open at a time, and the client publishes in no other way. A partition is added to it before its first batch is sent.
 2. A transaction of which one record was not stored cannot be committed.
-3. After a transaction that was not committed, the producer goes on in the next epoch. So no late batch of it can enter the next one.
+3. After a transaction that was not committed, the producer continues in the next epoch. So no late batch of it can enter the next one.
 4. Who took the id over is never fenced in return: the next epoch is asked for under the last one, and a broker refuses that.
 5. Who reads on in a group takes the id over before it asks for the group's offsets: an open transaction of its predecessor holds them back.
 """

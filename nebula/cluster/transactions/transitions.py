@@ -118,7 +118,7 @@ def begin(
 
     An open transaction is aborted first: the row returned is that of its end, and the client has to ask again.
 
-    :param asker: who the producer was, if it goes on after an error (KIP-360). It is not fenced by its own earlier tries.
+    :param asker: who the producer was, if it continues after an error (KIP-360). It is not fenced by its own earlier tries.
     :raises TransactionRefused: the asker was fenced, or the last transaction is still being ended.
     """
     if row is None:

@@ -243,7 +243,7 @@ class RecordedGroup:
         self._progress: dict[int, _Progress] = {}
 
     def reader(self, member: str, partition: int, *, late: bool = False) -> RecordedReader:
-        """A member got a partition. Call it before the member asks where to go on, or say that it is `late`."""
+        """A member got a partition. Call it before the member asks where to continue, or say that it is `late`."""
         progress, part = self._of(partition), self._topic.part(partition)
         after = 0 if late else max(part.start, progress.reads.committed)
         return RecordedReader(self._topic, part, ReaderRun([], f"{member} of {self.name}", after=after), progress)

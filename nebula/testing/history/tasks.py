@@ -1,4 +1,4 @@
-"""The rules for queues: each task is done in the end, none comes again after that, and no worker keeps one for ever."""
+"""The rules for queues: each task is done in the end, none comes again after that, and no worker keeps one forever."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def read(arguments: Sequence[str]) -> tuple[list[Order], int, str]:
-    """The storms that are asked for, how many go on at the same time, and where their results are."""
+    """The storms that are asked for, how many run at the same time, and where their results are."""
     parser = argparse.ArgumentParser(prog="python -m nebula.testing.storm", description=__doc__)
     add = parser.add_argument
     add("--seeds", default="1", help="one seed, or the first and the last: 1-200")

@@ -159,7 +159,7 @@ def rot(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
 
     def repaired(files: PartitionFiles) -> bool:
         process = world.cluster.processes[name]
-        if process.poll() == FAILED:  # it cannot go on without its copy of the controller
+        if process.poll() == FAILED:  # it cannot continue without its copy of the controller
             world.timeline.note(f"   {name} ended because of the damage, and is started again")
             world.cluster.spawn(name)
         return _is_whole(files.directory)

@@ -76,7 +76,7 @@ def upgrade(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]
 
 @contextmanager
 def clock(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
-    """Set the wall clocks of nodes forward or back, by seconds or hours. Monotonic time goes on."""
+    """Set the wall clocks of nodes forward or back, by seconds or hours. Monotonic time continues."""
     for name in names:
         ahead_s = int(dice.choice((-1, 1)) * dice.choice((2, 60, 3600, 80_000)) * dice.uniform(0.5, 1))
         world.timeline.note(f"   the clock of {name} is wrong by {ahead_s} s")
@@ -167,7 +167,7 @@ def possible(privileges: Privileges, before: str, tiered: bool = False) -> list[
 
 
 def finish_upgrade(world: World) -> None:
-    """Upgrade the nodes that still run the earlier version, one after the other."""
+    """Upgrade the nodes that still run the earlier version, one at a time."""
     for name in sorted(world.cluster.old):
         if world.atlas.take_this(name):
             with world.timeline.doing("upgrade", name), upgrade(world, [name], Random()):

@@ -38,7 +38,7 @@ class Plan:
     workers: int = 3
     """How many programs share a queue. 0: there is none."""
     operators: int = 2
-    """How many operations go on at the same time."""
+    """How many operations run at the same time."""
     pause_s: float = 4.0
     """The longest pause between two operations of one operator."""
     patience: int = 1
@@ -53,7 +53,7 @@ class Plan:
 
     @property
     def kept_partitions(self) -> int:
-        """Partitions of the topic that is never deleted. A power cut should find many logs in the journal."""
+        """Partitions of the topic that is never deleted. A power failure should find many logs in the journal."""
         return 50 if any(name.startswith("power-cut") for name in self.faults) else 3
 
     @property

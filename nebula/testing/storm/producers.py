@@ -69,7 +69,7 @@ class LibrdkafkaProducer:
             self._producer.poll(0)
             while (left := until - time.monotonic()) > 0:  # it returns as soon as it has reported anything
                 self._producer.poll(left)
-        except KafkaException:  # it has ended for good, and its records have reported that
+        except KafkaException:  # it has ended permanently, and its records have reported that
             time.sleep(seconds)
 
     def close(self) -> None:

@@ -107,7 +107,7 @@ class Reading(Thread):
 class ConsumerRun:
     """Tells the judge what one consumer gets.
 
-    A consumer in a group may lose a partition and get it again, and does not say so. Then it goes on somewhere else.
+    A consumer in a group may lose a partition and get it again, and does not say so. Then it continues somewhere else.
     """
 
     def __init__(self, topic: OperatedTopic, name: str, alone: RecordedReader | None = None) -> None:

@@ -161,7 +161,7 @@ class Storm:
             self._hush()
         for thread in self._working:
             thread.join(READY_S * 2)
-        faults.finish_upgrade(self._world)  # while clients go on
+        faults.finish_upgrade(self._world)  # while clients continue
         self._hush()
         found = [Violation("operation failed", "cluster", text) for text in self._timeline.failed]
         for writing in self._writing:
@@ -414,7 +414,7 @@ PAUSES_S = (0.01, 1.0, 2.0, 3.0)
 class Writing(Thread):
     """Threads that write bursts of numbered records to random topics.
 
-    It replaces its producer when that has ended for good.
+    It replaces its producer when that has ended permanently.
     """
 
     def __init__(
@@ -501,6 +501,6 @@ class Writing(Thread):
             if offset is not None and offset >= 0:  # a client may learn only that the record was stored before
                 sender.stored(number, partition, offset)
         elif topic.ended is None and not (topic.again and "_UNKNOWN_TOPIC" in error):
-            # Not counted: a topic that was made again is unknown to librdkafka until it asks anew.
+            # Not counted: a topic that was made again is unknown to librdkafka until it asks afresh.
             self._row += 1
             self.refused[f"{topic.name}{' (made again)' if topic.again else ''}: {error}"] += 1

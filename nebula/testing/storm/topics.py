@@ -13,7 +13,7 @@ from threading import Lock
 from nebula.testing.history import recorder
 
 FAREWELL_S = 1.0
-"""How many seconds writers go on with a topic after its deletion was asked for, so that topics are deleted while in use."""
+"""How many seconds writers continue with a topic after its deletion was asked for, so that topics are deleted while in use."""
 
 
 @dataclass(slots=True, eq=False)

@@ -22,13 +22,13 @@ TIMEOUT_S = 10
 RESPONSE_TIMEOUT_S = 10.0
 """Seconds after which a library is asked again."""
 PATIENCE_S = 60.0
-"""Seconds after which a program gives a transaction up, and begins anew."""
+"""Seconds after which a program gives a transaction up, and begins afresh."""
 SIZES = 1, 2, 3, 5
 """How many records a transaction has."""
 PAUSE_S = 0.5
 """The longest pause between two transactions."""
 STINT_S = 15.0
-"""After so many seconds a reader begins anew."""
+"""After so many seconds a reader begins afresh."""
 CALM_S = 180.0
 """A healed cluster has ended every transaction by then, on a busy machine."""
 log = logging.getLogger(__name__)
@@ -156,7 +156,7 @@ class Transacting(Thread):
 
 
 class CommittedReading(Thread):
-    """Reads what is committed while it is written, from the beginning again and again."""
+    """Reads what is committed while it is written, from the beginning repeatedly."""
 
     def __init__(self, bootstrap: str) -> None:
         super().__init__(name="reader of committed records", daemon=True)

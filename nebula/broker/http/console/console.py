@@ -590,15 +590,15 @@ class LiveStreams:
     async def _one(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         try:
             return await self._answer(path, query, reader)
-        except NebulaError as wrong:  # the topic was deleted, or its node is gone: the stream goes on
+        except NebulaError as wrong:  # the topic was deleted, or its node is gone: the stream continues
             error: ErrorText = {"code": wrong.code, "text": str(wrong), "todo": getattr(wrong, "remedy", None) or None}
             return {"error": error}
 
 
-# Time lines: what happened in a fail-over or a rebalance, step by step, from the events that the nodes keep.
+# Time lines: what happened in a failover or a rebalance, step by step, from the events that the nodes keep.
 
 BEFORE_S = 3.0
-"""A fail-over begins no earlier than so many seconds before it is noticed."""
+"""A failover begins no earlier than so many seconds before it is noticed."""
 SILENT = re.compile(r"(\d+\.\d+) s since ")
 ENDED = re.compile(r"the process of |inf s since ")
 """Why a partition has no leader any more, as events have it. Nodes of version 0.1.0 say "inf s" of a process that has ended."""

@@ -49,7 +49,7 @@ class NoConnection:
         return 1 << 20
 
     def abort(self) -> None:
-        """The HTTP connection goes on."""
+        """The HTTP connection continues."""
 
 
 def caller(principal: str, host: str) -> Caller:

@@ -2,7 +2,7 @@
 show the past.
 
 Two files alternate and hold 8 MB together. Each line has a time, a letter and JSON: `b` the process begins, `e` an event, `s` what the
-node leads at that moment. The files are never synced, because the last seconds before a power cut are not worth a sync.
+node leads at that moment. The files are never synced, because the last seconds before a power failure are not worth a sync.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """MergedEvents: what happened on all nodes, as one list that can be followed from any place, on any node.
 
 Each node numbers its own events. A place in the list is the last number of each node: ``n1.88~n2.120``. So a browser that loses its node
-goes on at another one. Events of different nodes are in the order of their clocks.
+continues at another one. Events of different nodes are in the order of their clocks.
 """
 
 from __future__ import annotations
@@ -136,7 +136,7 @@ class Bundle:
             partitions, to = partitions_in_words(self.moved), ", ".join(sorted(self.to))
             if text:
                 text += f"{partitions} moved to {to} in {(self.ended - self.began) * 1000:,.0f} ms"
-            else:  # it lives, and gave them away one after the other: nobody waited so long
+            else:  # it lives, and gave them away one at a time: nobody waited so long
                 text = f"{partitions} moved from {self.node} to {to}"
         return {
             "ts": self.began,

@@ -104,7 +104,7 @@ class RestService:
             )
         if (
             call.accepts_events and not cluster.caught_up
-        ):  # users may be unknown yet, and 401 would end an EventSource for good
+        ):  # users may be unknown yet, and 401 would end an EventSource permanently
             raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
         caller = self._reader(*call.who)
         # An open node may expose its HTTP port more widely than its client port, for metrics or a read-only console.

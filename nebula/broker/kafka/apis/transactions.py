@@ -76,7 +76,7 @@ class TransactionApi:
                 name, body["transaction_timeout_ms"], given if given.epoch >= 0 else None
             )
         except NebulaError as refused:
-            # For COORDINATOR_NOT_AVAILABLE clients look for the coordinator of their transactional id; kafka-python does so for ever if it
+            # For COORDINATOR_NOT_AVAILABLE clients look for the coordinator of their transactional id; kafka-python does so forever if it
             # has none.
             code = errors.COORDINATOR_LOAD_IN_PROGRESS if name is None else _code(refused, version >= 4)
             return {**nobody, "error_code": code}
