@@ -39,7 +39,7 @@ def answer(path: str, query: dict[str, str], is_open: bool) -> Answer:
         return {"open": is_open, "used_since": BEGAN, **listed(wanted, query, "right")}
     found: Any = next((row for row in rows if all(row[key] == query.get(key) for key in ("user", "do", "name"))), None)
     asked = " ".join(query.get(key, "") for key in ("user", "do", "kind", "name"))
-    why = f"The rule that decides: {found['right']}." if found else "No rule allows it."
+    why = f"The deciding ACL: {found['right']}." if found else "No ACL allows it."
     may = bool(found and found["allow"])
     if found:
         found = {key: value for key, value in found.items() if key != "used"}

@@ -63,7 +63,7 @@ class ClusterTests(BrowserTestCase):
 
         row = next((row for row in told("cluster")["lately"] if row["text"].startswith(f"{lost} lost")), None)
         steps = told(f"timeline?ts={row['ts']}&node={lost}").get("steps", ()) if row is not None else ()
-        return any(re.search("the process of .* has ended|heard for the last time", step["text"]) for step in steps)
+        return any(re.search("the process of .* has exited|Last contact with", step["text"]) for step in steps)
 
     def test_a_frozen_node_and_a_killed_leader(self) -> None:
         """Broken: while a node fails, the page shows a leader that the nodes do not have, or old numbers as new ones."""

@@ -32,7 +32,7 @@ PLACES = {
     "#/groups/billing": "connection closed",
     "#/groups?view=transactions": "bills-1",
     "#/nodes/n2": "Maintenance",
-    "#/rights?user=billing&name=orders": "The rule that decides",
+    "#/rights?user=billing&name=orders": "The deciding ACL",
     "#/rights/users": "Other quotas",
 }
 """Each page, and a text that shows that it is there."""
@@ -208,7 +208,7 @@ class PageTests(BrowserTestCase):
         self.see(looked, "n1 lost")
         looked.page.wait_for_load_state("networkidle")  # a page that is still being drawn may miss a key
         looked.page.get_by_role("button", name="n1 lost").press("Enter")
-        self.see(looked, "All 8 partitions are led")
+        self.see(looked, "All 8 partitions have a leader")
         self.assertEqual(looked.violations(), [])
         looked.page.keyboard.press("Escape")
         looked.page.locator("dialog").wait_for(state="detached")

@@ -137,7 +137,7 @@ class WorkflowTests(BrowserTestCase):
         self.assertEqual(self.page.locator(".fact dd:not(.more)").all_inner_texts(), ["0", "0", "1", "1"])
         self.check_view("queue")
         self.press("Send back…")
-        self.see("1 record would go back to mails")
+        self.see("1 record would be sent back to mails")
         self.check_view("resend")
         self.press("Send back")
         self.see("1 record went back to mails")

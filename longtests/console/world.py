@@ -201,21 +201,19 @@ class World:
         lost = [name for name in self.nodes if name in self.down]
         leaderless = sum(self.leader(*one) is None for one in self.partitions())
         if leaderless:
-            text = (
-                f"{leaderless} of {len(self.partitions())} partitions take no records: {' and '.join(lost)} are away."
-            )
+            text = f"{leaderless} of {len(self.partitions())} partitions have no leader: {' and '.join(lost)} are unreachable."
             return {"status": "bad", "text": text, "todo": f"Start {lost[0]}.", "command": "nebula doctor"}
         if lost:
-            text = f"Everything works. One more failure stops publishing: {lost[0]} is not heard."
+            text = f"Everything works. One more failure would stop writes: {lost[0]} is not responding."
             return {
                 "status": "warn",
                 "text": text,
-                "todo": f"Look at {lost[0]}. Stop no other node.",
+                "todo": f"Check the process of {lost[0]}. Do not stop another node.",
                 "command": "nebula doctor",
             }
         return {
             "status": "ok",
-            "text": "Everything works. One node may fail.",
+            "text": "Everything works. The cluster can tolerate the failure of any one node.",
             "todo": None,
             "command": "nebula doctor",
         }
@@ -316,16 +314,16 @@ class World:
     def timeline(self) -> Answer:
         """A fail-over in three steps."""
         steps = {
-            0.0: "n1 is heard for the last time",
-            1.1: "The first vote begins",
-            1.4: "All 8 partitions are led: n2 4, n3 4",
+            0.0: "Last contact with n1",
+            1.1: "The first election begins",
+            1.4: "All 8 partitions have a leader: n2 4, n3 4",
         }
         rows = [{"ts": self.began + after, "text": text} for after, text in steps.items()]
         return {"at": time.time(), "text": "n1 lost, 8 partitions moved to n2, n3 in 24 ms", "steps": rows}
 
     def chaos(self) -> Answer:
         """A link that is cut."""
-        row = {"do": "cut", "node": "n2", "other": "n3", "until": self.began + 3600, "text": "n2 does not reach n3"}
+        row = {"do": "cut", "node": "n2", "other": "n3", "until": self.began + 3600, "text": "n2 cannot reach n3"}
         return {
             "at": time.time(),
             "deeds": ["kill", "freeze", "thaw", "start", "cut", "slow", "fill", "heal"],
@@ -339,11 +337,7 @@ class World:
             for topic, at in self.partitions()
             if sum(one in gone for one in self.replicas(topic, at)) > 1
         ]
-        text = (
-            f"No: {len(lost)} partitions would have no majority."
-            if lost
-            else "Yes: every partition keeps its majority."
-        )
+        text = f"No: {len(lost)} partitions would lose quorum." if lost else "Yes: every partition keeps its quorum."
         first = f"Start {next(iter(self.down))}." if lost and self.down else None
         return {"nodes": nodes, "ok": not lost, "text": text, "first": first, "partitions": lost[:100]}
 
@@ -427,7 +421,7 @@ class World:
     def group_row(self, name: str) -> Answer:
         place = list(self.groups).index(name)
         lag = [1441, 0, 12, 220_400][place % 4]
-        trouble = "cli-84 has been silent for 31 s and is given up in 14 s" if place == 0 else None
+        trouble = "cli-84 has sent no heartbeat for 31 s, and its session expires in 14 s" if place == 0 else None
         return {
             "group": name,
             "protocol": "consumer" if place == 1 else "classic",

@@ -75,7 +75,7 @@ class RunbookCase(SynchronousTestCase):
             self.fail(f"expected {lines}, but doctor printed:\n{said[0]}")
 
 
-HEALTHY = "Everything works. Any one node may fail."
+HEALTHY = "Everything works. The cluster can tolerate the failure of any one node."
 
 
 class NodeTests(RunbookCase):
@@ -166,7 +166,7 @@ class NodeTests(RunbookCase):
             refused = self.assertRaises(ClientError, client.order, 1, "recreate", "scratch-1")
             self.assertIn("may still have records", str(refused))
             self.terminal.play(recreate)
-            self.assert_doctor("Everything works. A node that fails may stop scratch, which has a single replica.")
+            self.assert_doctor("Everything works. A node failure may stop scratch, which has a single replica.")
             client.publish("scratch", None, "new", partition=0)
             for name in cluster.names:
                 cluster.stop(name)
@@ -193,7 +193,7 @@ class WorkerTests(RunbookCase):
             client.create_topic("orders", PARTITIONS)
         self.publish()
         self.start(more, 3)
-        single = "Everything works. A node that fails may stop orders, which has a single replica."
+        single = "Everything works. A node failure may stop orders, which has a single replica."
         self.assert_doctor(single, "n1.w2: has 0 replicas, ...", "n1.w3: has 0 replicas, ...")
         self.terminal.play(balance)
         self.assert_doctor(single)
@@ -215,7 +215,7 @@ class WorkerTests(RunbookCase):
             "Everything works. n1.w2 and n1.w3 are drained and stopped.", "Do: remove n1.w2: ...", "Details: ..."
         )
         self.terminal.play(remove)
-        self.assert_doctor("Everything works. With 1 node, none may fail.")
+        self.assert_doctor("Everything works. With 1 node, the cluster cannot tolerate a failure.")
         self.publish()
         self.assert_records(2)
 

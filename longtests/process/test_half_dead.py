@@ -44,7 +44,7 @@ class HalfDeadTests(ThreeNodes):
         eventually("the one that hangs is told", lambda: self.silent() == {victim}, 60)
         looked = self.nebula("doctor")
         self.assertEqual(looked.code, 10)
-        self.assertIn(f"{victim} does not respond", looked.out)
+        self.assertIn(f"{victim} is not responding", looked.out)
         self.assertEqual(self.nebula("topic", "produce", "stars", text="a\nb\n").err, "2 records published to stars\n")
 
     def test_one_is_dead(self) -> None:

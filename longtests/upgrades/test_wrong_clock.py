@@ -25,7 +25,7 @@ class WrongClockTests(SynchronousTestCase):
             cluster.tell("n1", "ahead", -2 * DAY)
             for path, said in (
                 ("/api/cluster", "The clock of n1 is 2 days behind the others."),
-                ("/api/transactions", "n2 and n3 did not tell of transactions."),
+                ("/api/transactions", "n2 and n3 did not report open transactions."),
             ):
                 eventually(said, lambda path=path, said=said: said in cluster.page("n1", path))
             eventually("n1 leads", lambda: "n1" in [cluster.leader_of("orders", index) for index in range(3)])

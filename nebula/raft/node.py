@@ -204,7 +204,7 @@ class RaftNode:
         if self.lead is None or self.lead.target is not None:
             raise NotLeading("this node does not lead the group")
         if self.lead.uncommitted > self.lead.max_uncommitted and kind == DATA:  # a change of members may be what helps
-            raise Overloaded(f"{self.lead.uncommitted} bytes wait for a majority")
+            raise Overloaded(f"{self.lead.uncommitted} bytes are waiting for a quorum")
         before = self.tail.end()
         stamp(buf, before.offset, self.term)
         end = Position(self.term, before.offset + width)
@@ -223,13 +223,13 @@ class RaftNode:
         """
         takes_marker_back = self.lead is not None and self.changing_in_marker and self._takes_back(voters)
         if not self.serving and not takes_marker_back:
-            raise NotLeading("only a leader whose marker is committed changes the members")
+            raise NotLeading("the membership can be changed only by a leader whose term marker is committed")
         if self.members.since > self.commit and not self._takes_back(voters):
-            raise ChangeRefused("a membership change is under way")
+            raise ChangeRefused("a membership change is in progress")
         if len(set(voters) ^ set(self.voters)) > 1 or not voters:
-            raise ChangeRefused("one voter at a time")
+            raise ChangeRefused("only one voter can be changed at a time")
         if any(self.progress(new) < self.commit for new in set(voters) - set(self.voters)):
-            raise ChangeRefused("a new voter must have caught up, as a learner")
+            raise ChangeRefused("a new voter must first catch up as a learner")
         if not in_marker:
             return self.propose(control.voters_batch(voters, learners, 0), 1, VOTERS)
         if self.lead is None or self.lead.target is not None or not self.elector.eligible:

@@ -32,7 +32,7 @@ def entries_of(run: Run, prev: Position, *, together: bool = False) -> list[Entr
         try:
             place = _take_apart(memoryview(chunk), place, entries)
         except struct.error as short:
-            raise InvalidBatch(f"the run breaks off in a batch after {place}") from short
+            raise InvalidBatch(f"the run is truncated in a batch after {place}") from short
     if place != run.end:
         raise InvalidBatch(f"a run that ends at {place}, not {run.end}")
     return entries
@@ -49,7 +49,7 @@ def _take_apart(view: memoryview, place: Position, entries: list[Entry]) -> Posi
         base, length, epoch, magic, crc, attributes, delta = PLACE.unpack_from(view, at)
         end = at + LENGTH_FROM + length
         if magic != 2 or end > size or end - at < HEADER_SIZE or crc32c(view[at + CRC_FROM : end]) != crc:
-            raise InvalidBatch(f"a batch after {offset}@{term} that is not whole, or whose checksum does not fit")
+            raise InvalidBatch(f"a batch after {offset}@{term} that is incomplete or has a wrong checksum")
         control = attributes & CONTROL
         marker = bool(control) and delta == -1
         if base != offset or epoch < term or (epoch > term) != marker or (delta < 0 and not marker):

@@ -85,7 +85,7 @@ class SteadyTests(SynchronousTestCase):
     def test_one_cause(self) -> None:
         """Broken: one dead node is three faults in a list, and cause and effects are mixed."""
         findings = [
-            Finding("warn", "cluster", None, "Everything works. One more failure stops publishing: n1 is away.", "Start n1."),
+            Finding("warn", "cluster", None, "Everything works. One more failure would stop writes: n1 is unreachable.", "Start n1."),
             Finding("bad", "runs", "n1", "does not run"),
             Finding("ok", "runs", "n2", "127.0.0.1:7002"),
         ]  # fmt: skip
@@ -130,16 +130,16 @@ class DoctorTests(Live):
     async def test_a_node_goes(self) -> None:
         """Broken: nobody learns in a sentence which node is missing, what it means, and what to do."""
         await self.good("topic", "create", "orders")
-        ran = await self.until("Everything works. Any one node may fail.", "doctor")
+        ran = await self.until("Everything works. The cluster can tolerate the failure of any one node.", "doctor")
         self.assertEqual(ran.code, 0)
         await self.settled(lambda rows: all(row["status"] in ("ok", "unknown") for row in rows), "doctor")
         await self.cluster.nodes.pop("n1").stopService()
         await self.until("Do: start n1.", "doctor")  # only a dial that is refused shows that its process has ended
-        ran = await self.until("One more failure stops publishing", "doctor")
+        ran = await self.until("One more failure would stop writes", "doctor")
         self.assertEqual(ran.code, 10)
         self.assertRegex(
             ran.out,
-            "Everything works. One more failure stops publishing: n1 is away.*\nDo: start n1. Stop no other node.",
+            "Everything works. One more failure would stop writes: n1 is unreachable.*\nDo: start n1. Do not stop another node.",
         )
         rows = await self.settled(
             lambda rows: [row["node"] for row in rows if row["status"] == "bad"] == ["n1"], "doctor"

@@ -311,7 +311,7 @@ class QuotaTests(Live):
              (None, None, "10.0.0.1", "connection_creation_rate", 5.0)],
         )  # fmt: skip
         mistyped = await self.ran("quota", "set", "--user", "alice", "bytes=5")
-        self.assertIn("there are producer_byte_rate", mistyped.err)
+        self.assertIn("Valid quotas: producer_byte_rate", mistyped.err)
         self.assertNotEqual((await self.ran("quota", "remove", "--user", "alice")).code, 0)
         await self.good("quota", "remove", "--user", "*", "--client", "app", "request_percentage")
         await self.good("quota", "remove", "--ip", "10.0.0.1")

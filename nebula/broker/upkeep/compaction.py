@@ -121,7 +121,7 @@ class CompactionPass:
             return self._run(_call(lambda: None), lambda _none: self._end())  # another checkpoint is on its way: wait
         self._replica.producers.state.transactions.aborted.forget(self._keys.end.offset)  # their records are gone
         self.log.info(
-            "{name}: compacted up to {end}, {before} bytes are {after}", name=self._replica.name, end=self._keys.end,
+            "{name}: compacted up to {end}, from {before} to {after} bytes", name=self._replica.name, end=self._keys.end,
             before=self._before, after=self._replica.log.size_bytes,
         )  # fmt: skip
         return None
@@ -173,7 +173,7 @@ class CompactionRounds:
         self._looked_at = now
         self._current = None
         Deferred.fromCoroutine(self._choose()).addErrback(
-            lambda failure: self.log.failure("no log was chosen for compaction", failure)
+            lambda failure: self.log.failure("selecting a log for compaction failed", failure)
         )
 
     async def _choose(self) -> None:

@@ -68,7 +68,7 @@ class RetentionRounds:
         def over(outcome: object) -> None:
             self._running = False
             if isinstance(outcome, Failure):
-                self.log.failure("a round of retention failed", failure=outcome)
+                self.log.failure("a retention check failed", failure=outcome)
 
         Deferred.fromCoroutine(self._round()).addBoth(over)
 

@@ -205,7 +205,7 @@ class Scrubber:
             self._call_replica(replica, replica.log.report_corruption, what)
         elif what:
             self.log.critical(
-                "NEB-1303 {name}: {what}. There is no other replica to fetch it from; the rest is served.",
+                "NEB-1303 {name}: {what}. There is no other replica to fetch it from; the intact records are still served.",
                 name=replica.name, what=what,
             )  # fmt: skip
         else:

@@ -108,7 +108,7 @@ class Actions:
         words = ["nebula", "topic", "create", topic, *(["-p", str(partitions)] if partitions > 0 else [])]
         words += ["-r", str(replicas)] if replicas > 0 else []
         command = shlex.join([*words, *(word for name, value in configs.items() for word in ("-c", f"{name}={value}"))])
-        return ActionOutcome(f"The topic {topic} {'is' if doing else 'would be'} created.", command)
+        return ActionOutcome(f"The topic {topic} {'was' if doing else 'would be'} created.", command)
 
     async def _configure(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         name, configs = text(body, "topic"), _plain(body)
@@ -144,15 +144,15 @@ class Actions:
             size = in_words("retention.bytes", after["retention.bytes"]) or f"{after['retention.bytes']} bytes"
             sentences.append(f"This deletes the oldest records of each partition that exceeds {size}.")
         if new["nebula.retention.segments"] < old["nebula.retention.segments"]:
-            sentences.append("This deletes the oldest segments of each partition that has more.")
+            sentences.append("This deletes the oldest segments of each partition that exceeds the limit.")
         if _protected_bytes(after) < _protected_bytes(before) or int(after[GROUP_IDLE]) < int(before[GROUP_IDLE]):
-            sentences.append("This deletes expired records that are kept only because a group has not read them.")
+            sentences.append("This deletes expired records that are kept only because a group has not consumed them.")
         if new["min.compaction.lag.ms"] < old["min.compaction.lag.ms"]:
             sentences.append("Compaction will delete records whose key has a newer record.")
         if new["delete.retention.ms"] < old["delete.retention.ms"] < math.inf:
             sentences.append("Compaction will delete tombstones earlier.")
         if after[CONSUMED] != before[CONSUMED] and after[CONSUMED].lower() == "true":
-            sentences.append("This deletes records as soon as all consumer groups of the topic have read them.")
+            sentences.append("This deletes records as soon as all consumer groups of the topic have consumed them.")
         return " ".join([*sentences, "Deleted records cannot be recovered."]) if sentences else None
 
     async def _older(self, topic: Topic, age_ms: float) -> str:
@@ -175,7 +175,7 @@ class Actions:
         if doing:
             ask = {"topic_names": [name], "timeout_ms": TIMEOUT_MS}
             await self._internal_calls.run("DeleteTopics", ask, reader, "responses")
-        said = "are" if doing else "would be"
+        said = "were" if doing else "would be"
         return ActionOutcome(
             f"{name} and its {records:,} records {said} deleted.",
             shlex.join(["nebula", "topic", "delete", name, "--yes"]),
@@ -204,7 +204,7 @@ class Actions:
                 "DeleteGroups", ask, reader, "results", partial(self._internal_calls.coordinator, group)
             )
         command = shlex.join(["nebula", "group", "delete", group, "--yes"])
-        return ActionOutcome(f"The group {group} and its offsets {'are' if doing else 'would be'} deleted.", command)
+        return ActionOutcome(f"The group {group} and its offsets {'were' if doing else 'would be'} deleted.", command)
 
     async def _reset(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         group, topic, to = text(body, "group"), text(body, "topic"), body.get("to")
@@ -215,8 +215,8 @@ class Actions:
             raise no_topic(topic, self._snapshot)
         strange = sorted(to.keys() - map(str, range(len(known.partitions)))) if isinstance(to, Mapping) else []
         if strange or to == {}:
-            said = f"{topic} has no partition {strange[0]!r}." if strange else "to names no partition."
-            raise BadRequest(said, f"It has 0 to {len(known.partitions) - 1}.")
+            said = f"{topic} has no partition {strange[0]!r}." if strange else "`to` does not specify any partition."
+            raise BadRequest(said, f"Its partitions are 0 to {len(known.partitions) - 1}.")
         only = whole(body, "partition", -1, len(known.partitions) - 1)
         described = await self._internal_calls.group(group)
         before = offsets_of(described, topic)
@@ -250,7 +250,7 @@ class Actions:
             if str(index) not in to:
                 return None
             if to[str(index)] is None:
-                raise BadRequest(f"The offset of partition {index} is null.", "It is a whole number.")
+                raise BadRequest(f"The offset of partition {index} is null.", "It must be an integer.")
             start, end, _size = await self._span(topic, index, 0, 1 << 62)
             return min(max(start, whole(to, str(index), 0)), end)  # beyond them the group could not read on
         if to in ("earliest", "latest"):
@@ -259,7 +259,7 @@ class Actions:
         if isinstance(to, int | float) and not isinstance(to, bool) and 0 <= to < 1 << 40:
             return int((await self._span(topic, index, int(to * 1000), 1 << 62))[0])
         raise BadRequest(
-            f"to is {to!r}.", "It is earliest, latest, a moment in seconds, or an offset for each partition."
+            f"to is {to!r}.", "It must be earliest, latest, a Unix time in seconds, or an offset for each partition."
         )
 
 
@@ -268,14 +268,14 @@ def _moved(topic: str, to: object, after: Mapping[int, Offset]) -> str:
     moved = [
         f"{topic}-{n} at {offset:,}" for n, offset in after.items() if isinstance(to, Mapping) and to[str(n)] != offset
     ]
-    return f" Not all offsets are there: it goes on in {', '.join(moved)}." if moved else ""
+    return f" Some offsets are out of range, so the group resumes in {', '.join(moved)}." if moved else ""
 
 
 def _plain(body: ActionBody) -> dict[str, str | None]:
     """The configs of a topic: `3d` is understood as well."""
     configs = body.get("configs") or {}
     if not isinstance(configs, Mapping):
-        raise BadRequest(f"configs is {configs!r}.", 'It is an object: {"retention.ms": "3d"}.')
+        raise BadRequest(f"configs is {configs!r}.", 'It must be an object, such as {"retention.ms": "3d"}.')
     try:
         return {name: None if value is None else plain_number(name, str(value)) for name, value in configs.items()}
     except BadConfig as wrong:
@@ -314,7 +314,7 @@ def _configured(
     words = [("--unset", key) if value is None else ("-c", f"{key}={value}") for key, value in configs.items()]
     command = shlex.join(["nebula", kind, "alter", name, *(word for pair in words for word in pair)])
     changes = tuple[ChangedValue, ...]({"what": key, "from": before.get(key), "to": after.get(key)} for key in configs)
-    verb = "would be" if not doing else "is" if len(configs) == 1 else "are"
+    verb = "would be" if not doing else "was" if len(configs) == 1 else "were"
     return ActionOutcome(f"{counted(len(configs), 'config')} of {name} {verb} changed.", command, changes)
 
 
@@ -357,15 +357,15 @@ class TransactionAborter:
             rows = [row for report in reports.values() for row in report["held"] if str(row[1]) == name]
             # A transaction that any coordinator may still commit must not be ended behind its back.
             if not rows or rows[0][1] in coordinated.values() or max(row[0] for row in rows) < HANGS_S:
-                raise BadRequest(f"No open or hanging transaction is called {name!r}.", "It may have ended.", 404)
+                raise BadRequest(f"There is no open or hanging transaction {name!r}.", "It may have ended.", 404)
             if not self._all_coordinators_in(reports):
-                raise BadRequest("A transaction coordinator does not respond.", "Retry when it is back.", 503)
+                raise BadRequest("A transaction coordinator is not responding.", "Retry when it is available.", 503)
             for _seconds, producer, topic, partition in rows if doing else ():
                 await self._write_marker(producer, topic, partition, reader)
         return ActionOutcome(
-            f"The transaction {name} {'is' if doing else 'would be'} aborted.",
+            f"The transaction {name} {'was' if doing else 'would be'} aborted.",
             shlex.join(["nebula", "txn", "abort", name, "--yes"]),
-            warning="Consumers of committed records never receive its records, and its producer has to restart.",
+            warning="read_committed consumers never receive its records, and its producer must start a new transaction.",
         )
 
     def _all_coordinators_in(self, reports: Mapping[NodeName, LocalTransactions]) -> bool:
@@ -426,7 +426,7 @@ class Granter:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         rule = rule_of(body)
         if rule in self._snapshot.state.access.acls.rules:
-            raise BadRequest(f"There is this rule already: {describe_rule(rule)}.", "", 409)
+            raise BadRequest(f"This ACL already exists: {describe_rule(rule)}.", "", 409)
         if doing:
             row = {
                 "principal": rule.principal, "host": rule.host, "operation": rule.operation, "resource_type": rule.resource,
@@ -443,7 +443,7 @@ class Granter:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         rule, acls = rule_of(body), self._snapshot.state.access.acls
         if rule not in acls.rules:
-            raise BadRequest(f"There is no such rule: {describe_rule(rule)}.", "", 404)
+            raise BadRequest(f"There is no such ACL: {describe_rule(rule)}.", "", 404)
         alike = acls.listed(Filter(rule.principal, None, rule.operation, rule.resource, Pattern.ANY, rule.name))
         if doing:
             row = {
@@ -499,12 +499,12 @@ class NodeRemoval:
         """Transfer a node's leaderships to others. Partitions that prefer it return after a few seconds."""
         name = self._node(body, reader)
         if name not in self._snapshot.heard:
-            raise BadRequest(f"{name} is not heard.", "Others lead in its place if they can.", 409)
+            raise BadRequest(f"{name} is unreachable.", "Other nodes take over its leaderships if they can.", 409)
         led = [health.place.name for health in self._snapshot.health.values() if health.leader == name]
         if doing:
             await self._hand_over(name)
-        gives = "gives" if doing else "would give"
-        return ActionOutcome(f"{name} {gives} the lead of {partitions_in_words(led)} to other nodes.")
+        gives = "transfers" if doing else "would transfer"
+        return ActionOutcome(f"{name} {gives} the leadership of {partitions_in_words(led)} to other nodes.")
 
     async def drain(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Move all of a node's replicas to the other nodes."""
@@ -520,9 +520,11 @@ class NodeRemoval:
         moves, stuck = drained(places, name, others, bool(body.get("fewer")), state.racks)
         if stuck:
             names = ", ".join(f"{topic}-{index}" for topic, index in stuck[:3])
-            said = f"There is no node for the replicas of {names}{' and others' if len(stuck) > 3 else ''}."
+            said = f"No other node can take the replicas of {names}{' and others' if len(stuck) > 3 else ''}."
             raise BadRequest(
-                said, "Start one more node first, or let these partitions have fewer replicas: fewer.", 409
+                said,
+                "Start another node first, or set `fewer` to lower the replication factor of these partitions.",
+                409,
             )
         if doing and state.finalized(FIFTH):
             order = {"name": f"{ORDER}drain", "config_operation": 0, "value": name}
@@ -564,10 +566,10 @@ class NodeRemoval:
         copies = sum(name in info.listed for info in partitions)
         if copies:
             raise BadRequest(
-                f"{name} has copies of {counted(copies, 'partition')}.", "Drain it first, then stop it.", 409
+                f"{name} has replicas of {counted(copies, 'partition')}.", "Drain it first, then stop it.", 409
             )
         if name in self._snapshot.heard:
-            raise BadRequest(f"{name} runs.", "Stop it first.", 409)
+            raise BadRequest(f"{name} is still running.", "Stop it first.", 409)
 
     async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Unregister a node that was drained and stopped."""
@@ -577,5 +579,5 @@ class NodeRemoval:
         else:
             await self._internal_calls.run("UnregisterBroker", {"broker_id": self._snapshot.id_of(name)}, reader)
         return ActionOutcome(
-            f"The cluster {'forgets' if doing else 'would forget'} {name}.", f"nebula members remove {name} --yes"
+            f"{name} {'was' if doing else 'would be'} removed from the cluster.", f"nebula members remove {name} --yes"
         )

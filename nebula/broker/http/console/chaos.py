@@ -27,8 +27,8 @@ LASTS_S, MAX_FAULT_S = 60, 3600
 """Seconds after which a fault ends by itself."""
 PROCESS = ("kill", "freeze", "thaw", "start")
 FAULTS = {
-    "cut": "{node} does not reach {other}", "slow": f"each sync of {{node}} takes {SLOW_S * 1000:.0f} ms longer",
-    "fill": "{node} finds its disk full",
+    "cut": "{node} cannot reach {other}", "slow": f"each fsync on {{node}} takes {SLOW_S * 1000:.0f} ms longer",
+    "fill": "the disk of {node} is full",
 }  # fmt: skip
 
 
@@ -60,10 +60,14 @@ class Chaos:
     async def act(self, body: ActionBody, nodes: list[NodeName], doing: bool) -> ActionOutcome:
         """Inject the requested fault into a node. :raises BadRequest: this is not a development cluster, or the fault is not possible."""
         if not self.there:
-            raise BadRequest("These nodes are not broken on purpose.", "`nebula demo --keep` has nodes for that.", 403)
+            raise BadRequest(
+                "Fault injection is not enabled on these nodes.",
+                "Run `nebula demo --keep` for a cluster that supports it.",
+                403,
+            )
         do = text(body, "do")
         if do not in self._actions():
-            raise BadRequest(f"Nodes cannot be told to {do!r} here.", near(do, self._actions()), 404)
+            raise BadRequest(f"The action {do!r} is not available here.", near(do, self._actions()), 404)
         if do == "heal":
             return await self._heal(doing)
         node, other = (str(body.get(name) or "") for name in ("node", "other"))
@@ -72,12 +76,12 @@ class Chaos:
                 raise BadRequest(f"There is no node {name!r}.", near(name, nodes), 404)
         if do in FAULTS:
             return self._inject(InjectedFault(do, node, other, time.time() + self._lasts(body)), doing)
-        return await self._order(node, do) if doing else ActionOutcome(f"{do} would be done to {node}.")
+        return await self._order(node, do) if doing else ActionOutcome(f"{do} would be applied to {node}.")
 
     def _lasts(self, body: ActionBody) -> int:
         seconds = whole(body, "seconds", LASTS_S)
         if not 0 < seconds <= MAX_FAULT_S:
-            raise BadRequest(f"seconds is {seconds}.", f"It is from 1 to {MAX_FAULT_S}.")
+            raise BadRequest(f"seconds is {seconds}.", f"It must be between 1 and {MAX_FAULT_S}.")
         return seconds
 
     def _inject(self, fault: InjectedFault, doing: bool) -> ActionOutcome:
@@ -92,7 +96,7 @@ class Chaos:
             note(self._path(), [])
             if "start" in self._actions():
                 await self._order("", "heal")
-        return ActionOutcome("All links, disks and nodes work again." if doing else "All would work again.")
+        return ActionOutcome("All links, disks and nodes work again." if doing else "All faults would be healed.")
 
     async def _order(self, node: str, do: str) -> ActionOutcome:
         response = await self._aside(self._request_fault, node, do)
@@ -109,7 +113,7 @@ class Chaos:
                 line.sendall(json.dumps({"node": node, "do": do}).encode() + b"\n")
                 return json.loads(line.makefile("rb").readline())
         except (OSError, ValueError) as error:
-            return {"error": f"The demo does not answer: {error}"}
+            return {"error": f"The demo does not respond: {error}"}
 
 
 def _describe_fault(fault: InjectedFault) -> str:

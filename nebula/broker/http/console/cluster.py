@@ -281,22 +281,22 @@ def verdict(
     if lost and (not missing or len(lost) == len(dead)):
         return _verdict("bad", *lost_advice(**min(lost, key=lambda each: each["empty"]), more=len(lost) - 1))
     if dead:
-        text = f"Nobody leads {some(dead)}: {'they take' if len(dead) > 1 else 'it takes'} no records."
+        text = f"{some(dead)} {'have' if len(dead) > 1 else 'has'} no leader, and cannot accept writes."
         return _verdict(
-            "bad", f"{text} {gone}." if gone else text, start or "Wait some seconds: a leader is being elected."
+            "bad", f"{text} {gone}." if gone else text, start or "Wait a few seconds: a leader is being elected."
         )
     if full:
         rest = (
-            "other nodes lead, where they have replicas"
+            "other nodes have taken over the partitions that they replicate"
             if len(full) < len(nodes) - len(missing)
-            else "no records are taken"
+            else "no writes are accepted"
         )
         text = (
             f"The disks of {listed(full)} are full: {rest}."
             if len(full) > 1
             else f"The disk of {full[0]} is full: {rest}."
         )
-        return _verdict("bad", text, "Free space there, or let retention delete more. No restart is needed.")
+        return _verdict("bad", text, "Free disk space there, or shorten retention. No restart is needed.")
     problem = next((each for each in problems if each["kind"] not in MINOR_PROBLEMS), None)
     if problem is not None and (problem["status"] == "bad" or not missing):
         works = "Everything works. " if problem["kind"] == "disk" else ""
@@ -305,18 +305,20 @@ def verdict(
         text = f"Everything works. {listed([node.name for node in missing])} {'are' if len(missing) > 1 else 'is'} drained and stopped."
         return _verdict("warn", text, start)
     if missing:
-        what = "publishing" if any(each.place.topic for each in tight) else "the controller"
-        harm = f"stops {what}" if tight else _stops(few) or "does no harm"
+        what = "writes" if any(each.place.topic for each in tight) else "the controller"
+        harm = f"would stop {what}" if tight else _stops(few) or "would be tolerated"
         text = f"Everything works. One more failure {harm}: {gone}."
-        return _verdict("warn", text, f"{start} Stop no other node." if tight else start)
+        return _verdict("warn", text, f"{start} Do not stop another node." if tight else start)
     if tight:
-        text = f"Everything works. Replicas of {some(tight)} are catching up: one more failure stops them."
-        return _verdict("warn", text, "Wait until they have. Stop no node.")
+        text = f"Everything works. Replicas of {some(tight)} are catching up: one more failure would stop these partitions."
+        return _verdict("warn", text, "Do not stop a node until they have caught up.")
     if len(nodes) < 3:
-        return _verdict("ok", f"Everything works. With {counted(len(nodes), 'node')}, none may fail.", None)
+        return _verdict(
+            "ok", f"Everything works. With {counted(len(nodes), 'node')}, the cluster cannot tolerate a failure.", None
+        )
     if few:
-        return _verdict("ok", f"Everything works. A node that fails {_stops(few)}.", None)
-    return _verdict("ok", "Everything works. Any one node may fail.", None)
+        return _verdict("ok", f"Everything works. A node failure {_stops(few)}.", None)
+    return _verdict("ok", "Everything works. The cluster can tolerate the failure of any one node.", None)
 
 
 def _stops(few: Sequence[PartitionHealth]) -> str:
@@ -338,8 +340,8 @@ def _verdict(status: VerdictStatus, text: str, todo: str | None) -> Verdict:
 
 
 def _absent(node: NodeSeen) -> str:
-    since = f" since {clock(node.since)}" if node.since else ""
-    return f"{node.name} {'is away' if node.state == 'away' else 'does not answer'}{since}"
+    since = f" (since {clock(node.since)})" if node.since else ""
+    return f"{node.name} is {'unreachable' if node.state == 'away' else 'not responding'}{since}"
 
 
 def remedy(missing: Sequence[NodeSeen]) -> str:
@@ -352,14 +354,14 @@ def remedy(missing: Sequence[NodeSeen]) -> str:
     unsure = [node.name for node in missing if node.state == "away" and not node.ended and not node.cut_from]
     parts = [f"Start {' and '.join(ended)}."] if ended else []
     if unsure:
-        runs = "they run, mend their network" if len(unsure) > 1 else "it runs, mend its network"
+        runs = "they are running, check their network" if len(unsure) > 1 else "it is running, check its network"
         parts.append(f"Start {' and '.join(unsure)}; if {runs}.")
     parts += [f"Remove {name}: nebula members remove {name} --yes." for name in retired]
     for node in missing:
         if node.empty:
-            parts.append(f"Or take {node.name} off, for it has no replicas: nebula members remove {node.name}.")
-    parts += [f"Mend the network between {node.cut_from} and {node.name}, which runs." for node in cut]
-    return " ".join([*parts, *([f"Look at the process of {' and '.join(silent)}."] if silent else [])])
+            parts.append(f"Or remove {node.name}, which has no replicas: nebula members remove {node.name}.")
+    parts += [f"Repair the network between {node.cut_from} and {node.name}, which is running." for node in cut]
+    return " ".join([*parts, *([f"Check the process of {' and '.join(silent)}."] if silent else [])])
 
 
 def clock(moment: float) -> str:
@@ -383,14 +385,14 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
             stopped.append(each)
     stopped.sort(key=lambda each: each.internal)
     if not stopped:
-        text = "Yes: every partition keeps its majority."
+        text = "Yes: every partition keeps its quorum."
         return {"nodes": sorted(names), "ok": True, "text": text, "first": None, "partitions": []}
-    text = f"No: {partitions_in_words([each.place.name for each in stopped])} would have no majority."
+    text = f"No: {partitions_in_words([each.place.name for each in stopped])} would lose quorum."
     missing = [node for node in nodes if node.state != "up"]
     if missing:
         first = remedy(missing)
     elif all(each.voters < 3 for each in stopped):
-        first = "Give them three replicas, or accept that they pause."
+        first = "Give them three replicas, or accept their downtime."
     elif any(len(each.isr) < each.voters for each in stopped):
         first = "Wait until all replicas have caught up."
     else:

@@ -276,7 +276,9 @@ class Console:
                 raise no_topic(name, self._snapshot)
         search_request = asked(query, len(topic.partitions), self._wall_ms())
         if self._searches >= MAX_SEARCHES:
-            raise BadRequest(f"{self._searches} searches go on already.", "Wait for one to end, or stop one.", 503)
+            raise BadRequest(
+                f"{self._searches} searches are already running.", "Wait for one to finish, or stop one.", 503
+            )
 
         def ask(index: int, call: str, params: list[object]) -> Deferred[Any]:
             self._readers.check(reader, Operation.READ, Resource.TOPIC, name)  # a live search may outlast the right
@@ -301,12 +303,14 @@ class Console:
         """
         if self._settings.console != "write":
             raise BadRequest(
-                "This node's console changes nothing.", "Start the node with --console write, or use the command.", 403
+                "This node's console is read-only.",
+                "Start the node with --console write, or use the nebula command.",
+                403,
             )
         if not isinstance(body, dict):
             raise BadRequest(
-                "The parameters are no JSON object of whole characters and finite numbers.",
-                'Send {"topic": "orders"}, say.',
+                "The parameters are not a JSON object with valid Unicode strings and finite numbers.",
+                'Send an object such as {"topic": "orders"}.',
             )
         await self._rounds.fresh()
         with self._readers.without_suggestions(reader):
@@ -400,7 +404,7 @@ class PathHandlers:
         elif len(path) == 2 and thing is not None:
             answer = await thing(path[1], reader)
         else:
-            hint = near(path[0], self._pages) or "The manual lists the paths of the console's API."
+            hint = near(path[0], self._pages) or 'The manual\'s page "Console API" lists the paths.'
             raise BadRequest(f"There is no /api/{'/'.join(path)}.", hint, 404)
         now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.place}
         return {**now, **answer}
@@ -428,7 +432,9 @@ class PathHandlers:
         unknown = [name for name in names if name not in self._snapshot.news]
         if unknown or not names:
             known = ", ".join(self._snapshot.news)
-            raise BadRequest(f"There is no node {unknown[0]!r}." if unknown else "Name a node.", f"There are {known}.")
+            raise BadRequest(
+                f"There is no node {unknown[0]!r}." if unknown else "Specify a node.", f"The nodes are {known}."
+            )
         return names
 
 
@@ -504,7 +510,7 @@ def split(path: str) -> tuple[list[str], Query]:
     parts = urlsplit(path)
     words = [unquote(word) for word in parts.path.split("/")]
     if words[:2] != ["", "api"] or len(words) < 3:
-        raise BadRequest(f"{path!r} cannot be watched.", "Name a path such as /api/cluster.")
+        raise BadRequest(f"{path!r} cannot be watched.", "Specify a path such as /api/cluster.")
     return words[2:], parse_qs(parts.query, keep_blank_values=True)
 
 
@@ -515,7 +521,9 @@ class LiveStream:
         empty.
         """
         if len(watched) > MAX_WATCHED_PATHS:
-            raise BadRequest(f"{len(watched)} paths are too many for one stream.", f"Watch up to {MAX_WATCHED_PATHS}.")
+            raise BadRequest(
+                f"{len(watched)} paths are too many for one stream.", f"Watch at most {MAX_WATCHED_PATHS}."
+            )
         self.watched = {path: split(path) for path in watched}
         self.reader = reader
         self._place = place
@@ -563,7 +571,7 @@ class LiveStreams:
         if not follower.ended:
             self._all.append(follower)
             Deferred.fromCoroutine(self._news([follower])).addErrback(
-                lambda failure: self.log.failure("the first answers of a stream failed", failure)
+                lambda failure: self.log.failure("the initial responses of a stream failed", failure)
             )
 
     def remove(self, follower: LiveStream) -> None:
@@ -621,7 +629,9 @@ def timeline(events: Iterable[Event], query: Query) -> TimelineResponse:
     said = moment(query, "ts", 0.0), one(query, "node")
     found = next((row for row in bundles.rows if (row.began, row.node) == said), None)
     if found is None:
-        raise BadRequest("The nodes do not remember this.", "They keep their newest 5,000 events.", 404)
+        raise BadRequest(
+            "This event is no longer in the nodes' history.", "Each node keeps its newest 5,000 events.", 404
+        )
     steps = sorted(_rebalance(known, found) if found.kind == "group" else _failover(known, found))
     return {"text": found.as_change()["text"], "steps": [{"ts": step.ts, "text": step.text} for step in steps]}
 
@@ -636,7 +646,7 @@ def _rebalance(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:
     ]
     begins = [event for event in mine if event["type"] == "rebalance" and event["term"] == (over["term"] or 0) - 1]
     for event in begins[:1]:
-        yield TimelineStep(event["ts"], f"{event['cause']}: {event['group']} rebalances, which had {event['from']}")
+        yield TimelineStep(event["ts"], f"{event['cause']}: {event['group']} starts to rebalance, with {event['from']}")
     have = "has its" if (over["to"] or "").startswith("1 ") else "have their"
     yield TimelineStep(over["ts"], f"{over['to']} {have} partitions")
 
@@ -648,25 +658,27 @@ def _failover(events: list[Event], row: Bundle) -> Iterator[TimelineStep]:
     raft = [event for event in near if event["kind"] == "raft" and event["group"] in row.moved]
     for event in near:
         if event["kind"] == "console" and event["ts"] <= row.ended:
-            yield TimelineStep(event["ts"], f"By the console: {event['cause']}")
+            yield TimelineStep(event["ts"], f"Console action: {event['cause']}")
         elif event["kind"] == "gossip" and event["to"] == node:
-            yield TimelineStep(event["ts"], f"{event['node']}, by gossip: {node} is {event['type']}")
+            yield TimelineStep(event["ts"], f"Gossip on {event['node']} reports that {node} is {event['type']}")
     missed = [event for event in raft if event["type"] == "leaderless" and event["from"] == node]
     ended = [event for event in missed if ENDED.match(event["cause"] or "")]
     heard = [event["ts"] - float(found[1]) for event in missed if (found := SILENT.match(event["cause"] or ""))]
     if heard and row.tellers:  # else it lives, and gave the lead away
-        yield TimelineStep(round(max(heard), 3), f"{node} is heard for the last time")
+        yield TimelineStep(round(max(heard), 3), f"Last contact with {node}")
     if ended:
-        yield TimelineStep(ended[0]["ts"], f"{ended[0]['node']} notices that the process of {node} has ended")
+        yield TimelineStep(ended[0]["ts"], f"{ended[0]['node']} detects that the process of {node} has exited")
     elif missed:
         first = (
-            f"{missed[0]['node']} misses it, the first of the others" if row.tellers else f"{node} gives up the lead"
+            f"{missed[0]['node']} is the first node to detect its absence"
+            if row.tellers
+            else f"{node} gives up its leadership"
         )
         yield TimelineStep(missed[0]["ts"], first)
     yield from _votes(raft, row)
     served = [event for event in near if event["type"] == "publishes" and event["group"] in row.moved]
     if served:
-        yield TimelineStep(served[0]["ts"], f"The first publish after that is acknowledged: {served[0]['group']}")
+        yield TimelineStep(served[0]["ts"], f"The first write after the failover is acknowledged: {served[0]['group']}")
 
 
 def _votes(raft: list[Event], row: Bundle) -> Iterator[TimelineStep]:
@@ -674,12 +686,12 @@ def _votes(raft: list[Event], row: Bundle) -> Iterator[TimelineStep]:
     elected = [event for event in raft if event["type"] == "elected" and event["node"] != row.node]
     if votes:
         again = sum(count > 1 for count in Counter((e["group"], e["node"]) for e in votes).values())
-        more = f"; {counted(again, 'replica')} saw more than one" if again else ""
-        yield TimelineStep(votes[0]["ts"], f"The first vote begins{more}")
+        more = f"; {counted(again, 'replica')} needed more than one round" if again else ""
+        yield TimelineStep(votes[0]["ts"], f"The first election begins{more}")
     if elected:
         first, last = elected[0], elected[-1]
-        yield TimelineStep(first["ts"], f"{first['node']} leads {first['group']}")
+        yield TimelineStep(first["ts"], f"{first['node']} becomes the leader of {first['group']}")
         if len(row.moved) > 1:
             by = Counter(event["node"] for event in {each["group"]: each for each in elected}.values())
             shares = ", ".join(f"{name} {count:,}" for name, count in sorted(by.items()))
-            yield TimelineStep(last["ts"], f"All {partitions_in_words(row.moved)} are led: {shares}")
+            yield TimelineStep(last["ts"], f"All {partitions_in_words(row.moved)} have a leader: {shares}")

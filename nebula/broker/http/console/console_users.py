@@ -122,7 +122,7 @@ class ConsoleUsers:
         proved = self._who(authorization)
         if proved is None:
             raise CredentialsRequired(
-                "Log in with a user of this cluster.", "`nebula user` makes users and sets passwords.", 401
+                "Sign in as a user of this cluster.", "`nebula user` adds users and sets passwords.", 401
             )
         return caller(f"User:{proved.user}", host)
 

@@ -119,7 +119,7 @@ class EventArchive:
             if found is not None:
                 done.callback(found)
             else:
-                done.errback(error or NebulaError("the node ends"))
+                done.errback(error or NebulaError("the node is stopping"))
 
         waiting = list(self._waiting)
         self._jobs.run(read(), over)

@@ -128,12 +128,12 @@ class GroupReports:
             until = min(group.patience, max(member.expires_at for member in missing))
             names = ", ".join(member.client_id or member.member_id for member in missing[:3])
             more = f" and {len(missing) - 3} more" if len(missing) > 3 else ""
-            return f"a rebalance waits for {names}{more}, {max(0.0, until - now):.0f} s at most"
+            return f"a rebalance is waiting for {names}{more}, for at most {max(0.0, until - now):.0f} s"
         silent = [member for member in group.members.values() if not member.waiting and now - member.heard_at > QUIET_S]
         if silent:
             worst = min(silent, key=lambda member: member.expires_at)
             name, left = worst.client_id or worst.member_id, max(0.0, worst.expires_at - now)
-            return f"{name} has been silent for {now - worst.heard_at:.0f} s and is given up in {left:.0f} s"
+            return f"{name} has sent no heartbeat for {now - worst.heard_at:.0f} s, and its session expires in {left:.0f} s"
         return None
 
     # ── one group ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -177,12 +177,12 @@ def _late(group: AssignedGroup[Any, Any, Any], now: float) -> str | None:
     if missing:
         names = ", ".join(member.client_id or member.member_id for member in missing[:3])
         left = max(0.0, min(member.revoke_until for member in missing) - now)
-        return f"others wait for partitions of {names}, {left:.0f} s at most"
+        return f"other members are waiting for {names} to release partitions, for at most {left:.0f} s"
     silent = [member for member in group.roster if now - member.heard_at > 2 * QUIET_S]
     if silent:
         worst = min(silent, key=group.ends_at)
         name, left = worst.client_id or worst.member_id, max(0.0, group.ends_at(worst) - now)
-        return f"{name} has been silent for {now - worst.heard_at:.0f} s and is given up in {left:.0f} s"
+        return f"{name} has sent no heartbeat for {now - worst.heard_at:.0f} s, and its session expires in {left:.0f} s"
     return None
 
 

@@ -93,10 +93,10 @@ class GroupHandlers:
         leaders = {health.leader for health in partitions}
         late = sorted(name for name in leaders if name and not (name in snapshot.heard and snapshot.news[name].whole))
         if late:
-            return f"{' and '.join(late)} {'has' if len(late) == 1 else 'have'} not told of all groups yet."
+            return f"{' and '.join(late)} {'has' if len(late) == 1 else 'have'} not reported all groups yet."
         if any(health.state == "leaderless" for health in partitions):
             return "Some groups have no coordinator right now."
-        return "Not all nodes have told of their groups yet." if None in leaders or not leaders else None
+        return "Not all nodes have reported their groups yet." if None in leaders or not leaders else None
 
     async def readers(self, pace: Pace) -> dict[str, list[TopicReader]]:
         """The groups that read each topic."""
@@ -123,7 +123,7 @@ class GroupHandlers:
         """Says so if it is not known of some group how far it is behind."""
         names = [row["group"] for _name, row in self._all() if row["lag"] is None and None in row["topics"].values()]
         more = f" and {len(names) - 1:,} more" if len(names) > 1 else ""
-        return f"The lag of {min(names)}{more} is not measured yet." if names else None
+        return f"The lag of {min(names)}{more} has not been measured yet." if names else None
 
     async def one(self, name: str) -> GroupResponse:
         """All about a group. :raises BadRequest: there is none of this name."""
@@ -226,9 +226,9 @@ async def transactions(
             ]
     numbers, page = table((row for row in rows.values() if seen(row["transaction"])), "transaction", query, "-open_s")
     silent = [name for name in snapshot.news if name not in reports]
-    incomplete = f"{' and '.join(silent)} did not tell of transactions." if silent else None
+    incomplete = f"{' and '.join(silent)} did not report open transactions." if silent else None
     if any(MAX_REPORTED_ROWS in (len(each["coordinated"]), len(each["held"])) for each in reports.values()):
-        incomplete = f"Each node tells of its oldest {MAX_REPORTED_ROWS:,}."
+        incomplete = f"Each node reports only its oldest {MAX_REPORTED_ROWS:,}."
     return {**numbers, "rows": page, "incomplete": incomplete}
 
 

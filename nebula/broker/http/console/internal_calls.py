@@ -48,7 +48,7 @@ class InternalCalls:
     def here(self, call: str, body: dict[str, Any], principal: str, host: str) -> Deferred[Any]:
         """Execute a Kafka request on this node, for a console user of this or another node."""
         if call not in VERSIONS:
-            raise BadRequest(f"the console does not make the call {call!r}")
+            raise BadRequest(f"the console does not support the API {call!r}")
         request = wire.Request(wire.NUMBERS[call], VERSIONS[call], 1, "console", body)
         made: Deferred[Any] = maybeDeferred(self._calls.dispatch, request, caller(principal, host))
         return within(self._reactor, CALL_S, made).addCallback(_without_bytes)
@@ -101,7 +101,7 @@ class InternalCalls:
         """The coordinator of a group or, with the topic of transactions, of a transactional id."""
         known = self._cluster.topic(topic)
         if known is None:
-            raise BadRequest("There are no groups yet.", "A group begins with its first consumer.", 404)
+            raise BadRequest("There are no groups yet.", "A group is created when its first consumer joins.", 404)
         try:
             return await self.leader(topic, coordinating_partition(key, len(known.partitions)))
         except LeaderMoving:
@@ -154,7 +154,7 @@ def check(rows: Iterable[dict[str, Any]]) -> None:
         if code:
             known, status = BY_KAFKA.get(code), 403 if code in DENIED else 409
             if message or known is None:  # the message includes its own remedy
-                raise BadRequest(message or f"Refused with Kafka's error {code}.", "", status)
+                raise BadRequest(message or f"Rejected with Kafka error code {code}.", "", status)
             raise BadRequest(known.what, known.remedy, status)
 
 
@@ -185,7 +185,7 @@ class LeaderMoving(BadRequest):
     """The controller, coordinator or leader that has to be asked is being elected."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(text, "Try again in some seconds.", 503)
+        super().__init__(text, "Try again in a few seconds.", 503)
 
 
 async def with_retries(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
@@ -199,5 +199,5 @@ async def with_retries(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
             return await attempt()
         except (LeaderMoving, NotHere, NotLeading, PeerGone, TimeoutError) as passing:
             if clock.seconds() >= until:
-                raise LeaderMoving(str(passing) or "No answer came in time.") from passing
+                raise LeaderMoving(str(passing) or "The request timed out.") from passing
         await pause(clock, PAUSE_S)

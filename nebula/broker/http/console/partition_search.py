@@ -138,7 +138,7 @@ class PartitionSearcher:
                 chunks, end, aborted = await replica.await_batches(low, 1, replica.high_watermark)
         except (CorruptLog, NotLocal, OSError) as error:
             replica.read_failed(error)
-            raise NotHere(f"{topic}-{partition} cannot be read here: {error}") from error
+            raise NotHere(f"{topic}-{partition} cannot be read on this node: {error}") from error
         until = min(high, end) if chunks else high
         uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(low, until))
         done: Deferred[SearchedPiece] = Deferred()
@@ -150,7 +150,7 @@ class PartitionSearcher:
             if result is not None:
                 done.callback(result)
             else:
-                done.errback(error or NotHere("the node stops"))
+                done.errback(error or NotHere("the node is stopping"))
 
         self._jobs.run(job, over)
         return await done

@@ -56,9 +56,7 @@ def operation_of(text: str) -> Operation:
     """:raises BadRequest: there is no such operation."""
     known = {words(each.name): each for each in Operation if each is not Operation.ANY}
     if text not in known:
-        raise BadRequest(
-            f"{text!r} is nothing that somebody may do.", near(text, known) or f"It is {', '.join(known)}."
-        )
+        raise BadRequest(f"{text!r} is not an ACL operation.", near(text, known) or f"Choose from {', '.join(known)}.")
     return known[text]
 
 
@@ -66,18 +64,18 @@ def resource_of(text: str, name: str) -> tuple[Resource, str]:
     """A thing by its kind and name. :raises BadRequest: there is no such kind, or it needs a name."""
     known = {words(each.name): each for each in Resource if each is not Resource.ANY}
     if text not in known:
-        raise BadRequest(f"{text!r} is no kind of thing.", near(text, known) or f"It is {', '.join(known)}.")
+        raise BadRequest(f"{text!r} is not a resource type.", near(text, known) or f"Choose from {', '.join(known)}.")
     if known[text] is Resource.CLUSTER:
         return Resource.CLUSTER, CLUSTER_NAME
     if not name:
-        raise BadRequest(f"Which {text}?", f"Give its name, or * for every {text}.")
+        raise BadRequest(f"The {text} name is missing.", f"Give a name, or * for every {text}.")
     return known[text], name
 
 
 def principal_of(text: str) -> str:
     """The principal for a name: User:alice for alice. A name with a type is unchanged. :raises BadRequest: the name is empty."""
     if not text:
-        raise BadRequest("Who?", "Name a user, or * for everybody.")
+        raise BadRequest("Who?", "Specify a user, or * for all users.")
     return text if ":" in text else f"User:{text}"
 
 
@@ -178,12 +176,18 @@ class AclHandlers:
         principal, operation = principal_of(name), operation_of(one(query, "do", "read"))
         resource, about = resource_of(one(query, "kind", "topic"), one(query, "name"))
         if not self._authorizer.enabled:
-            return {"allowed": True, "text": "Everybody may do everything.", "why": OPEN, "rule": None, "command": None}
+            return {
+                "allowed": True,
+                "text": "All users are authorized for everything.",
+                "why": OPEN,
+                "rule": None,
+                "command": None,
+            }
         verdict = self._authorizer.verdict(Requester(principal, host), operation, resource, about)
         if verdict.rule is not None:
-            why = f"The rule that decides: {describe_rule(verdict.rule)}."
+            why = f"The deciding ACL: {describe_rule(verdict.rule)}."
         else:
-            why = f"{user(principal)} is a super user." if verdict.allowed else "No rule allows it."
+            why = f"{user(principal)} is a super user." if verdict.allowed else "No ACL allows it."
         command = ["nebula", "acl", "check", user(principal), words(operation.name), words(resource.name)]
         return {
             "allowed": verdict.allowed, "text": f"{explain_decision(user(principal), operation, resource, about, verdict)}.", "why": why,
@@ -192,7 +196,7 @@ class AclHandlers:
         }  # fmt: skip
 
 
-OPEN = "This cluster is open: clients do not log in, and rights are not checked."
+OPEN = "Authentication is disabled in this cluster, so ACLs have no effect."
 
 
 def _entity(entity: Entity) -> str:

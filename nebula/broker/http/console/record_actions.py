@@ -86,10 +86,12 @@ class RecordActions:
         count = len(self._topic(topic, reader, Operation.WRITE).partitions)
         partition = body.get("partition")
         if partition is not None and (type(partition) is not int or partition not in range(count)):
-            raise BadRequest(f"{topic} has no partition {partition!r}.", f"It has 0 to {count - 1}.")
+            raise BadRequest(f"{topic} has no partition {partition!r}.", f"Its partitions are 0 to {count - 1}.")
         rows = body.get("headers") or []
         if not isinstance(rows, list) or not all(isinstance(row, Mapping) for row in rows):
-            raise BadRequest(f"headers is {rows!r}.", 'It is a list: [{"name": "trace", "value": "4bf9"}].')
+            raise BadRequest(
+                f"headers is {rows!r}.", 'It must be a list, such as [{"name": "trace", "value": "4bf9"}].'
+            )
         headers = tuple((text(row, "name"), _parameter(row, "value")) for row in rows)
         record = OutgoingRecord(topic, _parameter(body, "key"), _parameter(body, "value"), headers, partition)
         if not doing:
@@ -105,7 +107,9 @@ class RecordActions:
         if not doing:
             return _resend_outcome(topic.name, *await self._pending(topic, reader), doing)
         if topic.name in self._resending:
-            raise BadRequest(f"The dead letters of {topic.name} are being sent back.", "Wait until that ends.", 409)
+            raise BadRequest(
+                f"The dead letters of {topic.name} are already being sent back.", "Wait until that has finished.", 409
+            )
         self._resending.add(topic.name)
         try:
             letters, more = await self._pending(topic, reader)
@@ -190,7 +194,7 @@ def _as_stored(row: RecordRow) -> OutgoingRecord:
 
 def _resend_outcome(topic: str, letters: list[PendingLetter], more: bool, doing: bool) -> ActionOutcome:
     targets = Counter(each.record.topic for each in letters if each.record is not None)
-    verb = "went" if doing else "would go"
+    verb = "went" if doing else "would be sent"
     sentences = [f"{counted(count, 'record')} {verb} back to {name}." for name, count in sorted(targets.items())]
     if not targets:
         sentences.append(f"{topic} has no dead letters to send back.")

@@ -84,7 +84,7 @@ class ReportRounds:
             Deferred.fromCoroutine(self._go_on()).addErrback(self._failed)
 
     def _failed(self, failure: Failure) -> None:
-        self.log.failure("the console's look at the cluster failed", failure)
+        self.log.failure("collecting the cluster's state for the console failed", failure)
         self._timer = self._clock.callLater(IDLE_S, self._again)
         self._end_round()
 
@@ -140,7 +140,7 @@ class ReportRounds:
 
     def _refused(self, failure: Failure, name: NodeName) -> None:
         if not failure.check(NebulaError):  # else it is gone, or of a version without accounts
-            self.log.failure("{name}'s account cannot be read", failure, name=name)
+            self.log.failure("the report of {name} cannot be decoded", failure, name=name)
 
     def _heard(self, _outcome: object, name: NodeName) -> None:
         self._asked.discard(name)

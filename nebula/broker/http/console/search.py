@@ -102,7 +102,7 @@ def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
     offset = number(query, "offset", 0, 0, 1 << 62) if one(query, "offset") else None
     order = one(query, "order", "newest")
     if order not in ("newest", "oldest"):
-        raise BadRequest(f"order is {order!r}.", "It is newest or oldest.")
+        raise BadRequest(f"order is {order!r}.", "It must be newest or oldest.")
     wanted = RecordFilter(
         one(query, "key"),
         one(query, "value"),

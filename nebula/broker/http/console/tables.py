@@ -61,7 +61,7 @@ def number(query: Query, name: str, default: int, low: int, high: int) -> int:
     """
     text = one(query, name, str(default))
     if not text.isdecimal() or len(text) > MAX_DIGITS or not low <= int(text) <= high:
-        raise BadRequest(f"{name} is {text[:MAX_DIGITS]!r}", f"It is a whole number from {low} to {high:,}.")
+        raise BadRequest(f"{name} is {text[:MAX_DIGITS]!r}", f"It must be an integer from {low} to {high:,}.")
     return int(text)
 
 
@@ -76,7 +76,9 @@ def moment(query: Query, name: str, now: float) -> float | None:
     except ValueError:
         seconds = math.nan
     if seconds is not None and not abs(seconds) < 1 << 40:
-        raise BadRequest(f"{name} is {text!r}.", "It is a time in seconds since 1970, or before now: -600.")
+        raise BadRequest(
+            f"{name} is {text!r}.", "It must be a Unix time in seconds, or a negative offset from now, such as -600."
+        )
     return seconds if seconds is None or seconds >= 0 else seconds + now
 
 
@@ -109,7 +111,7 @@ def _sorted(found: list[NamedRow], wanted: str) -> list[NamedRow]:
     column = wanted.removeprefix("-")
     if found and (column not in found[0] or isinstance(found[0][column], list | dict)):
         names = ", ".join(name for name, value in found[0].items() if not isinstance(value, list | dict))
-        raise BadRequest(f"there is no column {column!r} to sort by", f"There are {names}.")
+        raise BadRequest(f"there is no column {column!r} to sort by", f"The columns are {names}.")
     known = [row for row in found if row[column] is not None]
     known.sort(key=lambda row: cast(Any, row[column]), reverse=wanted.startswith("-"))
     return known + [row for row in found if row[column] is None]
@@ -133,7 +135,7 @@ def text(body: ActionBody, name: str) -> str:
     """A parameter that is a text. :raises BadRequest: it is none."""
     found = body.get(name)
     if not isinstance(found, str):
-        raise BadRequest(f"{name} is {found!r}.", "It is a text.")
+        raise BadRequest(f"{name} is {found!r}.", "It must be a string.")
     return found
 
 
@@ -143,7 +145,7 @@ def whole(body: ActionBody, name: str, default: int, limit: int = 1 << 63) -> in
     if found is None:
         return default
     if not isinstance(found, int) or isinstance(found, bool) or found < 0:
-        raise BadRequest(f"{name} is {found!r}.", "It is a whole number.")
+        raise BadRequest(f"{name} is {found!r}.", "It must be an integer.")
     if found > limit:
         raise BadRequest(f"{name} is {found:,}.", "That is too large.")
     return found

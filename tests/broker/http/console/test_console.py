@@ -168,7 +168,10 @@ class ConsoleTests(ConsoleCase):
         """Broken: the numbers are those of another topic or group, or of another moment."""
         self.join()
         self.assertEqual(self.get("cluster")["cluster"], self.node.broker.identity.cluster)
-        self.assertEqual(self.get("cluster")["verdict"]["text"], "Everything works. With 1 node, none may fail.")
+        self.assertEqual(
+            self.get("cluster")["verdict"]["text"],
+            "Everything works. With 1 node, the cluster cannot tolerate a failure.",
+        )
         mine = sum(row["partitions"] for row in self.get("topics")["rows"])
         self.assertEqual(self.get("cluster")["partitions"]["total"], mine, "the map shows no others")
         self.assertEqual(self.get("map")["topics"], {"orders": {"leaders": "111", "states": "+++"}})
@@ -223,18 +226,18 @@ class ConsoleTests(ConsoleCase):
         snapshot = self.console._snapshot
         snapshot.news["n1"].whole = False  # it still tells
         answers = GroupHandlers(snapshot, mock.Mock(), mock.Mock())
-        self.assertEqual(answers.incomplete(), "n1 has not told of all groups yet.")
+        self.assertEqual(answers.incomplete(), "n1 has not reported all groups yet.")
         snapshot.heard = frozenset()
         listed = Deferred.fromCoroutine(answers.rows({}, lambda _name: True, Pace(self.node.broker.turns)))
-        self.assertEqual(self.wait(listed)["incomplete"], "n1 has not told of all groups yet.")
+        self.assertEqual(self.wait(listed)["incomplete"], "n1 has not reported all groups yet.")
         snapshot.health = {}  # the first round is over, and nobody has told of a replica
-        self.assertEqual(answers.incomplete(), "Not all nodes have told of their groups yet.")
+        self.assertEqual(answers.incomplete(), "Not all nodes have reported their groups yet.")
 
     def test_a_lag_that_is_not_measured(self) -> None:
         """Broken: during a fail-over the overview says that no group is behind."""
         self.join()
         with mock.patch.object(LagWatch, "here", lambda _self, asks: [None] * len(asks)):
-            self.assertEqual(self.get("cluster")["groups_incomplete"], "The lag of billing is not measured yet.")
+            self.assertEqual(self.get("cluster")["groups_incomplete"], "The lag of billing has not been measured yet.")
             self.assertEqual(
                 self.get("topics", "orders")["groups"], [{"group": "billing", "lag": None, "seconds": None}]
             )
@@ -428,8 +431,8 @@ class ActionTests(ConsoleCase):
             return self.act("topic-configure", topic="orders", configs=named, preview=True)["warning"] or ""
 
         self.assertIn("deletes records older than 1 second: 1 record right now", warning(retention_ms="1s"))
-        self.assertIn("have read them", warning(nebula_retention_consumed="true"))
-        self.assertIn("has not read them", warning(nebula_retention_groups="false"))
+        self.assertIn("have consumed them", warning(nebula_retention_consumed="true"))
+        self.assertIn("has not consumed them", warning(nebula_retention_groups="false"))
         self.assertIn("oldest segments", warning(nebula_retention_segments=2))
         self.assertIn("exceeds 1 GiB", warning(retention_bytes="1g"))
         self.assertIn("whose key has a newer record", warning(cleanup_policy="compact"))
@@ -467,7 +470,7 @@ class ActionTests(ConsoleCase):
         beyond = self.act("group-reset", group="g", topic="orders", to={"0": 77, "1": 500})
         self.assertEqual([row["to"] for row in beyond["changes"]], [0, 3])
         self.assertIn(
-            "g skips 3 records of orders. Not all offsets are there: it goes on in orders-0 at 0, orders-1 at 3.",
+            "g skips 3 records of orders. Some offsets are out of range, so the group resumes in orders-0 at 0, orders-1 at 3.",
             beyond["text"],
         )
         self.act("group-delete", group="g")

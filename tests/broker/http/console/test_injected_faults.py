@@ -89,7 +89,7 @@ class InjectedFaultTests(TestCase):
             self.wrong(("cut", first, second))
             await self.until(lambda: cluster.nodes[third].peers.up(first) and cluster.nodes[first].peers.up(third))
             await self.until_told(
-                second, f"Mend the network between {second} and {first}, which runs. Stop no other node."
+                second, f"Repair the network between {second} and {first}, which is running. Do not stop another node."
             )
             self.wrong(("fill", second, ""), ("slow", second, ""))
             await self.until(

@@ -133,10 +133,13 @@ class VerdictTests(SynchronousTestCase):
 
     def test_well(self) -> None:
         """Broken: a healthy cluster worries people."""
-        self.assertEqual(self.said(UP, health()), ("ok", "Everything works. Any one node may fail.", None))
+        self.assertEqual(
+            self.said(UP, health()),
+            ("ok", "Everything works. The cluster can tolerate the failure of any one node.", None),
+        )
         alone = replica("leader", voters=("n2",), matches=())
         found = self.said(UP[1:2], health(HERE._replace(hosts=("n2",)), n2=alone, n1=None, n3=None))
-        self.assertEqual(found, ("ok", "Everything works. With 1 node, none may fail.", None))
+        self.assertEqual(found, ("ok", "Everything works. With 1 node, the cluster cannot tolerate a failure.", None))
 
     def test_few_replicas(self) -> None:
         """Broken: "any one node may fail", and then one fails and takes a topic with it."""
@@ -148,7 +151,7 @@ class VerdictTests(SynchronousTestCase):
             (5, "a, b, c or 2 more topics, which have a single replica"),
         ):  # fmt: skip
             said = self.said(UP, health(), *rows[:number])
-            self.assertEqual(said, ("ok", f"Everything works. A node that fails may stop {named}.", None))
+            self.assertEqual(said, ("ok", f"Everything works. A node failure may stop {named}.", None))
         two = assess_health(
             few["a"]._replace(hosts=("n1", "n2")), ["n1", "n2"], {"n2": alone._replace(voters=("n1", "n2"))}, {}
         )
@@ -159,8 +162,8 @@ class VerdictTests(SynchronousTestCase):
     def test_one_node_away(self) -> None:
         """Broken: whoever is woken up does not learn that it can wait, or stops the next node."""
         nodes = [NodeSeen("n1", "away", 1766223594.0, ended=True), *UP[1:]]
-        text = "Everything works. One more failure stops publishing: n1 is away since 09:39:54 UTC."
-        self.assertEqual(self.said(nodes, health(n1=None)), ("warn", text, "Start n1. Stop no other node."))
+        text = "Everything works. One more failure would stop writes: n1 is unreachable (since 09:39:54 UTC)."
+        self.assertEqual(self.said(nodes, health(n1=None)), ("warn", text, "Start n1. Do not stop another node."))
 
     def test_a_drained_node_is_stopped(self) -> None:
         """Broken: whoever takes a node off, as the manual says, is told to start it again, and that publishing is in danger."""
@@ -176,8 +179,8 @@ class VerdictTests(SynchronousTestCase):
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 1.0)
         answers = ClusterHandlers(snapshot, links, lambda _name: 1766223594.0)
         _status, text, todo = self.said([*answers.seen(), *UP[1:]], controller)
-        self.assertIn("One more failure stops the controller: n1 is away", text)
-        self.assertIn("Or take n1 off, for it has no replicas: nebula members remove n1.", str(todo))
+        self.assertIn("One more failure would stop the controller: n1 is unreachable", text)
+        self.assertIn("Or remove n1, which has no replicas: nebula members remove n1.", str(todo))
         snapshot.heard = ("n2", "n3")
         self.assertFalse(answers.seen()[0].empty, "nobody else can take its vote")
         snapshot.state.nodes.clear()
@@ -187,8 +190,10 @@ class VerdictTests(SynchronousTestCase):
         """Broken: a cluster that takes no records is said to work."""
         nodes = [NodeSeen("n1", "away", ended=True), NodeSeen("n2", "silent"), UP[2]]
         status, text, todo = self.said(nodes, health(n1=None, n2=None))
-        self.assertEqual((status, todo), ("bad", "Start n1. Look at the process of n2."))
-        self.assertEqual(text, "Nobody leads orders-3: it takes no records. n1 is away, n2 does not answer.")
+        self.assertEqual((status, todo), ("bad", "Start n1. Check the process of n2."))
+        self.assertEqual(
+            text, "orders-3 has no leader, and cannot accept writes. n1 is unreachable, n2 is not responding."
+        )
 
     def test_lost_disks(self) -> None:
         """If this failed, the operator would wait for an election that cannot end, or be told to give up a partition that can recover."""
@@ -219,12 +224,15 @@ class VerdictTests(SynchronousTestCase):
         for nodes, said in (
             (
                 [NodeSeen("n4", "away", ended=True, empty=True)],
-                "Start n4. Or take n4 off, for it has no replicas: nebula members remove n4.",
+                "Start n4. Or remove n4, which has no replicas: nebula members remove n4.",
             ),
-            ([unsure], "Start n1; if it runs, mend its network."),
-            ([unsure, NodeSeen("n3", "away")], "Start n1 and n3; if they run, mend their network."),
-            ([cut], "Mend the network between n2 and n3, which runs."),
-            ([NodeSeen("n1", "away", ended=True), cut], "Start n1. Mend the network between n2 and n3, which runs."),
+            ([unsure], "Start n1; if it is running, check its network."),
+            ([unsure, NodeSeen("n3", "away")], "Start n1 and n3; if they are running, check their network."),
+            ([cut], "Repair the network between n2 and n3, which is running."),
+            (
+                [NodeSeen("n1", "away", ended=True), cut],
+                "Start n1. Repair the network between n2 and n3, which is running.",
+            ),
         ):
             self.assertEqual(remedy(nodes), said)
 
@@ -258,7 +266,7 @@ class VerdictTests(SynchronousTestCase):
             reached=lambda _name: True,
             age=lambda _name: 1.0,
         )
-        for refuses, said in ((True, "Start n2."), (False, "Mend the network between n1 and n2, which runs.")):
+        for refuses, said in ((True, "Start n2."), (False, "Repair the network between n1 and n2, which is running.")):
             links: Any = SimpleNamespace(
                 up=lambda _name: False, ended=lambda _name, it=refuses: it, silence=lambda _name: 1.0
             )
@@ -268,9 +276,11 @@ class VerdictTests(SynchronousTestCase):
     def test_disks(self) -> None:
         """Broken: publishes are refused for want of room, and nobody is told where."""
         full = [NodeSeen("n1", "up", None, 1.0, True), *UP[1:]]
-        self.assertIn("The disk of n1 is full: other nodes lead", self.said(full, health())[1])
+        self.assertIn("The disk of n1 is full: other nodes have taken over", self.said(full, health())[1])
         all_full = [node._replace(disk_full=True) for node in UP]
-        self.assertEqual(self.said(all_full, health())[1], "The disks of n1, n2 and n3 are full: no records are taken.")
+        self.assertEqual(
+            self.said(all_full, health())[1], "The disks of n1, n2 and n3 are full: no writes are accepted."
+        )
         said = verdict(UP, [], [], [], [*filling("n1", 5, 100)])
         self.assertEqual(
             (said["status"], said["text"]), ("warn", "Everything works. The disk of n1 (95%) is filling up.")

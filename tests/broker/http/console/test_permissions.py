@@ -65,11 +65,11 @@ class PermissionTests(ConsoleCase):
             ({"user": "alice", "name": "orders"}, True, "alice may read topic orders."),
             ({"user": "root", "name": "x"}, True, "super user"),
             ({"user": "alice", "name": "orders", "do": "write"}, False, "may not write topic ord…"),
-            ({"user": "bob", "name": "x"}, False, "No rule"),
+            ({"user": "bob", "name": "x"}, False, "No ACL"),
             ({"user": "bob", "name": "x", "do": "all"}, False, "bob may not perform any operation on topic x."),
             ({"user": "eve", "name": "orders", "do": "all"}, False, "eve may do nothing with topic orders."),
             ({"user": "alice", "kind": "cluster", "do": "create"}, False, "alice may not create topics."),
-            ({"user": "alice", "kind": "cluster", "do": "describe"}, False, "No rule"),
+            ({"user": "alice", "kind": "cluster", "do": "describe"}, False, "No ACL"),
         ):  # fmt: skip
             answer = self.get("may", **query)
             self.assertEqual(answer["allowed"], allowed)
@@ -95,7 +95,7 @@ class PermissionTests(ConsoleCase):
         self.assertEqual(gone["command"], "nebula acl remove alice write topic ord --prefix --deny --exact --yes")
         self.assertEqual([*self.list_acls()], ["alice may not write topic ord", "alice may read topic orders"])
         self.assertEqual(self.refused("right-remove", **row).status, 404)
-        self.assertIn("no kind", str(self.refused("right-add", **{**row, "kind": "x"})))
+        self.assertIn("is not a resource type", str(self.refused("right-add", **{**row, "kind": "x"})))
         self.me = self.alice
         self.assertEqual(self.refused("right-remove", **row).status, 403)
 

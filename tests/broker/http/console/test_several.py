@@ -67,7 +67,9 @@ class SeveralTests(TestCase):
         self.assertEqual(coordinators, {"n1", "n2"})
         past = await self.get("history", at="-1")
         self.assertEqual((past["gaps"], past["map"]["nodes"]), ([], ["n1", "n2"]))
-        while (await self.get("cluster"))["verdict"]["text"] != "Everything works. With 2 nodes, none may fail.":
+        while (await self.get("cluster"))["verdict"][
+            "text"
+        ] != "Everything works. With 2 nodes, the cluster cannot tolerate a failure.":
             await pause(self.cluster.node.clock, 0.05)  # a replica may be late for a moment
 
     async def test_a_node_that_leaves(self) -> None:
@@ -84,7 +86,7 @@ class SeveralTests(TestCase):
             return str(caught.exception)
 
         self.assertEqual(await n2(), (2, 0))
-        self.assertEqual(await refused(), "n2 has copies of 2 partitions.")
+        self.assertEqual(await refused(), "n2 has replicas of 2 partitions.")
         await self.act("node-drain", node="n2")
         self.assertIn({"n2"}, [node.view.state.drained for node in self.cluster.nodes.values()])
         seen = [await n2()]
@@ -92,7 +94,7 @@ class SeveralTests(TestCase):
             await pause(self.cluster.node.clock, 0.05)
             seen.append(await n2())
         self.assertEqual({partitions for partitions, _ in seen}, {0}, "where they shall be, at once")
-        self.assertEqual(await refused(), "n2 runs.")
+        self.assertEqual(await refused(), "n2 is still running.")
 
     async def test_while_leaders_move(self) -> None:
         """Broken: who acts while the controller or a coordinator moves is refused, and has to press the button again."""

@@ -45,10 +45,10 @@ class TimelineTests(SynchronousTestCase):
         self.assertEqual(
             self.steps(FAILOVER),
             [
-                "By the console: n1 is killed.", "n1 is heard for the last time", "n2 misses it, the first of the others",
-                "The first vote begins", "n2 leads a-0", "All 2 partitions are led: n2 1, n3 1",
-                "The first publish after that is acknowledged: a-0", "n3, by gossip: n1 is suspect", "n3, by gossip: n1 is dead",
-                "n2, by gossip: n1 is dead",
+                "Console action: n1 is killed.", "Last contact with n1", "n2 is the first node to detect its absence",
+                "The first election begins", "n2 becomes the leader of a-0", "All 2 partitions have a leader: n2 1, n3 1",
+                "The first write after the failover is acknowledged: a-0", "Gossip on n3 reports that n1 is suspect",
+                "Gossip on n3 reports that n1 is dead", "Gossip on n2 reports that n1 is dead",
             ],
         )  # fmt: skip
 
@@ -57,13 +57,13 @@ class TimelineTests(SynchronousTestCase):
         for cause in ("the process of n1 has ended", "inf s since n1 was heard"):
             events = [each | {"cause": cause} if each["group"] == "a-0" and each["from"] else each for each in FAILOVER]
             steps = self.steps(events)
-            self.assertEqual(steps[1], "n2 notices that the process of n1 has ended")
-            self.assertNotIn("n1 is heard for the last time", steps)
+            self.assertEqual(steps[1], "n2 detects that the process of n1 has exited")
+            self.assertNotIn("Last contact with n1", steps)
 
     def test_a_lead_that_is_given_away(self) -> None:
         """Broken: a node that gave its leadership away is told to have been heard for the last time."""
         events = [each for each in FAILOVER if each["kind"] == "raft"]
-        self.assertEqual(self.steps(events)[:2], ["n1 gives up the lead", "The first vote begins"])
+        self.assertEqual(self.steps(events)[:2], ["n1 gives up its leadership", "The first election begins"])
 
     def test_who_was_lost(self) -> None:
         """Broken: a node whose links were cut is told to have lost all others, as if they had failed."""
@@ -96,7 +96,7 @@ class TimelineTests(SynchronousTestCase):
                 cause="member m sent no heartbeat for 45.0 s",
             ),
         ]
-        begun = "member m sent no heartbeat for 45.0 s: g rebalances, which had 3 members"
+        begun = "member m sent no heartbeat for 45.0 s: g starts to rebalance, with 3 members"
         self.assertEqual(self.steps(events), [begun, "2 members have their partitions"])
         events[-1]["to"] = "1 member"
         self.assertEqual(self.steps(events), [begun, "1 member has its partitions"])

@@ -84,7 +84,7 @@ class WorkflowTests(SynchronousTestCase):
         self.assertApproximates(group["queue"]["next_due_s"], 3600, 120)
         eventually("the dead letter", lambda: self.records("dlq.mails"))
         preview = self.broker.act("topic-resend", topic="dlq.mails", preview=True)
-        self.assertEqual((preview["text"], len(self.records("mails"))), ("1 record would go back to mails.", 4))
+        self.assertEqual((preview["text"], len(self.records("mails"))), ("1 record would be sent back to mails.", 4))
         self.assertEqual(self.broker.act("topic-resend", topic="dlq.mails")["text"], "1 record went back to mails.")
         self.assertIn("no dead letters", self.broker.act("topic-resend", topic="dlq.mails")["text"])
         self.assertEqual(self.client.resend_dead_letters("dlq.mails").topics, {})

@@ -8,62 +8,64 @@ from nebula.broker.http.console.responses.lists import PageNumbers
 
 
 class RuleRow(TypedDict):
-    """A rule (ACL)."""
+    """An ACL."""
 
-    right: Annotated[str, "the rule as a sentence"]
-    user: Annotated[str, "whom it is for; `*` for everybody"]
-    allow: Annotated[bool, "does it allow or forbid?"]
-    do: Annotated[str, "what, in the words of `nebula acl`"]
-    kind: Annotated[str, "the kind of thing: `topic`, `group`, `cluster` and others"]
-    name: Annotated[str | None, "the thing's name; `*` for all"]
-    prefix: Annotated[bool, "is it about all names that begin so?"]
-    host: Annotated[str, "the address from which they ask; `*` for all"]
+    right: Annotated[str, "the ACL as a sentence"]
+    user: Annotated[str, "the user it applies to; `*` for all users"]
+    allow: Annotated[bool, "true for an allow ACL, false for a deny ACL"]
+    do: Annotated[str, "the operation, as spelled by `nebula acl`"]
+    kind: Annotated[str, "the resource type, such as `topic`, `group` or `cluster`"]
+    name: Annotated[str | None, "the resource name; `*` for all"]
+    prefix: Annotated[bool, "whether `name` is a prefix"]
+    host: Annotated[str, "the client's IP address; `*` for all"]
 
 
 class UsedRuleRow(RuleRow):
-    """A rule, and whether anybody needs it."""
+    """An ACL, and whether it is in use."""
 
-    used: Annotated[bool | None, "did a node need it for a decision since `used_since`? null while a node is not heard"]
+    used: Annotated[
+        bool | None, "whether it has decided a request since `used_since`; null while a node is unreachable"
+    ]
 
 
 class AclsResponse(PageNumbers):
-    """The rules that say who may do what."""
+    """The cluster's ACLs."""
 
-    open: Annotated[bool, "may everybody do everything?"]
-    used_since: Annotated[float | None, "since then all nodes remember which rules they needed"]
-    rows: Annotated[list[UsedRuleRow], "by their sentences"]
+    open: Annotated[bool, "whether authorization is disabled"]
+    used_since: Annotated[float | None, "the time since which all nodes have tracked ACL usage"]
+    rows: Annotated[list[UsedRuleRow], "sorted by `right`"]
 
 
 class UserRow(TypedDict):
     """A user who has a password or an ACL of their own, or is a super user."""
 
-    user: Annotated[str, "the name"]
-    password: Annotated[bool, "false: they log in with a certificate"]
-    super: Annotated[bool, "may they do everything?"]
-    rights: Annotated[int, "rules of their own"]
-    quotas: Annotated[dict[str, float] | None, "their limits; null if you may not see the cluster's configs"]
+    user: Annotated[str, "the user name"]
+    password: Annotated[bool, "whether the user has a password; if not, they authenticate with a certificate"]
+    super: Annotated[bool, "whether the user is a super user"]
+    rights: Annotated[int, "the number of ACLs for this user"]
+    quotas: Annotated[dict[str, float] | None, "the user's quotas; null if you may not describe the cluster's configs"]
 
 
 OtherQuotaRow = TypedDict(
     "OtherQuotaRow",
-    {"for": Annotated[str, "whom they hold for"], "quotas": Annotated[dict[str, float], "the limits"]},
+    {"for": Annotated[str, "the entity that the quotas apply to"], "quotas": Annotated[dict[str, float], "the quotas"]},
 )
-OtherQuotaRow.__doc__ = "Limits that hold for others than one user."
+OtherQuotaRow.__doc__ = "Quotas for an entity other than a single user."
 
 
 class UsersResponse(PageNumbers):
-    """Users, and what limits them."""
+    """The users and their quotas."""
 
-    open: Annotated[bool, "may everybody do everything?"]
-    rows: Annotated[list[UserRow], "by name"]
-    other_quotas: Annotated[list[OtherQuotaRow], "up to 100"]
+    open: Annotated[bool, "whether authorization is disabled"]
+    rows: Annotated[list[UserRow], "sorted by name"]
+    other_quotas: Annotated[list[OtherQuotaRow], "at most 100"]
 
 
 class AccessCheckResponse(TypedDict):
     """Whether a user may perform an operation, and the ACL that decides it."""
 
-    allowed: Annotated[bool, "the answer"]
-    text: Annotated[str, "the same as a sentence"]
+    allowed: Annotated[bool, "whether the operation is allowed"]
+    text: Annotated[str, "the result as a sentence"]
     why: Annotated[str, "the reason"]
-    rule: Annotated[RuleRow | None, "the rule that decides"]
-    command: Annotated[str | None, "the command that says the same"]
+    rule: Annotated[RuleRow | None, "the deciding ACL"]
+    command: Annotated[str | None, "the equivalent `nebula` command"]

@@ -9,57 +9,58 @@ from nebula.model import NodeName
 ChangedValue = TypedDict(
     "ChangedValue",
     {
-        "what": Annotated[str, "a config, or a partition"],
-        "from": Annotated[str | int | None, "its value before"],
-        "to": Annotated[str | int | None, "and after"],
+        "what": Annotated[str, "the config or partition"],
+        "from": Annotated[str | int | None, "the old value"],
+        "to": Annotated[str | int | None, "the new value"],
     },
 )
-ChangedValue.__doc__ = "One thing that an action changes."
+ChangedValue.__doc__ = "One value that an action changes."
 
 
 class ActionResponse(TypedDict):
     """The effect of an action or, with `preview`, the effect that it would have."""
 
-    done: Annotated[bool, "false: it was only a preview"]
-    text: Annotated[str, "what it does"]
-    command: Annotated[str | None, "the command that does the same"]
-    changes: Annotated[list[ChangedValue], "up to 500 things that it changes"]
+    done: Annotated[bool, "false for a preview"]
+    text: Annotated[str, "a description of the action"]
+    command: Annotated[str | None, "the equivalent `nebula` command"]
+    changes: Annotated[list[ChangedValue], "the changed values, at most 500"]
     warning: Annotated[str | None, "a consequence to consider first, such as the deletion of records"]
 
 
 class FaultRow(TypedDict):
-    """Something that is broken on purpose."""
+    """An injected fault."""
 
     do: Annotated[str, "`cut`, `slow` or `fill`"]
-    node: Annotated[NodeName, "where"]
+    node: Annotated[NodeName, "the affected node"]
     other: Annotated[NodeName, "the other end of a link; empty for all"]
-    until: Annotated[float, "when it ends by itself"]
-    text: Annotated[str, "the same as a sentence"]
+    until: Annotated[float, "the time when it heals automatically"]
+    text: Annotated[str, "the fault as a sentence"]
 
 
 class ChaosResponse(TypedDict):
     """The faults that can be injected, and the active ones. Both are empty except under `nebula dev` and `nebula demo`."""
 
-    deeds: Annotated[list[str], "what the action `chaos` takes as `do`"]
-    mishaps: Annotated[list[FaultRow], "what is broken now"]
+    deeds: Annotated[list[str], "the valid values of `do` for the action `chaos`"]
+    mishaps: Annotated[list[FaultRow], "the active faults"]
 
 
 ACTIONS = {
     "publish": '`topic`, `key`, `value` (each a string, `{"base64": "AP8="}` or `null`), `headers` (`[{"name", "value"}]`), `partition`',
-    "topic-resend": "`topic`: up to 1,000 of its dead letters go back to their original topics",
-    "topic-create": '`topic`, `partitions`, `replicas`, `configs` (`{"retention.ms": "3d"}`); only the name is needed',
-    "topic-configure": "`topic`, `configs`; `null` gives a config its default again",
+    "topic-resend": "`topic`. Sends up to 1,000 of its dead letters back to their original topics",
+    "topic-create": '`topic`, `partitions`, `replicas`, `configs` (`{"retention.ms": "3d"}`); only `topic` is required',
+    "topic-configure": "`topic`, `configs`; `null` restores a default",
     "topic-delete": "`topic`",
-    "group-reset": '`group`, `topic`, `to`: `earliest`, `latest`, a moment, or an offset for each partition (`{"0": 17}`). '
+    "group-reset": '`group`, `topic`, `to`: `earliest`, `latest`, a Unix time, or an offset for each partition (`{"0": 17}`). '
     "`partition` limits the first three to one partition",
     "group-configure": "`group`, `configs`; `null` restores a default",
     "transaction-abort": "`transaction`, as in `/api/transactions`",
     "group-delete": "`group`",
-    "node-yield": "`node`: others lead its partitions. Those that prefer it come back to it after some seconds",
-    "node-drain": "`node`: its replicas move to others. With `fewer` true, partitions without another node have one replica less",
-    "node-remove": "`node`: the cluster forgets it, once it is drained and stopped",
-    "right-add": "a rule as in `/api/rights`: `user`, `do`, `kind`, `name`, and if need be `allow`, `prefix`, `host`",
-    "right-remove": "the same",
-    "chaos": "`do`, one of the `deeds` of `/api/chaos`; `node`, `other` (the other end of a `cut`), `seconds` (60)",
+    "node-yield": "`node`. Transfers its leaderships to other nodes. Partitions that prefer it return to it after a few seconds",
+    "node-drain": "`node`, `fewer`. Moves its replicas to other nodes. If `fewer` is true, partitions that no other node can take lose "
+    "a replica",
+    "node-remove": "`node`. Removes a drained and stopped node from the cluster",
+    "right-add": "an ACL as in `/api/rights`: `user`, `do`, `kind`, `name`, and optionally `allow`, `prefix`, `host`",
+    "right-remove": "the same as for `right-add`",
+    "chaos": "`do` (one of the `deeds` of `/api/chaos`), `node`, `other` (the other end of a `cut`), `seconds` (default 60)",
 }
 """Each action, and what it takes."""

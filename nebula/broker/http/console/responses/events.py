@@ -9,44 +9,46 @@ from nebula.model import NodeName
 
 
 class EventSpan(TypedDict):
-    """Events of a node that were lost."""
+    """A range of a node's events that were lost."""
 
     node: Annotated[NodeName, "the node"]
-    after: Annotated[int, "the number of the last event before them"]
-    before: Annotated[int, "the number of the first one behind them"]
+    after: Annotated[int, "the number of the last event before the gap"]
+    before: Annotated[int, "the number of the first event after the gap"]
 
 
 class EventGap(TypedDict):
     """An event named `gap`, which replaces lost events in a stream."""
 
-    gap: Annotated[EventSpan, "what is missing"]
+    gap: Annotated[EventSpan, "the missing events"]
 
 
 class EventsResponse(TypedDict):
     """The events since a position, for clients that cannot read a stream."""
 
-    entries: Annotated[list[tuple[str, Event | EventGap]], "`event` or `gap`, and what the stream would have"]
+    entries: Annotated[
+        list[tuple[str, Event | EventGap]], "pairs of a name (`event` or `gap`) and its data, as in the stream"
+    ]
 
 
 class ErrorText(TypedDict):
     """The reason why a request failed."""
 
     code: Annotated[str, "one of [Nebula's errors](errors.md)"]
-    text: Annotated[str, "what is wrong"]
-    todo: Annotated[str | None, "what to do about it"]
+    text: Annotated[str, "a description of the error"]
+    todo: Annotated[str | None, "the recommended action"]
 
 
 class WatchedResponse(TypedDict, total=False):
     """An event named `answer`, which carries the current response of a watched path."""
 
-    path: Annotated[str, "the path"]
-    patch: Annotated[Any, "first the whole answer, then what changed, as a merge patch (RFC 7396)"]
-    error: Annotated[ErrorText, "if there is no answer any more"]
+    path: Annotated[str, "the watched path"]
+    patch: Annotated[Any, "first the full response, then each change as a merge patch (RFC 7396)"]
+    error: Annotated[ErrorText, "set if the request for the path now fails"]
 
 
 FOLLOW = {
-    "after": "begin behind this place, the `last_event` of an answer; without it with the newest thousand events",
+    "after": "start after this position, which is the `last_event` of a response. Default: the newest 1,000 events",
     "kind": "only events of this kind; may be repeated",
-    "watch": "a path of this page whose answer is to be followed; up to eight times",
+    "watch": "a path on this page whose response to watch; may be given up to eight times",
 }
 """The parameters of a stream."""

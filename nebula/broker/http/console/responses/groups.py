@@ -12,94 +12,94 @@ LagTrend = Literal["rising", "falling", "steady"]
 
 
 class LagForecast(TypedDict):
-    """Where a group's lag goes."""
+    """The trend of a group's lag."""
 
-    trend: Annotated[LagTrend | None, "of the last minutes"]
-    caught_up_in_s: Annotated[float | None, "when the group is up to date, if it goes on so"]
+    trend: Annotated[LagTrend | None, "the trend over the last few minutes"]
+    caught_up_in_s: Annotated[float | None, "the estimated time until the group catches up"]
 
 
 class GroupSummary(LagForecast):
     """The fields of a group that both its list row and its page have."""
 
-    group: Annotated[str, "its name"]
-    state: Annotated[str, "as Kafka names it: `Stable`, `Empty`, `PreparingRebalance` and others"]
+    group: Annotated[str, "the group id"]
+    state: Annotated[str, "the Kafka group state, such as `Stable`, `Empty` or `PreparingRebalance`"]
     protocol: Annotated[
         str, "`classic` if its members assign the partitions; `consumer`, `share` or `streams` if the coordinator does"
     ]
-    generation: Annotated[int, "how often its members shared the partitions"]
-    topics: Annotated[list[str], "what it reads"]
-    coordinator: Annotated[NodeName, "the node that takes care of it"]
-    lag: Annotated[int | None, "records that it has not committed"]
-    seconds: Annotated[float | None, "the age of the oldest of them"]
-    trouble: Annotated[str | None, "what somebody should know of it"]
+    generation: Annotated[int, "the group's generation or epoch"]
+    topics: Annotated[list[str], "the topics that it consumes"]
+    coordinator: Annotated[NodeName, "the node that coordinates it"]
+    lag: Annotated[int | None, "the lag in records"]
+    seconds: Annotated[float | None, "the age of the oldest uncommitted record"]
+    trouble: Annotated[str | None, "a problem that needs attention, if any"]
 
 
 class ConsumerGroupRow(GroupSummary):
     """A consumer group."""
 
-    members: Annotated[int, "how many it has"]
-    partitions: Annotated[int | None, "how many `lag` is the sum of"]
+    members: Annotated[int, "the number of members"]
+    partitions: Annotated[int | None, "the number of partitions that `lag` covers"]
 
 
 class GroupsResponse(PageNumbers):
     """The consumer groups that you may see."""
 
-    rows: Annotated[list[ConsumerGroupRow], "by name, unless `sort` says otherwise"]
-    incomplete: Annotated[str | None, "why there may be more groups than these; null: these are all"]
+    rows: Annotated[list[ConsumerGroupRow], "sorted by name, unless `sort` is given"]
+    incomplete: Annotated[str | None, "why the list may be incomplete; null if it is complete"]
 
 
 class MemberReads(TypedDict):
     """The partitions of one topic that a member reads."""
 
     topic: Annotated[str, "the topic"]
-    partitions: Annotated[list[int], "their numbers"]
+    partitions: Annotated[list[int], "the partition numbers"]
 
 
 class MemberRow(TypedDict):
     """A member of a group."""
 
-    member: Annotated[str, "its id"]
-    client: Annotated[str, "the name that the client gave itself"]
-    host: Annotated[str, "its address"]
+    member: Annotated[str, "the member id"]
+    client: Annotated[str, "the client id"]
+    host: Annotated[str, "the client's address"]
     instance: Annotated[str | None, "its `group.instance.id`"]
-    reads: Annotated[list[MemberReads], "its partitions"]
-    lag: Annotated[int | None, "records that it is behind"]
-    heard_s: Annotated[float, "the time since its last sign of life"]
-    connected: Annotated[bool | None, "is its connection open?"]
-    given_up_in_s: Annotated[float | None, "when the group goes on without it"]
-    joining: Annotated[bool, "does it wait for a rebalance?"]
-    epoch: Annotated[int | None, "the generation that it has reached; null where all reach it together"]
+    reads: Annotated[list[MemberReads], "its assignment"]
+    lag: Annotated[int | None, "its lag in records"]
+    heard_s: Annotated[float, "the time since its last heartbeat"]
+    connected: Annotated[bool | None, "whether its connection is open"]
+    given_up_in_s: Annotated[float | None, "the time until its session expires"]
+    joining: Annotated[bool, "whether it is waiting for a rebalance"]
+    epoch: Annotated[int | None, "the member epoch; null in a classic group"]
 
 
 class GroupPartition(TypedDict):
-    """A partition that a group reads."""
+    """A partition that a group consumes."""
 
     topic: Annotated[str, "the topic"]
-    partition: Annotated[int, "its number"]
-    committed: Annotated[Offset | None, "where the group goes on"]
-    end: Annotated[Offset | None, "the end of the partition"]
-    lag: Annotated[int | None, "records between them"]
-    seconds: Annotated[float | None, "the age of the oldest of them"]
-    member: Annotated[str | None, "who reads it"]
+    partition: Annotated[int, "the partition number"]
+    committed: Annotated[Offset | None, "the committed offset"]
+    end: Annotated[Offset | None, "the partition's end offset"]
+    lag: Annotated[int | None, "the lag in records"]
+    seconds: Annotated[float | None, "the age of the oldest uncommitted record"]
+    member: Annotated[str | None, "the member that it is assigned to"]
 
 
 class RebalanceRow(TypedDict):
     """A rebalance."""
 
-    at: Annotated[float, "when it began"]
-    seconds: Annotated[float | None, "how long it took; null while it goes on"]
-    cause: Annotated[str, "a word for the cause"]
-    text: Annotated[str, "the cause in words"]
-    notes: Annotated[list[str], "what else happened meanwhile"]
-    members: Annotated[int, "members before it"]
-    members_after: Annotated[int | None, "and after it"]
+    at: Annotated[float, "the start time"]
+    seconds: Annotated[float | None, "the duration; null while it is in progress"]
+    cause: Annotated[str, "the cause, as a keyword"]
+    text: Annotated[str, "the cause, as text"]
+    notes: Annotated[list[str], "other events during the rebalance"]
+    members: Annotated[int, "the number of members before"]
+    members_after: Annotated[int | None, "the number of members after"]
 
 
 class LagSeries(TypedDict):
-    """The lag of the last hour, the newest value last; null where nobody measured it."""
+    """The lag of the last hour, newest value last. A value is null if it was not measured."""
 
-    step_s: Annotated[int, "the time between two values"]
-    lag: Annotated[list[int | None], "records"]
+    step_s: Annotated[int, "the interval between values"]
+    lag: Annotated[list[int | None], "the lag in records"]
 
 
 class QueueCounts(TypedDict):
@@ -115,7 +115,7 @@ class QueuePartition(QueueCounts):
     """The jobs in one partition."""
 
     topic: Annotated[str, "the topic"]
-    partition: Annotated[int, "its number"]
+    partition: Annotated[int, "the partition number"]
 
 
 class QueueReport(QueueCounts):
@@ -132,11 +132,11 @@ class QueueReport(QueueCounts):
 class GroupResponse(GroupSummary):
     """A group with its members, lag and rebalances."""
 
-    members: Annotated[list[MemberRow], "who reads for it"]
-    partitions: Annotated[list[GroupPartition], "what it reads, or has committed"]
-    rebalances: Annotated[list[RebalanceRow], "the newest first"]
-    waits_for: Annotated[list[str], "members that a rebalance waits for"]
-    waits_s: Annotated[float | None, "how long it does at most"]
+    members: Annotated[list[MemberRow], "the active members"]
+    partitions: Annotated[list[GroupPartition], "the partitions that it consumes or has offsets for"]
+    rebalances: Annotated[list[RebalanceRow], "newest first"]
+    waits_for: Annotated[list[str], "members that a rebalance is waiting for"]
+    waits_s: Annotated[float | None, "the maximum remaining wait"]
     history: Annotated[LagSeries, "the lag of the last hour"]
     configs: Annotated[list[ConfigRow], "the configs that apply to its protocol"]
     queue: Annotated[QueueReport | None, "only for share groups, once the cluster is at level 5"]
@@ -145,17 +145,20 @@ class GroupResponse(GroupSummary):
 class TransactionRow(TypedDict):
     """An open transaction."""
 
-    transaction: Annotated[str, "its transactional id; its producer's number if no coordinator knows it"]
-    producer: Annotated[int, "its producer's number"]
-    state: Annotated[str, "as Kafka names it; `Hanging`: no coordinator will end it; `Unknown`: none has told of it"]
-    open_s: Annotated[float, "for how long it has been open"]
-    timeout_s: Annotated[float | None, "after how long it is aborted"]
-    holds_up: Annotated[list[str], "up to 20 partitions in which readers of committed records wait for it"]
-    groups: Annotated[list[str], "up to 20 groups that read their topics"]
+    transaction: Annotated[str, "its transactional id, or its producer id if no coordinator knows it"]
+    producer: Annotated[int, "its producer id"]
+    state: Annotated[
+        str,
+        "the Kafka transaction state. `Hanging`: no coordinator will end it. `Unknown`: no coordinator has reported it",
+    ]
+    open_s: Annotated[float, "how long it has been open"]
+    timeout_s: Annotated[float | None, "its timeout"]
+    holds_up: Annotated[list[str], "partitions in which it blocks read_committed consumers, at most 20"]
+    groups: Annotated[list[str], "groups that consume those topics, at most 20"]
 
 
 class TransactionsResponse(PageNumbers):
     """The open transactions that you may see."""
 
-    rows: Annotated[list[TransactionRow], "the oldest first, unless `sort` says otherwise"]
-    incomplete: Annotated[str | None, "why there may be more than these; null: these are all"]
+    rows: Annotated[list[TransactionRow], "oldest first, unless `sort` is given"]
+    incomplete: Annotated[str | None, "why the list may be incomplete; null if it is complete"]

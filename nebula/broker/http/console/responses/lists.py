@@ -8,13 +8,13 @@ from typing import Annotated, TypedDict
 class PageNumbers(TypedDict):
     """A page of a list."""
 
-    total: Annotated[int, "rows that you may see"]
-    found: Annotated[int, "those that `q` leaves"]
-    page: Annotated[int, "which page this is"]
+    total: Annotated[int, "the number of rows that you may see"]
+    found: Annotated[int, "the number of rows that match `q`"]
+    page: Annotated[int, "the number of this page"]
 
 
 class ResponseTime(TypedDict):
     """The fields of every response."""
 
-    at: Annotated[float, "the moment that it is of"]
-    last_event: Annotated[str, "the place in `/api/events` up to which it is true"]
+    at: Annotated[float, "the time that the response describes"]
+    last_event: Annotated[str, "the position in `/api/events` up to which the response is current"]

@@ -12,108 +12,110 @@ PartitionState = Literal["ok", "behind", "silent", "moving", "leaderless", "disp
 
 
 class TopicLetters(TypedDict):
-    """A topic's partitions, a letter for each: the n-th letter is partition n."""
+    """A topic's partitions, with one character each: character n describes partition n."""
 
     leaders: Annotated[
-        str, "the leader's place in `nodes`: `1` to `9`, then `a` to `z`; `!` nobody, `?` not heard, `x` several"
+        str,
+        "the leader's position in `nodes`: `1` to `9`, then `a` to `z`; `!` no leader, `?` unreachable, `x` several leaders",
     ]
     states: Annotated[
-        str, "`+` in step, `.` behind, `-` a replica is not heard, `~` moving, `!` no leader, `x` several leaders"
+        str,
+        "`+` in sync, `.` under-replicated, `-` a replica is unreachable, `~` being reassigned, `!` no leader, `x` several leaders",
     ]
 
 
 class MapResponse(TypedDict):
-    """All partitions in two letters each, for a picture of thousands."""
+    """A compact map of all partitions, with two characters each."""
 
-    nodes: Annotated[list[NodeName], "the nodes that the letters mean"]
-    topics: Annotated[dict[str, TopicLetters], "by the topics' names"]
+    nodes: Annotated[list[NodeName], "the nodes that the characters refer to"]
+    topics: Annotated[dict[str, TopicLetters], "keyed by topic name"]
 
 
 class LeaderClaim(TypedDict):
-    """A node that says that it leads."""
+    """A node that claims to be the leader."""
 
-    node: Annotated[NodeName, "its name"]
-    term: Annotated[Term, "in this term"]
+    node: Annotated[NodeName, "the node's name"]
+    term: Annotated[Term, "the term in which it claims to lead"]
 
 
 class ReplicaReport(TypedDict):
     """The state that a replica reports."""
 
     role: Annotated[str | None, "`leader`, `follower`, `candidate` or `learner`"]
-    follows: Annotated[NodeName | None, "whom it takes for the leader"]
+    follows: Annotated[NodeName | None, "the node that it considers the leader"]
     term: Annotated[Term | None, "its term"]
-    end: Annotated[Offset | None, "the end of its log"]
-    commit: Annotated[Offset | None, "up to here it knows its records to be committed"]
+    end: Annotated[Offset | None, "its log end offset"]
+    commit: Annotated[Offset | None, "its commit offset"]
 
 
 class ReplicaSeen(ReplicaReport):
     """A replica. Its reported state is null while its node is unreachable."""
 
-    node: Annotated[NodeName, "where it is"]
-    heard: Annotated[bool, "is its node heard?"]
-    age_s: Annotated[float | None, "how old these numbers are"]
-    match: Annotated[Offset | None, "how far the leader knows it to have the log on disk"]
-    last: Annotated[ReplicaReport | None, "what it told before it fell silent"]
+    node: Annotated[NodeName, "the node that hosts it"]
+    heard: Annotated[bool, "whether its node is reachable"]
+    age_s: Annotated[float | None, "the age of this report"]
+    match: Annotated[Offset | None, "the offset up to which the leader knows it to have the log on disk"]
+    last: Annotated[ReplicaReport | None, "its last report before it became unreachable"]
 
 
 class PartitionRow(TypedDict):
     """A partition."""
 
-    name: Annotated[str, "`orders-3`, or `controller` for the cluster's own group"]
-    topic: Annotated[str | None, "its topic"]
-    partition: Annotated[int | None, "its number there"]
-    group: Annotated[GroupID, "its Raft group"]
-    state: Annotated[PartitionState, "`silent`: a replica is not heard; `disputed`: several nodes claim to lead"]
-    leader: Annotated[NodeName | None, "who leads"]
-    term: Annotated[Term | None, "since which term"]
-    commit: Annotated[Offset | None, "the end of what can be read"]
-    start: Annotated[Offset | None, "its beginning"]
+    name: Annotated[str, "a partition such as `orders-3`, or `controller`"]
+    topic: Annotated[str | None, "the topic"]
+    partition: Annotated[int | None, "the partition number"]
+    group: Annotated[GroupID, "its Raft group id"]
+    state: Annotated[PartitionState, "`silent`: a replica is unreachable; `disputed`: several nodes claim to lead"]
+    leader: Annotated[NodeName | None, "the leader"]
+    term: Annotated[Term | None, "the leader's term"]
+    commit: Annotated[Offset | None, "the high watermark"]
+    start: Annotated[Offset | None, "the log start offset"]
 
 
 class PartitionDetails(PartitionRow):
     """A partition with its replicas."""
 
-    leaders: Annotated[list[LeaderClaim], "every node that says that it leads"]
-    replicas: Annotated[list[ReplicaSeen], "the preferred leader first"]
+    leaders: Annotated[list[LeaderClaim], "every node that claims to lead"]
+    replicas: Annotated[list[ReplicaSeen], "preferred leader first"]
 
 
 NodeLink = TypedDict(
     "NodeLink",
     {
-        "from": Annotated[NodeName, "who says it"],
-        "to": Annotated[NodeName, "of whom"],
-        "raft": Annotated[bool | None, "is there a connection for Raft?"],
-        "gossip": Annotated[str | None, "what gossip believes: `alive`, `suspect`, `dead`"],
-        "age_s": Annotated[float | None, "how old that is"],
+        "from": Annotated[NodeName, "the reporting node"],
+        "to": Annotated[NodeName, "the node that it reports on"],
+        "raft": Annotated[bool | None, "whether a Raft connection exists"],
+        "gossip": Annotated[str | None, "the gossip state: `alive`, `suspect` or `dead`"],
+        "age_s": Annotated[float | None, "the age of this report"],
     },
 )
-NodeLink.__doc__ = "What one node says of another; null while the node that would say it is not heard."
+NodeLink.__doc__ = "One node's view of another. The values are null while the reporting node is unreachable."
 
 
 class RaftResponse(PageNumbers):
-    """Partitions, and each of their replicas as it tells of itself."""
+    """The partitions, with the report of each replica."""
 
-    rows: Annotated[list[PartitionDetails], "by topic and number"]
-    links: Annotated[list[NodeLink], "who hears whom"]
+    rows: Annotated[list[PartitionDetails], "sorted by topic and partition"]
+    links: Annotated[list[NodeLink], "the connections between nodes"]
 
 
 MemoryGap = TypedDict(
     "MemoryGap",
     {
-        "node": Annotated[NodeName, "the node that remembers nothing"],
-        "from": Annotated[float, "from here"],
-        "until": Annotated[float, "to here"],
+        "node": Annotated[NodeName, "the node whose history is missing"],
+        "from": Annotated[float, "the start of the gap"],
+        "until": Annotated[float, "the end of the gap"],
     },
 )
-MemoryGap.__doc__ = "A time that a node does not remember."
+MemoryGap.__doc__ = "A period that is missing from a node's history."
 
 
 class HistoryResponse(TypedDict):
-    """The cluster at a moment of the past, and what happened from there on."""
+    """The cluster's state at a past time, and the events after it."""
 
-    at: Annotated[float, "the moment"]
-    until: Annotated[float, "the end of the events"]
-    kept_from: Annotated[float | None, "the oldest moment that can be asked for"]
-    map: Annotated[MapResponse, "as it was at that moment"]
-    events: Annotated[list[Event], "the oldest first"]
-    gaps: Annotated[list[MemoryGap], "what is not remembered"]
+    at: Annotated[float, "the requested time"]
+    until: Annotated[float, "the end of the period that `events` covers"]
+    kept_from: Annotated[float | None, "the earliest time that can be requested"]
+    map: Annotated[MapResponse, "the partition map at that time"]
+    events: Annotated[list[Event], "oldest first"]
+    gaps: Annotated[list[MemoryGap], "periods without history"]

@@ -28,11 +28,11 @@ ItemResponse = Callable[[str, Any], Awaitable[A]]
 
 LIST = {
     "q": "only names that contain this text",
-    "sort": "by this field; with `-` before it, the largest first",
-    "page": "which page",
-    "rows": "of so many rows: 30, at most 500",
+    "sort": "sort by this field; prefix it with `-` for descending order",
+    "page": "the page number",
+    "rows": "rows per page: 30 by default, at most 500",
 }
-INTERNAL = {"internal": "`1`: the cluster's own topics, too"}
+INTERNAL = {"internal": "`1` includes internal topics"}
 
 
 class ApiPages(TypedDict):
@@ -40,31 +40,37 @@ class ApiPages(TypedDict):
 
     cluster: PageResponse[ClusterResponse]
     me: PageResponse[ReaderResponse]
-    stop: Annotated[PageResponse[StopResponse], {"node": "a node that is to be stopped; may be repeated"}]
+    stop: Annotated[PageResponse[StopResponse], {"node": "a node that you plan to stop; may be repeated"}]
     nodes: PageResponse[NodesResponse]
     topics: Annotated[PageResponse[TopicsResponse], LIST | INTERNAL]
     groups: Annotated[PageResponse[GroupsResponse], LIST]
     transactions: Annotated[PageResponse[TransactionsResponse], LIST]
     raft: Annotated[
         PageResponse[RaftResponse],
-        {"topic": "only its partitions", "partition": "only this one of the topic"} | LIST | INTERNAL,
+        {"topic": "only the partitions of this topic", "partition": "only this partition of the topic"}
+        | LIST
+        | INTERNAL,
     ]
     map: Annotated[PageResponse[MapResponse], INTERNAL]
-    rights: Annotated[PageResponse[AclsResponse], LIST | {"unused": "`1`: only rules that nobody needs"}]
+    rights: Annotated[PageResponse[AclsResponse], LIST | {"unused": "`1` lists only unused ACLs"}]
     users: Annotated[PageResponse[UsersResponse], LIST]
     may: Annotated[
         PageResponse[AccessCheckResponse],
         {
-            "user": "who", "do": "what: `read` unless you say so", "kind": "to which kind of thing: `topic` unless you say so",
-            "name": "its name", "host": "the address from which they ask",
+            "user": "the user", "do": "the operation; default `read`", "kind": "the resource type; default `topic`",
+            "name": "the resource name", "host": "the client's IP address",
         },
     ]  # fmt: skip
     history: Annotated[
         PageResponse[HistoryResponse],
-        {"at": "the moment; a negative number counts from now", "seconds": "how much follows: 60, at most 600"},
+        {
+            "at": "the time; a negative number is relative to now",
+            "seconds": "the length of the period that follows: 60 by default, at most 600",
+        },
     ]
     timeline: Annotated[
-        PageResponse[TimelineResponse], {"ts": "of a row of `lately` in `/api/cluster`", "node": "of the same row"}
+        PageResponse[TimelineResponse],
+        {"ts": "the `ts` of a row of `lately` in `/api/cluster`", "node": "the `node` of the same row"},
     ]
     chaos: PageResponse[ChaosResponse]
     events: PageResponse[EventsResponse]

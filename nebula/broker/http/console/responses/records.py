@@ -19,67 +19,67 @@ class DecodedPart(TypedDict, total=False):
 class RecordPart(DecodedPart):
     """A key, a value or a header's value."""
 
-    kind: Annotated[str, "`json`, `text`, `hex`, `hidden` (not shown here), or the name of a decoder"]
-    text: Annotated[str, "what can be read of it"]
-    bytes: Annotated[int, "its whole size"]
-    cut: Annotated[bool, "was it cut to 64 KiB? With `download` nothing is"]
+    kind: Annotated[str, "`json`, `text`, `hex`, `hidden` (values are not shown), or the name of a decoder"]
+    text: Annotated[str, "the content as text"]
+    bytes: Annotated[int, "the full size"]
+    cut: Annotated[bool, "whether `text` was truncated to 64 KiB, which never happens with `download`"]
 
 
 class HeaderRow(TypedDict):
     """A header."""
 
-    name: Annotated[str, "its name"]
-    value: Annotated[RecordPart | None, "its value"]
+    name: Annotated[str, "the header name"]
+    value: Annotated[RecordPart | None, "the header value"]
 
 
 class RecordRow(TypedDict):
     """A record."""
 
-    topic: Annotated[str, "its topic"]
-    partition: Annotated[int, "its partition"]
-    offset: Annotated[Offset, "its offset"]
-    ts: Annotated[float, "its time"]
-    timestamp: Annotated[int, "its time in milliseconds, exactly as stored"]
-    key: Annotated[RecordPart | None, "null: it has none"]
-    value: Annotated[RecordPart | None, "null: it deletes the key in a compacted topic"]
-    headers: Annotated[list[HeaderRow], "in their order"]
+    topic: Annotated[str, "the topic"]
+    partition: Annotated[int, "the partition"]
+    offset: Annotated[Offset, "the offset"]
+    ts: Annotated[float, "the timestamp"]
+    timestamp: Annotated[int, "the timestamp in milliseconds, exactly as stored"]
+    key: Annotated[RecordPart | None, "null if the record has no key"]
+    value: Annotated[RecordPart | None, "null for a tombstone"]
+    headers: Annotated[list[HeaderRow], "in their original order"]
     transaction: Annotated[
-        Uncommitted | None, "why readers of committed records do not get it; only with `uncommitted`"
+        Uncommitted | None, "why read_committed consumers do not receive it; only with `uncommitted`"
     ]
 
 
 class SearchProgress(TypedDict):
-    """How far a search is."""
+    """The progress of a search."""
 
-    records: Annotated[int, "that were looked at"]
-    bytes: Annotated[int, "their size"]
-    of_records: Annotated[int, "that the search has to look at"]
-    found: Annotated[int, "that fit"]
-    done: Annotated[bool, "is this the last line?"]
-    why: Annotated[str | None, "why it ended: `end`, `limit`, or what went wrong"]
+    records: Annotated[int, "records scanned so far"]
+    bytes: Annotated[int, "bytes scanned so far"]
+    of_records: Annotated[int, "total records to scan"]
+    found: Annotated[int, "matching records"]
+    done: Annotated[bool, "whether this is the last line"]
+    why: Annotated[str | None, "why the search ended: `end`, `limit`, or an error"]
 
 
 class SearchLine(TypedDict, total=False):
-    """A line: a record that was found, or how far the search is. The last one says why it ended."""
+    """One line of a search: a matching record, or progress. The last line says why the search ended."""
 
-    record: Annotated[RecordRow, "a record that fits"]
-    searched: Annotated[SearchProgress, "how far the search is"]
+    record: Annotated[RecordRow, "a matching record"]
+    searched: Annotated[SearchProgress, "the search's progress"]
 
 
 SEARCH = {
     "topic": "the topic",
     "partition": "only this partition; may be repeated",
-    "key": "what the key contains; the whole key if the text begins with `=`",
-    "value": "the same for the value. `status=failed` finds JSON with that field, and `a.b=1` one inside",
+    "key": "text that the key contains; with a leading `=`, the exact key",
+    "value": "the same for the value. `status=failed` matches a JSON field, and `a.b=1` a nested one",
     "header": "the same for a header, as name=value",
-    "from": "the beginning of the time range; a negative number counts from now",
-    "to": "its end",
-    "offset": "begin at this offset of each partition, and go forward",
-    "limit": "end after so many records: 100, at most 10,000",
-    "order": "`newest` (first) or `oldest`",
-    "live": "`1`: go on with what is published from now on",
-    "uncommitted": "`1`: records of aborted and open transactions, too. Downloads never have them",
-    "download": "only the records, at most 1,000,000, as a file. `json`: lines for jq and `nebula produce -J`; "
-    "`csv`: a table with a column for each field of JSON values; `1`: lines as in a search",
+    "from": "the start of the time range; a negative number is relative to now",
+    "to": "the end of the time range",
+    "offset": "start at this offset in each partition, and read forward",
+    "limit": "maximum number of records: 100 by default, at most 10,000",
+    "order": "`newest` or `oldest` first",
+    "live": "`1` continues with newly produced records",
+    "uncommitted": "`1` includes the records of aborted and open transactions, except in downloads",
+    "download": "download up to 1,000,000 records as a file. `json`: lines for jq and `nebula produce -J`; `csv`: a table with a column "
+    "for each field of JSON values; `1`: lines as in a search",
 }
 """The parameters of a search."""

@@ -17,21 +17,21 @@ from nebula.broker.http.console.responses.paths import LIST, ApiDetailPages, Api
 from nebula.broker.http.console.responses.records import SEARCH, SearchLine
 from nebula.broker.monitoring.types import Event
 
-HEAD = """# The console's API
+HEAD = """# Console API
 
-Every node answers these paths on its HTTP port, P+3000. The console uses them, and so can scripts. Any node tells of the whole cluster.
+Every node serves these paths on its HTTP port, P+3000. The console uses them, and so can scripts. Any node reports on the whole cluster.
 
     curl -s localhost:8001/api/cluster | jq -r .verdict.text
 
-Answers are JSON. A moment is in seconds since 1970, and `_s`, `_ms` and `_per_s` at the end of a name say the unit. A value is `null` if it
-is not known. Later versions may add fields. An error has a status from 400 on, and says what to do:
+Responses are JSON. Times are in seconds since the Unix epoch, and the suffixes `_s`, `_ms` and `_per_s` give a field's unit. A value is
+`null` if it is unknown. Later versions may add fields. An error has a status of 400 or above, and includes a recommended action:
 
 ```json
 {"error": {"code": "NEB-2401", "text": "There is no topic 'ordres'.", "todo": "Did you mean 'orders'?"}}
 ```
 
-Where clients log in, name a user and a password of the cluster: `curl -u alice localhost:8001/api/topics`. Answers have what that user may
-see. [The console's page](console.md#access-control) says what else protects a node.
+If authentication is enabled, use HTTP Basic authentication with a cluster user: `curl -u alice localhost:8001/api/topics`. Responses
+include only what that user's ACLs allow. See [access control](console.md#access-control) for the other protections.
 
 """
 LISTS = """### Lists
@@ -39,28 +39,27 @@ LISTS = """### Lists
 All lists take these parameters:
 
 """
-EVENTS = """Server-sent events from all nodes, about once a second: each is an [Event](#event). In the place of lost ones stands an
-[EventGap](#eventgap), named `gap`. Answers that are watched come as a [WatchedResponse](#watchedresponse), named `answer`."""
-RECORDS = """A search through the records of a topic. Each line is a JSON object. Close the connection to stop it. One search reads at
-most 16 MB a second, and less while clients are busy."""
-CHANGES = """A node with the setting `console = "write"` takes changes. `x-nebula-console` is a header that a foreign web page cannot send:
+EVENTS = """Server-sent events from all nodes, sent about once a second. Each is an [Event](#event). Lost events are replaced by an
+[EventGap](#eventgap), named `gap`. A watched path's response arrives as a [WatchedResponse](#watchedresponse), named `answer`."""
+RECORDS = """Searches the records of a topic. Each line of the response is a JSON object. Close the connection to stop the search. A
+search reads at most 16 MB per second, and less while clients are busy."""
+CHANGES = """A node with the setting `console = "write"` accepts actions. The header `x-nebula-console` prevents cross-site request forgery:
 
-    curl localhost:8001/api/actions/topic-create -H 'x-nebula-console: 1' \\
-        --json '{"topic": "orders", "partitions": 6}'
+    curl localhost:8001/api/actions/topic-create -H 'x-nebula-console: 1' \\\n        --json '{"topic": "orders", "partitions": 6}'
 
-With `"preview": true` nothing is done, and the answer says what would be. Every change is an event of the kind `console`, and stands in the
-audit log.
+With `"preview": true`, nothing is changed, and the response describes what would happen. Every change emits an event of the kind
+`console`, and is written to the audit log.
 
 """
 DECODERS = """## Decoders
 
-A Python package can show records of other formats in the console. Its function gets the topic, `"key"` or `"value"`, and the bytes. It
-returns what `json.dumps` takes, or `None` if the bytes are not its own.
+A Python package can add record formats to the console. Its function receives the topic, `"key"` or `"value"`, and the bytes. It
+returns a value that `json.dumps` accepts, or `None` if it does not recognize the bytes.
 
     [project.entry-points."nebula.decoders"]
     avro = "ourschemas:decode"
 """
-PLAIN = {str: "text", int: "whole number", float: "number", bool: "yes or no", Any: "anything"}
+PLAIN = {str: "text", int: "integer", float: "number", bool: "boolean", Any: "anything"}
 
 
 def answers() -> Iterator[tuple[str, type, Mapping[str, str]]]:
@@ -84,14 +83,14 @@ class ReferencePage:
     def text(self) -> str:
         read = list(answers())
         index = [f"| [`{path}`](#get-{_anchor(path)}) | {_about(response)} |\n" for path, response, _takes in read]
-        index.append("| [`/api/events`](#get-apievents) | What happens, as a stream. |\n")
-        index.append("| [`/api/records`](#get-apirecords) | Records that a search finds. |\n")
-        index.append("| [`/api/actions/NAME`](#post-apiactionsname) | Changes. |\n")
+        index.append("| [`/api/events`](#get-apievents) | A stream of cluster events. |\n")
+        index.append("| [`/api/records`](#get-apirecords) | A search through a topic's records. |\n")
+        index.append("| [`/api/actions/NAME`](#post-apiactionsname) | Actions that change the cluster. |\n")
         parts = [
             HEAD,
-            "| path | answers |\n|---|---|\n",
+            "| Path | Description |\n|---|---|\n",
             *index,
-            "\n## Read\n\nEvery answer has these fields, too:\n\n",
+            "\n## Queries\n\nEvery response also has these fields:\n\n",
         ]
         parts += [*self._fields(ResponseTime), "\n", LISTS, *_parameters(LIST)]
         for path, response, takes in read:
@@ -105,8 +104,11 @@ class ReferencePage:
             ]
         parts += ["### GET /api/events\n\n", EVENTS, "\n\n", *_parameters(FOLLOW)]
         parts += ["### GET /api/records\n\n", RECORDS, "\n\n", *_parameters(SEARCH), *self._fields(SearchLine)]
-        parts += ["\n## Change\n\n### POST /api/actions/NAME\n\n", CHANGES]
-        parts += ["| name | takes |\n|---|---|\n", *(f"| `{name}` | {takes} |\n" for name, takes in ACTIONS.items())]
+        parts += ["\n## Actions\n\n### POST /api/actions/NAME\n\n", CHANGES]
+        parts += [
+            "| Name | Parameters |\n|---|---|\n",
+            *(f"| `{name}` | {takes} |\n" for name, takes in ACTIONS.items()),
+        ]
         parts += ["\n", *self._fields(ActionResponse), "\n## Types\n"]
         for each in (Event, EventGap, WatchedResponse):
             self._type(each)
@@ -118,7 +120,7 @@ class ReferencePage:
 
     def _fields(self, of: type) -> Iterator[str]:
         """A table of a type's fields."""
-        yield "| field | type | meaning |\n|---|---|---|\n"
+        yield "| Field | Type | Description |\n|---|---|---|\n"
         for name, hint in get_type_hints(of, include_extras=True).items():
             kind, meaning = get_args(hint)
             yield f"| `{name}` | {self._type(kind)} | {meaning} |\n"
@@ -151,7 +153,7 @@ def _anchor(path: str) -> str:
 
 def _parameters(takes: Mapping[str, str]) -> Iterator[str]:
     if takes:
-        yield "| parameter | meaning |\n|---|---|\n"
+        yield "| Parameter | Description |\n|---|---|\n"
         yield from (f"| `{name}` | {meaning} |\n" for name, meaning in takes.items())
         yield "\n"
 

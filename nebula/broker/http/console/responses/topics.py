@@ -12,68 +12,68 @@ from nebula.model import NodeName, Offset
 class TopicRow(TypedDict):
     """A topic."""
 
-    topic: Annotated[str, "its name"]
-    partitions: Annotated[int, "how many it has"]
-    replicas: Annotated[int, "how many each partition has"]
-    internal: Annotated[bool, "is it one of the cluster's own?"]
-    state: Annotated[PartitionState, "the worst of its partitions"]
-    records: Annotated[int | None, "offsets that can be read"]
-    bytes: Annotated[int | None, "their size, on one node"]
-    published_per_s: Annotated[float | None, "records"]
-    published_bytes_per_s: Annotated[float | None, "their bytes"]
-    read_per_s: Annotated[float | None, "records"]
-    last_record: Annotated[float | None, "the time of the newest record"]
-    groups: Annotated[int, "consumer groups that read it"]
-    lag: Annotated[int | None, "records that the last of these groups is behind"]
+    topic: Annotated[str, "the name"]
+    partitions: Annotated[int, "the number of partitions"]
+    replicas: Annotated[int, "the replication factor"]
+    internal: Annotated[bool, "whether it is an internal topic"]
+    state: Annotated[PartitionState, "the worst state among its partitions"]
+    records: Annotated[int | None, "the number of readable offsets"]
+    bytes: Annotated[int | None, "the size of one replica"]
+    published_per_s: Annotated[float | None, "records produced"]
+    published_bytes_per_s: Annotated[float | None, "bytes of those records"]
+    read_per_s: Annotated[float | None, "records fetched"]
+    last_record: Annotated[float | None, "the timestamp of the newest record"]
+    groups: Annotated[int, "the number of consumer groups that consume it"]
+    lag: Annotated[int | None, "the highest lag among those groups, in records"]
 
 
 class TopicsResponse(PageNumbers):
     """The topics that you may see."""
 
-    rows: Annotated[list[TopicRow], "by name, unless `sort` says otherwise"]
+    rows: Annotated[list[TopicRow], "sorted by name, unless `sort` is given"]
 
 
 class TopicPartitionRow(TypedDict):
     """A partition of a topic."""
 
-    partition: Annotated[int | None, "its number"]
+    partition: Annotated[int | None, "the partition number"]
     state: Annotated[PartitionState, "as in `/api/raft`"]
-    leader: Annotated[NodeName | None, "who leads"]
-    replicas: Annotated[list[NodeName], "the preferred leader first"]
-    start: Annotated[Offset | None, "the first offset that can be read"]
-    end: Annotated[Offset | None, "the offset behind the last one"]
-    records: Annotated[int | None, "offsets between them"]
-    bytes: Annotated[int | None, "their size, on one node"]
-    published_per_s: Annotated[float | None, "records"]
+    leader: Annotated[NodeName | None, "the leader"]
+    replicas: Annotated[list[NodeName], "preferred leader first"]
+    start: Annotated[Offset | None, "the log start offset"]
+    end: Annotated[Offset | None, "the offset after the last record"]
+    records: Annotated[int | None, "the number of offsets from `start` to `end`"]
+    bytes: Annotated[int | None, "the size of one replica"]
+    published_per_s: Annotated[float | None, "records produced"]
 
 
 class TopicReader(TypedDict):
-    """A consumer group that reads a topic."""
+    """A consumer group that consumes a topic."""
 
-    group: Annotated[str, "its name"]
-    lag: Annotated[int | None, "records that it is behind here"]
-    seconds: Annotated[float | None, "the age of the oldest of them"]
+    group: Annotated[str, "the name"]
+    lag: Annotated[int | None, "its lag in this topic, in records"]
+    seconds: Annotated[float | None, "the age of its oldest uncommitted record"]
 
 
 class ConfigRow(TypedDict):
     """A config of a topic or a group."""
 
-    name: Annotated[str, "its name"]
-    value: Annotated[str | None, "the value in effect"]
-    means: Annotated[str | None, "the value in words: `7 days`"]
+    name: Annotated[str, "the name"]
+    value: Annotated[str | None, "the effective value"]
+    means: Annotated[str | None, "the value in readable form, such as `7 days`"]
     set: Annotated[bool, "whether it overrides the default"]
-    about: Annotated[str, "what it does"]
+    about: Annotated[str, "the config's description"]
 
 
 class TopicResponse(TypedDict):
     """A topic with its partitions, groups and configs."""
 
-    topic: Annotated[str, "its name"]
-    id: Annotated[str, "its id"]
-    internal: Annotated[bool, "is it one of the cluster's own?"]
-    replicas: Annotated[int, "how many each partition has"]
-    state: Annotated[PartitionState, "the worst of its partitions"]
-    partitions: Annotated[list[TopicPartitionRow], "in their order"]
-    groups: Annotated[list[TopicReader], "who reads it, as far as you may see"]
-    may_publish: Annotated[bool, "may you publish to it from here?"]
-    configs: Annotated[list[ConfigRow], "by name"]
+    topic: Annotated[str, "the name"]
+    id: Annotated[str, "the topic id"]
+    internal: Annotated[bool, "whether it is an internal topic"]
+    replicas: Annotated[int, "the replication factor"]
+    state: Annotated[PartitionState, "the worst state among its partitions"]
+    partitions: Annotated[list[TopicPartitionRow], "sorted by number"]
+    groups: Annotated[list[TopicReader], "the groups that consume it, limited to those that you may see"]
+    may_publish: Annotated[bool, "whether you may publish to it from this console"]
+    configs: Annotated[list[ConfigRow], "sorted by name"]

@@ -85,8 +85,8 @@ export function Acls({ cluster }) {
   const { parts: [tab = "rules"] } = useRoute();
   const { writes, open } = cluster.console;
   if (open) {
-    return html`<div class="title"><h1>ACLs</h1></div><p class="note warn"><b>This cluster is open: anyone who can reach its ports may do everything.</b> Authentication is disabled, so ACLs have no effect.
-      That is fine on your own machine. The manual's page “Secure a cluster” says how to change that.</p>`;
+    return html`<div class="title"><h1>ACLs</h1></div><p class="note warn"><b>This cluster is not secured: anyone who can reach its ports has full access.</b> Authentication is disabled, so ACLs have no effect.
+      That is fine on your own machine. To secure it, see the manual's page “TLS and the cluster secret”.</p>`;
   }
   return html`<div class="title"><h1>ACLs and users</h1></div><div class="grid beside"><div>
       <${Tabs} label="ACLs and users" at=${tab} tabs=${[["rules", "ACLs", to(["rights"])], ["users", "Users", to(["rights", "users"])]]} />

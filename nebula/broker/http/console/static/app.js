@@ -160,7 +160,7 @@ function App() {
     ${cluster?.console?.open && html`<aside class="strip"><a href="#/rights">Open cluster</a>: anyone who can reach this port sees everything.</aside>`}
     <main ref=${main} tabindex="-1" class=${live.lost && cluster ? "stale" : ""}>
       ${cluster && live.lost && html`<p class="note bad" role="alert" style="margin-bottom:16px"><b>${cluster.seen_from} does not respond.</b> This page shows the state at ${clock(cluster.at)}. <${Others} cluster=${cluster} /></p>`}
-      ${own ? html`<p class="soft" style="margin-bottom:16px">${me?.user ? html`Logged in as <b>${me.user}</b>. ` : ""}${error.text}</p>` : error && html`<${Wrong} error=${error} />`}
+      ${own ? html`<p class="soft" style="margin-bottom:16px">${me?.user ? html`Signed in as <b>${me.user}</b>. ` : ""}${error.text}</p>` : error && html`<${Wrong} error=${error} />`}
       ${unknown && html`<p class="note warn" role="status" style="margin-bottom:16px">There is no page “${page}” here. This is the overview.</p>`}
       ${cluster || own ? html`<${shown.draw} cluster=${cluster || OWN.cluster} />` : empty}</main>
     ${help && html`<${Window} title="Keyboard shortcuts" close=${() => setHelp(false)}><table><tbody>${HELP.map(([key, what]) => html`<tr><td><kbd>${key}</kbd></td><td>${what}</td></tr>`)}</tbody></table></${Window}>`}`;

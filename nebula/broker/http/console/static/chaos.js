@@ -40,11 +40,11 @@ const WORDS = { kill: "Kill", freeze: "Freeze", thaw: "Thaw", start: "Start", cu
 function Count({ at }) {
   const totals = useCount();
   const late = totals && at - totals.ts > 4;
-  return html`<${Sheet} title="Twenty numbered records a second" more=${late ? `last update ${span(at - totals.ts)} ago: nothing can be published` : "since the demo began"}><dl class="facts" aria-live="off">${totals ? html`
+  return html`<${Sheet} title="Verification: 20 numbered records per second" more=${late ? `last update ${span(at - totals.ts)} ago: nothing can be published` : "since the demo began"}><dl class="facts" aria-live="off">${totals ? html`
       <${Fact} name="Acknowledged" value=${count(totals.acknowledged)} more="fsynced by a quorum" />
       <${Fact} name="Lost" value=${count(totals.lost)} bad=${totals.lost > 0} more="acknowledged but missing" />
       <${Fact} name="Duplicated" value=${count(totals.doubled)} bad=${totals.doubled > 0} more="stored more than once" />
-      <${Fact} name="Longest pause" value=${span(totals.silence_ms / 1000)} more="between two recent acknowledgements" />` : html`<p class="soft">The count comes in a moment.</p>`}</dl></${Sheet}><div class="gap"></div>`;
+      <${Fact} name="Longest pause" value=${span(totals.silence_ms / 1000)} more="between two recent acknowledgements" />` : html`<p class="soft">Waiting for the first count.</p>`}</dl></${Sheet}><div class="gap"></div>`;
 }
 
 /** The page. What comes and goes stands below the buttons, so that they stay under the pointer. @param {{cluster: any}} props */
@@ -57,7 +57,7 @@ export function Chaos({ cluster }) {
   const order = (what, node, other) => (event) => event.detail > 1 || act("chaos", { do: what, node, other }).then(() => setError(null), setError);
   const can = (what) => chaos?.deeds.includes(what) && (what !== "cut" || nodes.length > 1);
   const pairs = nodes.length > 2 ? nodes.flatMap(({ node }, i) => nodes.slice(i + 1).map((other) => [node, other.node])) : [];
-  return html`<div class="title"><h1>Chaos</h1><small>Break something, and see what becomes of the records.</small><button type="button" class="main end" onClick=${order("heal")}>Heal everything</button></div>
+  return html`<div class="title"><h1>Chaos</h1><small>Inject faults, and check that no record is lost.</small><button type="button" class="main end" onClick=${order("heal")}>Heal everything</button></div>
     ${can("kill") && html`<${Count} at=${at} />`}
     <div class="grid over chaos"><div class="stack"><${Sheet} title="Nodes">${nodes.map((node) => html`<div class="row deeds"><span><${Who} node=${node.node} state=${node.state} /></span><span>${nodeState(node)}</span>
         ${(DEEDS[node.state] || []).filter(can).map((what) => html`<button type="button" class=${what === "kill" ? "grave" : ""} onClick=${order(what, node.node)} aria-label=${`${WORDS[what]} ${node.node}`}>${WORDS[what]}</button>`)}</div>`)}

@@ -170,7 +170,7 @@ function fitted(pen, text, room) {
 export function words(data, leader, state) {
   const place = LETTERS.indexOf(leader);
   if (leader === "!") return "no leader";
-  if (leader === "?") return "not heard";
+  if (leader === "?") return "unreachable";
   if (place < 0 || place >= data.nodes.length) return "several leaders";
   const more = { ".": ", under-replicated", "-": ", a replica is unreachable", "~": ", being reassigned" }[state] || "";
   return `${data.nodes[place]} leads${more}`;

@@ -83,7 +83,7 @@ export function Lately({ rows }) {
 
 /** What somebody does first. @param {{cluster: any}} props */
 const First = ({ cluster }) => html`<${Sheet} title="Publish the first record"><div class="form">
-  <p class="soft">There are no topics yet. A topic begins with its first record, from any Kafka client or from here.</p>
+  <p class="soft">There are no topics yet. Publishing from any Kafka client creates one.</p>
   <${Command} text=${`echo "k1=Hello, Nebula!" | nebula topic produce greetings -K =`} />
   ${cluster.console?.writes && html`<div><a class="button" href=${to(["topics"], { create: 1 })}>Create a topic</a></div>`}</div></${Sheet}>`;
 

@@ -94,10 +94,10 @@ export function Rewind({ rewind }) {
   const back = at == null ? 0 : now - at;
   return html`<div class="row rewind"><input type="range" aria-label="Look back, in seconds" aria-valuetext=${at == null ? "now" : `${span(back)} ago`} min=${-known} max="0" step="1" value=${-Math.round(back)}
       onInput=${(e) => { const by = Number(e.target.value); setPlays(false); setAt(by >= 0 ? null : Date.now() / 1000 + by); }} />
-    ${at == null ? html`<span class="soft">${live.held ? "held" : "now"}</span>` : html`<b>${clock(at)}</b>
-      <button type="button" disabled=${!before.length} onClick=${() => setAt(before[before.length - 1].ts)} title="The event before">‹ event</button>
+    ${at == null ? html`<span class="soft">${live.held ? "paused" : "now"}</span>` : html`<b>${clock(at)}</b>
+      <button type="button" disabled=${!before.length} onClick=${() => setAt(before[before.length - 1].ts)} title="Previous event">‹ event</button>
       <button type="button" aria-pressed=${plays ? "true" : "false"} onClick=${() => setPlays(!plays)}>${plays ? "Stop" : "Play"}</button>
-      <button type="button" disabled=${!after} onClick=${() => setAt(after.ts)} title="The event after">event ›</button>
+      <button type="button" disabled=${!after} onClick=${() => setAt(after.ts)} title="Next event">event ›</button>
       <button type="button" onClick=${() => (setAt(null), setPlays(false))}>Now</button>`}</div>
     ${error && at != null && html`<${Wrong} error=${error} />`}
     ${at != null && past && html`<ol class="events">${events.filter((event) => event.ts <= at).slice(-4).reverse().map((event) =>

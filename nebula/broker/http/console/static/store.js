@@ -171,7 +171,7 @@ async function read(response) {
 
 const unreachable = () => {
   silent();
-  throw { text: "This node does not respond.", todo: "Open the console of another node: its port P+3000." };
+  throw { text: "This node does not respond.", todo: "Open the console of another node, on its port P+3000." };
 };
 
 /** @param {string} path @param {AbortSignal} [signal] */

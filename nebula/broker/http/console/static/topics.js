@@ -67,13 +67,13 @@ function Settings({ topic, writes }) {
 /** The same search elsewhere. @param {{topic: string, query: Record<string, string>, close: () => void}} props */
 function CopyAs({ topic, query, close }) {
   const { value: me } = useWatch("/api/me");
-  if (!me) return html`<${Window} title="Read this elsewhere" close=${close}><p class="empty">Loading…</p></${Window}>`;
+  if (!me) return html`<${Window} title="Consume with other tools" close=${close}><p class="empty">Loading…</p></${Window}>`;
   const where = me.addresses.join(",");
   const part = query.partition ? ` -p ${query.partition}` : "";
   const since = Number(query.from) ? new Date((Number(query.from) < 0 ? Date.now() / 1000 + Number(query.from) : Number(query.from)) * 1000) : null;
   const grep = query.value || query.key ? ` | grep -F ${quoted((query.value || query.key).replace(/^.*=/, ""))}` : "";
   const { login, kcat, python } = entry(me);
-  return html`<${Window} title="Read this elsewhere" close=${close}><div class="form">
+  return html`<${Window} title="Consume with other tools" close=${close}><div class="form">
     <div class="field"><span>nebula</span><${Command} text=${`${login}nebula topic consume ${quoted(topic)} -b ${where} -e${part}${since ? ` -s @${since.getTime()}` : ""} -f '%p %o %k %s\\n'${grep}`} /></div>
     <div class="field"><span>kcat</span><${Command} text=${`kcat -b ${where}${kcat} -t ${quoted(topic)} -C -e${part}${since ? ` -o s@${since.getTime()}` : ""} -f '%p %o %k %s\\n'${grep}`} /></div>
     <div class="field"><span>Python</span><${Command} text=${`${me.tls ? "import ssl\n\n" : ""}from nebula import NebulaClient\n\nwith NebulaClient(${JSON.stringify(where)}${python}) as client:\n    for record in client.consume(${JSON.stringify(topic)}, until_end=True):\n        print(record.partition, record.offset, record.key, record.value)`} /></div>
@@ -126,6 +126,6 @@ export function Topics({ cluster }) {
   return html`<div class="title"><h1>Topics</h1><span class="row" style="margin-left:auto"><label class="row"><input type="checkbox" style="min-height:0" checked=${!!query.internal} onChange=${() => ask({ internal: query.internal ? null : 1, page: null })} />Include internal topics</label>
       ${writes && html`<button type="button" class="main" onClick=${() => ask({ create: 1 })}>Create a topic</button>`}</span></div>
     <${List} path="/api/topics" more=${{ internal: query.internal }} columns=${COLUMNS} id=${(row) => row.topic} sort="topic" what="topics"
-      empty=${me && !me.sees_topics ? html`<${NoRight} user=${me.user} kind="topic" />` : !cluster.nodes.length || cluster.partitions.total ? "There are no topics that you may see." : html`<p>There are no topics yet. A topic begins with its first record:</p><${Command} text=${'echo "k1=Hello, Nebula!" | nebula topic produce greetings -K ='} />`} />
+      empty=${me && !me.sees_topics ? html`<${NoRight} user=${me.user} kind="topic" />` : !cluster.nodes.length || cluster.partitions.total ? "There are no topics that you may see." : html`<p>There are no topics yet. Publishing a record creates one:</p><${Command} text=${'echo "k1=Hello, Nebula!" | nebula topic produce greetings -K ='} />`} />
     ${query.create && writes && html`<${Create} close=${() => ask({ create: null })} />`}`;
 }

@@ -155,7 +155,7 @@ export function HealthProblems({ rows }) {
 }
 
 /** An empty list of somebody who may see nothing that could be in it. @param {{user: string | null, kind: string}} props */
-export const NoRight = ({ user, kind }) => html`<p>${user || "You"} may not see any ${kind}. An administrator can change that:</p><${Command} text=${`nebula acl add ${quoted(user || "USER")} read ${kind} NAME`} />`;
+export const NoRight = ({ user, kind }) => html`<p>${user || "You"} may not describe any ${kind}. An administrator can allow it with:</p><${Command} text=${`nebula acl add ${quoted(user || "USER")} read ${kind} NAME`} />`;
 
 /** A part of a page with a heading. @param {{title: any, more?: any, children?: any, label?: string}} props */
 export const Sheet = ({ title, more, children }) =>
