@@ -85,6 +85,8 @@ class ReadingTests(SynchronousTestCase):
         some = self.client.table("orders", datetime.fromtimestamp(BEGAN / 1000 + 1, UTC), f"@{BEGAN + 1234}")
         self.assertEqual(sorted(some["id"].to_pylist()), list(range(1000, 1234)))
         self.assertEqual(self.client.table("orders", 5, 8, partitions=1)["_offset"].to_pylist(), [5, 6, 7])
+        each = self.client.table("orders", "0:3,1:5", "0:4,1:7", partitions=[0, 1])
+        self.assertEqual(sorted(each["_offset"].to_pylist()), [3, 5, 6])
         empty = self.client.table("orders", since="latest")
         self.assertEqual((len(empty), empty.schema), (0, some.schema))
         self.assertRaises(InvalidArgument, self.client.table, "orders", partitions=[3])

@@ -190,7 +190,8 @@ def _lags(client: Any, name: str) -> list[dict[str, Any]]:
 @click.option(
     "--to",
     required=True,
-    help="earliest, latest, an offset, or a time: 10m (ten minutes ago), 2026-11-25T10:00:00, @SECONDS or @MILLISECONDS.",
+    help="earliest, latest, an offset, 0:12,1:40 (an offset for each partition), or a time: 10m (ten minutes ago), "
+    "2026-11-25T10:00:00, @SECONDS or @MILLISECONDS.",
 )
 @click.option(
     "-p",

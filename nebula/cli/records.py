@@ -165,7 +165,7 @@ def _header(text: str) -> tuple[str, bytes]:
 @click.option("-e", "--exit-at-end", is_flag=True, help="Stop at the current end of the topic.")
 @click.option("-s", "--from", "start", default="earliest", show_default=True,
               help="Where to start: earliest, latest, an offset, -10 (the last ten records), 10m (ten minutes ago), a time such "
-              "as 2026-11-25T10:00:00, @SECONDS or @MILLISECONDS.")  # fmt: skip
+              "as 2026-11-25T10:00:00, @SECONDS or @MILLISECONDS, or 0:12,1:40 (an offset for each partition).")  # fmt: skip
 @click.option("--from-beginning", is_flag=True, help="The same as --from earliest, which is the default.")
 @click.option(
     "-u",

@@ -13,6 +13,7 @@ import pyarrow as pa
 from nebula.client.checked_calls import at_once
 from nebula.client.core.building import AbortedBatches
 from nebula.client.core.offsets import COMMITTED, Fetched, fetch_batches, offsets_at
+from nebula.client.core.starts import Start, starts_by_partition
 from nebula.errors.client import ClientError, CorruptRecords, InvalidArgument, NotAuthorised, OffsetOutOfRange
 from nebula.errors.words import counted
 from nebula.model import Offset, TopicPartition
@@ -21,7 +22,6 @@ from nebula.tables.shapes import Shape
 
 if TYPE_CHECKING:
     from nebula.client.core.loop import Promise
-    from nebula.client.core.starts import Start, starts_by_partition
     from nebula.client.host import ClientHost
 
 log = logging.getLogger("nebula.client")
