@@ -122,19 +122,21 @@ def commit() -> Picture:
 
 def node() -> Picture:
     """The components of a node: the broker's layers, and the core packages that they use."""
-    picture = Picture(760, 532)
+    picture = Picture(760, 594)
     columns = (20, 186, 352)
-    for x, words, end in zip(columns, ("Kafka clients", "HTTP clients", "other nodes"), (144, 82, 268), strict=True):
+    for x, words, end in zip(columns, ("Kafka clients", "HTTP clients", "other nodes"), (206, 82, 330), strict=True):
         picture.box(x, 14, 146, 34, words, kind="plain")
-        middle = x + (138 if end > 200 else 73)  # the longest arrow passes a box
+        middle = x + (138 if end > 300 else 73)  # the longest arrow passes a box
         picture.arrow((middle, 48), (middle, end))
     picture.text(640, 28, "core packages without I/O:", "small")
     picture.text(640, 44, "no sockets, threads or clocks", "small")
     rows = (
         ((186, 146, "http", "console, REST API"), (352, 128, "cluster_secret", "joining, rotation")),
+        ((186, 146, "mirrors", "follow other clusters"),),
         ((20, 146, "kafka", "APIs, SASL, ACLs"), (186, 146, "monitoring", "health, metrics"),
          (540, 200, "wire", "Kafka’s messages")),
-        ((20, 312, "coordinators", "groups, transactions"), (540, 200, "cluster", "topics, nodes, groups")),
+        ((20, 146, "coordinators", "groups, transactions"), (186, 146, "tiers", "tiered storage"),
+         (540, 200, "cluster", "topics, nodes, groups")),
         ((20, 146, "upkeep", "retention, compaction"), (186, 146, "control", "controller, placement"),
          (352, 146, "network", "listeners, peers"),
          (540, 200, "gossip", "failure detection")),
