@@ -8,7 +8,7 @@ boundary and is padded with zeros to the next, so a torn write never touches ano
     repeated table   the entry table of the frame before this one, unchanged
     data             the bytes of the entries, in the order of the table
 
-The frame's length counts these four parts, and the CRC covers everything after its own field. A frame is *live* if it has the header's salt and
+The frame's length counts these four parts, and the CRC covers all bytes after it. A frame is *live* if it has the header's salt and
 a number of at least the header's `first`. Readers find live frames by scanning the ring, so the header records no position and no size.
 """
 

@@ -57,7 +57,7 @@ class FetchedCopy:
     failures: int = 0
     retry_at: float = 0.0
     served_at: float = 0.0
-    """When it last got records. Those that have waited longest come first in a request."""
+    """When the partition last got records. Those that have waited longest come first in a request."""
     in_flight: bool = False
 
     @property

@@ -43,7 +43,7 @@ MAX_PATTERN_LENGTH = 4000
 PROBE_S, STATUS_S = 7.0, 3.0
 """The timeouts of a node's first contact with a source, and of its status."""
 FAILING_S, LAGGING_S = 30.0, 300.0
-"""After how long an error, and lag without one, are health problems."""
+"""The seconds after which an error, and lag without an error, count as health problems."""
 REPEATED_S = 10.0
 """Requests for a planned promotion that follow each other within this time share one line of the audit log."""
 LOSS_SHOWN_MS = 86_400_000

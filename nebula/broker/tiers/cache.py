@@ -59,7 +59,7 @@ class CachedObject:
 
 
 class ObjectCache:
-    """Its keys are whole object names, which have the cluster id and the topic id (tier rule 7)."""
+    """A cache of downloaded objects, keyed by their full names, which include the cluster ID and the topic ID (tier rule 7)."""
 
     def __init__(self, store: TierStore, capacity: int, seconds: Callable[[], float]) -> None:
         self._store = store

@@ -17,7 +17,7 @@ StoreOperation = Literal["get", "put", "list", "delete"]
 THREADS = 4
 """Concurrent requests of one kind: downloads, uploads, and all others."""
 FAILURES_IN_A_ROW = 3
-"""After this many, queued requests fail without being sent. Otherwise each would wait for its own timeout at a store that hangs."""
+"""The consecutive failures after which queued requests fail unsent. Otherwise each would wait for its own timeout at a hung store."""
 FORGOTTEN_S = 180.0
 """Seconds after which a failure no longer counts. A request that is still needed has been retried by then."""
 
@@ -98,7 +98,7 @@ class TierStore:
             request.thread.give(request)
 
     def _run(self, request: StoreRequest) -> None:
-        """On a thread."""
+        """Execute a request, on a worker thread."""
         work, request.work = request.work, None  # the thread keeps its last request, which must not keep an object
         try:
             request.result = work(self.bucket) if work is not None else None

@@ -69,18 +69,18 @@ class Atlas:
             self._weak = "" if self._weak == name else self._weak
 
     def give(self, names: Sequence[str]) -> None:
-        """These nodes have no fault any more."""
+        """Record that these nodes no longer have a fault."""
         with self._lock:
             self._taken -= set(names)
             self._alone = False
             self._calm_since = time.monotonic()
 
     def has(self, name: str) -> bool:
-        """Does this node have a fault?"""
+        """Whether this node has a fault."""
         with self._lock:
             return name in self._taken
 
     def calm_since(self, when: float) -> bool:
-        """Has no node had a fault since `when`, in seconds of `time.monotonic`?"""
+        """Whether no node has had a fault since `when`, in seconds of `time.monotonic`."""
         with self._lock:
             return not self._taken and not self._weak and self._calm_since <= when

@@ -23,10 +23,10 @@ class StormConsumer(Protocol):
     """One client, used by one thread."""
 
     def poll(self, seconds: float) -> list[Got]:
-        """The records that arrive within so many seconds."""
+        """The records that arrive within `seconds`."""
 
     def close(self) -> None:
-        """End. A consumer in a group first commits the offsets of what it polled."""
+        """Close the consumer. In a group, it first commits the offsets of the polled records."""
 
 
 class LibrdkafkaConsumer:
@@ -112,4 +112,4 @@ CONSUMERS: dict[str, Callable[[str, str, int | None, str | None], StormConsumer]
     "nebula": NebulaConsumer,
     "nebula-coordinated": partial(NebulaConsumer, protocol="consumer"),
 }
-"""By name. Each is made from bootstrap addresses, topic, partition (None in a group) and group (None outside of one)."""
+"""The consumer factories by name. Each takes bootstrap addresses, topic, partition (None in a group) and group (None outside one)."""

@@ -21,7 +21,7 @@ FAILED = 5
 ENDS_S = 30.0
 """A node whose disk fails ends within this time, if it has anything to write."""
 FLIPS = 3
-"""In so many partitions a byte is changed."""
+"""The number of partitions in which a byte is changed."""
 
 
 @contextmanager
@@ -182,7 +182,7 @@ def _flip(world: World, files: PartitionFiles, dice: Random) -> None:
 
 
 def _is_whole(directory: str) -> bool:
-    """Are all records as they were written? Also if the partition has been deleted or moved away."""
+    """Whether all records are intact. Also true if the partition has been deleted or moved away."""
     try:
         files = PartitionFiles.open(directory)
         for _batch in files.batches(check=True):

@@ -54,7 +54,7 @@ def kill(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
 
 @contextmanager
 def freeze(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
-    """Stop nodes with SIGSTOP: their connections stand, and nothing answers."""
+    """Stop nodes with SIGSTOP. Their connections stay open, but they do not respond."""
     for name in names:
         world.cluster.processes[name].send_signal(signal.SIGSTOP)
     yield
@@ -115,19 +115,19 @@ def _cut(choose: Callable[[World, Sequence[str], Random], Sequence[Way]]) -> Bre
 
 
 def _from_all(world: World, names: Sequence[str], dice: Random) -> Sequence[Way]:
-    """Between a node and the others, both ways. In half of the cases clients still reach it."""
+    """The links between a node and the others, in both directions. In half of the cases clients still reach it."""
     others = [name for name in world.cluster.names if name not in names] + [CLIENTS] * dice.choice((0, 1))
     return [*product(names, others), *product(others, names)]
 
 
 def _one_way(world: World, names: Sequence[str], dice: Random) -> Sequence[Way]:
-    """From a node to the others, or from them to it."""
+    """The links from a node to the others, or from them to it."""
     others = [name for name in world.cluster.names if name not in names]
     return list(product(names, others) if dice.random() < 0.5 else product(others, names))
 
 
 def _pair(_world: World, names: Sequence[str], _dice: Random) -> Sequence[Way]:
-    """Between two nodes. Both reach everybody else."""
+    """The links between two nodes. Both still reach all others."""
     first, second = names
     return [(first, second), (second, first)]
 
@@ -155,7 +155,7 @@ FAULTS: dict[str, Fault] = {
     "lost-partition": Fault(disks.lost_partition, loses=True, longest_s=1.0, reported=True),
     "rot": Fault(disks.rot, loses=True, longest_s=1.0, reported=True),
 }
-"""By the name that the command knows."""
+"""The faults, by their names on the command line."""
 
 
 def possible(privileges: Privileges, before: str, tiered: bool = False) -> list[str]:

@@ -31,7 +31,7 @@ START_S = 400.0
 CLIENTS = "clients"
 """The name of the clients' end of a connection, beside the names of the nodes."""
 Way = tuple[str, str]
-"""From whom to whom."""
+"""One direction of a link: (source, destination)."""
 
 
 class Machines(ProcessCluster):
@@ -118,7 +118,7 @@ class Machines(ProcessCluster):
             super().wipe(name)
 
     def close(self, judge: bool = True) -> None:
-        super().close(judge=False)  # the storm has looked at the logs
+        super().close(judge=False)  # the storm has already checked the logs
         if self.store is not None:
             self.store.close(keep_files=True)
         for image in self.images.values():
@@ -131,7 +131,7 @@ class Machines(ProcessCluster):
         return f"/run/netns/{name}" if self.privileges.network else ""
 
     def page(self, name: str, page: str) -> str:
-        """A page of a node's HTTP port. :raises OSError: it does not answer. :raises HTTPError: it answers with an error."""
+        """Fetch a page from a node's HTTP port. :raises OSError: it does not respond. :raises HTTPError: it responds with an error."""
         answer: list[str | OSError] = []
 
         def ask() -> None:
@@ -227,7 +227,7 @@ class Image:
         _run("umount", self._path)
 
     def remount(self) -> None:
-        """Begin with what is really on the disk."""
+        """Mount the image again, with only the data that has reached the disk."""
         self.unmount()
         self.mount()
 

@@ -51,7 +51,7 @@ LEAVING_S = 60.0
 
 
 class Refused(NebulaError):
-    """The cluster answered an operation with an error."""
+    """The cluster rejected an operation."""
 
     code = "NEB-9001"
 
@@ -66,18 +66,18 @@ class OperatedCluster(Protocol):
     copies: tuple[int, ...]
     """How many replicas a new topic may have. Where disks lose records, one replica is too few."""
     most_partitions: int
-    """Of a topic."""
+    """The maximum number of partitions of a topic."""
     kept_partitions: int
     """Partitions of the topic that is never deleted."""
     smaller: int
-    """Logs are so many times smaller than those of a storm."""
+    """The factor by which logs are smaller than those of a storm."""
 
     @property
     def admin(self) -> Any:
         """A client with the methods of `NebulaClient`. Each returns an awaitable."""
 
     def call(self, api_key: int, version: int, body: dict[str, Any]) -> Awaitable[dict[str, Any]]:
-        """A call that the client has no method for."""
+        """Send a Kafka request for which the client has no method."""
 
     def until(self, what: str, reached: Callable[[], object], seconds: float) -> Awaitable[None]:
         """Wait until it is `reached`. :raises NebulaError: it is not, within `seconds`."""
@@ -150,7 +150,7 @@ async def grow(cluster: OperatedCluster, dice: Random) -> None:
     more = dice.randint(1, 3)
     try:
         with cluster.timeline.doing("grow", f"{topic.name} by {more}", topic):
-            # An earlier request that was not answered may have been carried out.
+            # An earlier request without a response may have been executed.
             now = len((await cluster.admin.describe_topic(topic.name)).partitions)
             topic.widest = now + more
             await cluster.admin.add_partitions(topic.name, now + more)
@@ -235,7 +235,7 @@ async def reset(cluster: OperatedCluster, dice: Random) -> None:
             finally:
                 topic.setting.release()
         if not deed.done:
-            topic.new_group()  # nobody knows where the old one is now
+            topic.new_group()  # the old group's position is now unknown
         topic.read = False
     finally:
         topic.resting = False
@@ -243,7 +243,7 @@ async def reset(cluster: OperatedCluster, dice: Random) -> None:
 
 async def _set_to_the_beginning(cluster: OperatedCluster, dice: Random, topic: OperatedTopic) -> None:
     if dice.random() < 0.3:
-        with suppress(InvalidGroup):  # it was deleted before, and nobody has joined since
+        with suppress(InvalidGroup):  # it was deleted before, and no member has joined since
             await cluster.admin.delete_group(topic.group.name)
     else:
         await cluster.admin.reset_group(topic.group.name, topic.name, "earliest")
@@ -252,7 +252,7 @@ async def _set_to_the_beginning(cluster: OperatedCluster, dice: Random, topic: O
 
 
 async def look(cluster: OperatedCluster, dice: Random) -> None:
-    """Ask for everything that a person would look at."""
+    """Run all the read-only queries that an operator would use."""
     topic = _one(cluster, dice)
     if topic is None:
         return

@@ -42,7 +42,7 @@ class Plan:
     pause_s: float = 4.0
     """The longest pause between two operations of one operator."""
     patience: int = 1
-    """Nodes wait so many times longer than usual for each other. On a busy machine they otherwise change leaders all the time."""
+    """The factor by which the nodes' timeouts are extended. On a busy machine they would otherwise change leaders constantly."""
     auto_create: bool = False
     """Clients create topics by writing to them. So a busy topic that is deleted may come back by itself; then it is not judged."""
 
@@ -65,12 +65,12 @@ class Plan:
 
     @property
     def images(self) -> bool:
-        """Does some fault need disks of the storm's own?"""
+        """Whether some fault needs the storm's own disk images."""
         return any(FAULTS[name].mounts for name in self.faults)
 
     @property
     def reported(self) -> bool:
-        """May nodes report errors of their disks?"""
+        """Whether nodes are expected to report disk errors."""
         return any(FAULTS[name].reported for name in self.faults)
 
 

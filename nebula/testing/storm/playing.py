@@ -71,7 +71,7 @@ def _play(order: Order, privileges: Privileges) -> int:
     if len(allowed) < len(wanted):
         _print(f"  Left out, because {_lacking(privileges)}: {', '.join(sorted(set(wanted) - set(allowed)))}")
     _print(f"  Writers use {' and '.join(plan.producers)}. Seconds, and what happens:")
-    said = os.path.join(order.directory, "clients.log")  # what the client libraries have to say
+    said = os.path.join(order.directory, "clients.log")  # the client libraries' log
     logging.basicConfig(filename=said, level=logging.WARNING, format="%(asctime)s %(name)s %(message)s")
     before = order.before if "upgrade" in plan.faults else ""
     with Machines(

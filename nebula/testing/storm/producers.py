@@ -17,7 +17,7 @@ NumberedRow = tuple[bytes | None, bytes, Report]
 DELIVERY_S = 60
 """The delivery timeout in seconds. A cluster with one node down at a time needs a tenth of it."""
 CLOSE_S = DELIVERY_S + 20
-"""After so many seconds every record must be stored or given up."""
+"""The seconds within which every record must be stored or have failed."""
 
 
 class StormProducer(Protocol):
@@ -106,7 +106,7 @@ class KafkaPythonProducer:
         try:
             self._producer.close(CLOSE_S)
         except KafkaTimeoutError:
-            pass  # what was not answered is counted by the writer
+            pass  # the writer counts records without a response
 
 
 class Aiokafka:

@@ -1,4 +1,4 @@
-"""The outcome of a storm, for people."""
+"""The readable report of a storm's outcome."""
 
 from __future__ import annotations
 

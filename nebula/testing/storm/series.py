@@ -20,7 +20,7 @@ from nebula.testing.storm.tampering import prepare_nodes
 RESULTS = "storms.jsonl"
 """The file with the results, in the series' directory."""
 OVER_S = 900.0
-"""A storm that lasts so much longer than it should is ended, and counts as broken."""
+"""The seconds by which a storm may overrun before it is stopped and counts as failed."""
 
 
 def run(orders: Iterable[Order], jobs: int, directory: str) -> int:
@@ -102,7 +102,7 @@ def _reap(running: dict[int, tuple[Order, float]], directory: str) -> None:
 
 
 def line(row: dict[str, Any]) -> str:
-    """One storm's result, for people."""
+    """One storm's result as a readable line."""
     faults = " ".join(f"{kind}:{count}" for kind, count in sorted(row["faults"].items()) if count)
     verdict = ", ".join(f"{rule}: {count}" for rule, count in row["violations"].items()) or "ok"
     return f"{row['seed']:5}  {row['acknowledged']:7,} acknowledged  {row['checked']:7,} checked  {verdict}  [{faults}]"

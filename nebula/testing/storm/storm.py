@@ -144,14 +144,14 @@ class Storm:
             self._faults[kind] += 1
 
     def _look_on(self, dice: Random) -> None:
-        """Ask for offsets now and then. They must never go back, and must be as new as what was acknowledged before."""
+        """Query offsets periodically. They must never decrease, and must cover everything acknowledged before."""
         while not self._calm.wait(dice.uniform(0.5, 2.0)):
             live = self._world.topics.live()
             try:
                 if live:
                     dice.choice((ask_group, ask_offsets))(self._world, dice.choice(live), "the onlooker")
             except NebulaError:
-                pass  # the topic was deleted meanwhile, or nobody can answer now
+                pass  # the topic was deleted meanwhile, or no node can respond now
 
     def _rest(self, outcome: Outcome) -> list[Violation]:
         """End operations, faults and clients. Return what failed or did not end."""
@@ -284,7 +284,7 @@ LIST_OFFSETS = 2
 EARLIEST_LOCAL = -4
 """The timestamp with which ListOffsets asks for the local start of a tiered partition."""
 CALM_S = 180.0
-"""How many seconds a cluster at rest may need until every partition has a leader and answers, on a busy machine."""
+"""The seconds that a healed cluster may need until every partition has a responsive leader, on a busy machine."""
 
 
 def write_last(world: World) -> None:
@@ -306,7 +306,7 @@ def write_last(world: World) -> None:
 
 
 def _offsets(world: World, topic: OperatedTopic) -> dict[int, tuple[int, int]]:
-    """Where the partitions begin and end, once each has a leader that says so."""
+    """The partitions' start and end offsets, once each has a leader that reports them."""
 
     def known() -> dict[int, tuple[int, int]] | None:
         found = world.client.offsets(topic.name)
@@ -329,7 +329,7 @@ def cold_offsets(world: World) -> int:
 
 
 def read_back(world: World) -> int:
-    """Tell the judge everything that is stored, and how far groups are. Returns the number of records.
+    """Add all stored records and the groups' offsets to the history. Returns the number of records.
 
     :raises ClusterFailed: a partition has no leader, or cannot be read to its end.
     """
@@ -344,7 +344,7 @@ def read_back(world: World) -> int:
 
 
 def ask_group(world: World, topic: OperatedTopic, who: str) -> None:
-    """Ask how far a topic's group is, and tell the judge."""
+    """Fetch the committed offsets of a topic's group, and add them to the history."""
     with topic.setting:
         group = topic.group
         if not topic.read:
@@ -357,7 +357,7 @@ def ask_group(world: World, topic: OperatedTopic, who: str) -> None:
 
 
 def ask_offsets(world: World, topic: OperatedTopic, who: str) -> None:
-    """Ask where a topic's partitions begin and end, and tell the judge."""
+    """Fetch the start and end offsets of a topic's partitions, and add them to the history."""
     observers = {partition: topic.recorded.observer(who, partition) for partition in range(topic.partitions)}
     for observer in observers.values():
         observer.ask()
@@ -405,7 +405,7 @@ def _record(record: KnownRecord, header: Header) -> KnownRecord:
 MAX_RECORDS_IN_FLIGHT = 2000
 """How many unanswered records a writer may have. With more it waits, as a program with a bounded buffer does."""
 HOPELESS = 50
-"""After so many refused records in a row, for topics that exist, a producer counts as broken and is replaced."""
+"""The consecutive rejected records, for existing topics, after which a producer counts as broken and is replaced."""
 KEYS = 40
 PAUSES_S = (0.01, 1.0, 2.0, 3.0)
 """Pauses between two bursts."""

@@ -1,6 +1,6 @@
-"""Faults that a node sees in its own process: a disk that is slow or fails, and a clock that somebody sets.
+"""Faults that a node sees in its own process: a disk that is slow or fails, and a clock that jumps.
 
-The node's process replaces some functions of `os` and `time`. The storm tells them what to do by a few bytes that both have in memory.
+The node's process replaces some functions of `os` and `time`. The storm controls them through a few bytes of shared memory.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ class Orders(NamedTuple):
     """The tampering that applies to a node's functions."""
 
     wait_s: float = 0.0
-    """Each sync takes so much longer."""
+    """The extra time that each sync takes."""
     fail: bool = False
     """Each sync fails."""
     ahead_s: int = 0
-    """The wall clock is wrong by so much."""
+    """The offset of the wall clock."""
 
 
 _given: mmap.mmap | None = None
@@ -49,7 +49,7 @@ def _replace() -> None:
 
 
 def obey(path: str) -> None:
-    """From now on this process does what the file says."""
+    """Apply the faults that the file specifies to this process from now on."""
     global _given
     _given = _open(path)
 

@@ -1,4 +1,4 @@
-"""A log of the operations, which people can follow."""
+"""A readable log of the operations."""
 
 from __future__ import annotations
 

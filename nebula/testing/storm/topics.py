@@ -29,15 +29,15 @@ class OperatedTopic:
     groups: Iterator[int]
     """Numbers for the names of consumer groups."""
     again: bool = False
-    """There was a topic of this name before."""
+    """Whether an earlier topic had the same name."""
     kept: bool = False
     """Whether the topic is exempt from deletion."""
     ended: float | None = None
     """When its deletion was asked for. From then on nothing is expected of it."""
     widest: int = 0
-    """As many partitions as it may have, if an operation that was not answered has been carried out."""
+    """The highest possible partition count, allowing for operations without a response."""
     read: bool = False
-    """Its group got records."""
+    """Whether the topic's group has received records."""
     members: int = 0
     """How many members the topic's group has now."""
     resting: bool = False

@@ -1,4 +1,4 @@
-"""Programs that write in transactions, with several client libraries, and a look at what they have left."""
+"""Programs that write in transactions with several client libraries, and the check of their results."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SIZES = 1, 2, 3, 5
 PAUSE_S = 0.5
 """The longest pause between two transactions."""
 STINT_S = 15.0
-"""After so many seconds a reader begins afresh."""
+"""The seconds after which a reader starts over."""
 CALM_S = 180.0
 """A healed cluster has ended every transaction by then, on a busy machine."""
 log = logging.getLogger(__name__)
@@ -96,7 +96,7 @@ class LibrdkafkaTransactor:
 
     @staticmethod
     def _insist(call: Callable[[float], Any]) -> None:
-        """Call it again while the library says that this may help. :raises KafkaException: it does not."""
+        """Retry `call` while the library reports a retriable error. :raises KafkaException: the error is not retriable."""
         from confluent_kafka import KafkaException
 
         until = time.monotonic() + PATIENCE_S
@@ -116,7 +116,7 @@ TRANSACTORS: dict[str, Callable[[str, str], StormTransactor]] = {
     "librdkafka": LibrdkafkaTransactor,
     "nebula": NebulaTransactor,
 }
-"""By library. Each is made from bootstrap addresses and a transactional id."""
+"""The transactor factories by library. Each takes bootstrap addresses and a transactional ID."""
 
 
 class Transacting(Thread):

@@ -65,7 +65,7 @@ class World:
         return self.cluster.kill(name, how)
 
     def answers(self, name: str) -> bool:
-        """Does the node's process work? If it has ended by itself, it is started again. :raises OSError: it does not listen."""
+        """Whether the node's process works. If it has exited by itself, it is restarted. :raises OSError: it does not listen."""
         code = self.cluster.processes[name].poll()
         if code is not None:
             self.exits.append(f"{name} ended by itself, with exit code {code}")
@@ -73,7 +73,7 @@ class World:
         return bool(self.cluster.page(name, "healthz"))
 
     def is_ready(self, name: str) -> bool:
-        """Does the node have all records that its partitions' leaders have? :raises OSError: it does not listen."""
+        """Whether the node has caught up with its partitions' leaders. :raises OSError: it does not listen."""
         return not self.missing(name)
 
     def wait_whole_without(self, missing: str) -> None:

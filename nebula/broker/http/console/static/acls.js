@@ -10,7 +10,7 @@ import { Ask, Command, List, Sheet, Sign, Tabs, Wrong } from "./ui.js";
 const DO = ["read", "write", "all", "create", "delete", "alter", "describe", "describe-configs", "alter-configs", "idempotent-write", "cluster-action", "create-tokens", "describe-tokens"];
 const KINDS = ["topic", "group", "cluster", "transactional-id", "token", "user"];
 
-/** Fields that say who, what and to which thing. @param {{value: any, change: (name: string, value: any) => void, more?: any}} props */
+/** The fields for a user, an operation and a resource. @param {{value: any, change: (name: string, value: any) => void, more?: any}} props */
 const Asked = ({ value, change, more }) => {
   const set = (name) => (event) => change(name, event.target.value);
   const choice = (name, label, all) => html`<label class="field"><span>${label}</span><select value=${value[name]} onChange=${set(name)}>${all.map((one) => html`<option value=${one}>${one}</option>`)}</select></label>`;
@@ -19,7 +19,7 @@ const Asked = ({ value, change, more }) => {
     ${value.kind !== "cluster" && html`<label class="field"><span>Name</span><input value=${value.name} placeholder="orders" autocapitalize="off" spellcheck=${false} onInput=${set("name")} /></label>`}${more}</div>`;
 };
 
-/** May alice read orders? The address is the question. */
+/** The access check. Its inputs are kept in the URL. */
 function May() {
   const { query } = useRoute();
   const value = { user: query.user || "", do: query.do || "read", kind: query.kind || "topic", name: query.name || "" };

@@ -1,5 +1,5 @@
 // @ts-check
-/** The frame around all pages: navigation, search, keyboard, and whether the node is heard. */
+/** The frame around all pages: navigation, search, keyboard shortcuts and connection status. */
 
 import { html, render, useEffect, useRef, useState } from "./vendor/preact.js";
 import { Chaos } from "./chaos.js";
@@ -29,7 +29,7 @@ const PAGES = [
   { page: "chaos", name: "Chaos", draw: Chaos, icon: "M13 2 5 13.5h6L10 22l9-12.5h-6.5z" },
 ];
 
-/** What somebody sees who may not see the cluster: their own topics, groups and schemas. */
+/** The home page of a user who may not describe the cluster: their own topics, groups and schemas. */
 const OWN = { pages: PAGES.filter(({ page }) => ["topics", "groups", "schemas"].includes(page)), cluster: { nodes: [], partitions: { total: 0 }, console: {} } };
 
 /** Light, dark, or as the system has it. */
@@ -51,7 +51,7 @@ function useTheme() {
   }]);
 }
 
-/** What has this text in its name, of every kind; if nothing has, where records may have it. @param {string} text @param {any[]} nodes @param {AbortSignal} signal */
+/** Resources of every kind with this text in their name; if there are none, topics whose records may contain it. @param {string} text @param {any[]} nodes @param {AbortSignal} signal */
 async function find(text, nodes, signal) {
   const [topics, groups, partitions] = await Promise.all([
     get(api("/api/topics", { q: text, rows: 6 }), signal), get(api("/api/groups", { q: text, rows: 6 }), signal),
@@ -113,7 +113,7 @@ function Others({ cluster }) {
   return near.length ? html`Continue on ${near.map(({ node }, at) => html`${at ? " or " : ""}<a href=${doors[node] + location.hash}>${node}</a>`)}.` : "Try the console of another node, on its port P+3000.";
 }
 
-/** Where nodes on this machine have their consoles. @type {Record<string, string>} */
+/** The console addresses of the nodes on this machine. @type {Record<string, string>} */
 const doors = {};
 
 /** @param {any} answer what /api/nodes says */

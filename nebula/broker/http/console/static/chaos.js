@@ -14,7 +14,7 @@ import { Sheet, Who, Wrong } from "./ui.js";
 /** A topic of the demo; nebula/cli/demo.py has the same name. */
 const COUNT = "chaos.count";
 
-/** What the publisher counted last, and when. */
+/** The publisher's latest counts, and their time. */
 function useCount() {
   const [totals, setTotals] = useState(null);
   useEffect(() => {
@@ -32,7 +32,7 @@ function useCount() {
   return totals;
 }
 
-/** What can be done to a node, by its state. @type {Record<string, string[]>} */
+/** The faults that can be injected into a node, by its state. @type {Record<string, string[]>} */
 const DEEDS = { up: ["kill", "freeze", "cut", "slow", "fill"], silent: ["thaw", "kill"], away: ["start"] };
 const WORDS = { kill: "Kill", freeze: "Freeze", thaw: "Thaw", start: "Start", cut: "Cut off", slow: "Slow disk", fill: "Fill disk" };
 

@@ -37,7 +37,7 @@ export function storedBytes(content) {
 export const isComplete = ({ key, value, headers }) =>
   [key, value, ...headers.map((header) => header.value)].every((part) => !part || storedBytes(part));
 
-/** Offsets, bytes and what is readable of them. @param {Uint8Array} data */
+/** A hex dump: offsets, bytes and printable characters. @param {Uint8Array} data */
 export function dump(data) {
   const rows = [];
   for (let at = 0; at < Math.min(data.length, DUMPED); at += 16) {

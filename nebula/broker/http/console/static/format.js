@@ -1,5 +1,5 @@
 // @ts-check
-/** Numbers, times and bytes as people read them. */
+/** Formatting of numbers, times and sizes. */
 
 const plain = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 
@@ -53,7 +53,7 @@ export function clock(ts, millis = false) {
 /** "2026-12-20". @param {Date} at */
 const day = (at) => `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())}`;
 
-/** What <input type="datetime-local"> takes. @param {number} ts in seconds */
+/** The format of <input type="datetime-local">. @param {number} ts in seconds */
 export function local(ts) {
   const at = new Date(ts * 1000);
   return `${day(at)}T${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}`;

@@ -1,5 +1,5 @@
 // @ts-check
-/** Consumer groups: how far behind, who reads what, and why they rebalanced. */
+/** Consumer groups: lag, assignments and the causes of rebalances. */
 
 import { html, useState } from "./vendor/preact.js";
 import { Configs } from "./configs.js";
@@ -56,10 +56,10 @@ function Reset({ group, start, close }) {
 const ranges = (all) => [...all].sort((a, b) => a - b).reduce((/** @type {number[][]} */ runs, one) => (runs.at(-1)?.[1] === one - 1 ? void (runs[runs.length - 1][1] = one) : runs.push([one, one]), runs), [])
   .map(([from, until]) => (from === until ? from : `${from}–${until}`)).join(", ");
 
-/** What tells a member from others of the same program: its instance, or the end of its id. @param {any} member */
+/** The label that distinguishes members of one program: the instance ID, or the end of the member ID. @param {any} member */
 const nameOf = ({ client, member, instance }) => (client ? `${client} ${instance || `…${member.slice(-6)}`}` : instance || member);
 
-/** Is the member there, as far as the coordinator knows? @param {{row: any}} props */
+/** Whether the member is alive, as far as the coordinator knows. @param {{row: any}} props */
 const Life = ({ row }) => html`<${Sign} is=${row.connected === false || row.heard_s > 10 ? "warn" : "ok"} word="" /> ${row.connected === false ? "connection closed, " : ""}${row.heard_s < 1 ? "just now" : `${span(row.heard_s)} ago`}${row.given_up_in_s != null && (row.connected === false || row.heard_s > 10) ? `, session expires in ${span(row.given_up_in_s)}` : ""}`;
 
 /** @type {import("./ui.js").Column[]} */

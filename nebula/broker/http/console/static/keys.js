@@ -25,7 +25,7 @@ function step(by) {
   next?.scrollIntoView({ block: "nearest" });
 }
 
-/** Up one level: what is open is closed, then the part of a page is left. */
+/** Go up one level: close the open item, or else leave the section of the page. */
 function up() {
   const shut = /** @type {HTMLElement | null} */ (document.querySelector("main [data-close]"));
   if (shut) return shut.click();

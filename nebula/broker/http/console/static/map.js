@@ -14,13 +14,13 @@ import { LETTERS, letterOf, placeOf } from "./ui.js";
 const LINE = 440;
 const NAME = 132;
 const MAX_LABELLED = 1100;
-/** States with a mark: how it looks in the legend, and what it means. @type {Record<string, string[]>} */
+/** The states that have a mark, with their legend entries. @type {Record<string, string[]>} */
 const MARKS = { ".": ["", "under-replicated"], "-": ["unheard", "a replica is unreachable"], "~": ["moves", "being reassigned"] };
 
 /** Unhealthy topics come first. A replica that lags briefly must not reorder the map. @param {{states: string}} topic */
 const urgency = ({ states }) => (/[!x]/.test(states) ? 2 : states.includes("-") ? 1 : 0);
 
-/** With names: topics as lines in columns, in the largest size that leaves room for what is below. @param {[string, any][]} topics @param {number} width @returns {Plan} */
+/** With names: topics as rows in columns, at the largest size that leaves space for the content below. @param {[string, any][]} topics @param {number} width @returns {Plan} */
 function lines(topics, width) {
   const plans = (width > 560 ? [40, 34, 30, 26, 22] : [30, 26, 22]).map((size) => sized(topics, width, size));
   return plans.find(({ height }) => height <= 340) || sized(topics, width, 20);
@@ -32,7 +32,7 @@ function sized(topics, width, size) {
   const cells = size * Math.max(0, ...topics.map(([, { leaders }]) => leaders.length));
   const columns = Math.max(1, Math.min(Math.floor((width + 28) / Math.max(LINE, Math.min(wanted + cells, 1.5 * LINE))), Math.ceil(topics.length / 4)));
   const column = (width - 28 * (columns - 1)) / columns;
-  const name = Math.min(Math.max(NAME, wanted), Math.max(column * 0.36, column - cells - 1)); // names take the room that cells leave
+  const name = Math.min(Math.max(NAME, wanted), Math.max(column * 0.36, column - cells - 1)); // names take the space that cells leave
   const fit = Math.max(1, Math.floor((column - name) / size));
   const heights = topics.map(([, { leaders }]) => Math.ceil(leaders.length / fit) * size + Math.round(size / 3));
   const target = heights.reduce((sum, height) => sum + height, 0) / columns;
@@ -117,7 +117,7 @@ function line(pen, x, y, x2, y2) {
   pen.stroke();
 }
 
-/** A bite out of the corner with a mark in it: a dot while under-replicated, a ring while one is not heard, a square while one moves. @param {CanvasRenderingContext2D} pen @param {number} edge @param {string} state @param {(name: string) => string} ink */
+/** A corner notch with a mark: a dot while under-replicated, a ring while a replica is unreachable, a square during a reassignment. @param {CanvasRenderingContext2D} pen @param {number} edge @param {string} state @param {(name: string) => string} ink */
 function mark(pen, edge, state, ink) {
   if (!MARKS[state]) return;
   const half = Math.max(1.6, edge * 0.12);
@@ -187,7 +187,7 @@ function summary(data) {
   return `Map of ${count(total)} partitions by leader. ${said.join(", ")}. The table has the same content.`;
 }
 
-/** What the badges mean, if there are any. @param {{data: MapData}} props */
+/** The legend of the badges, if there are any. @param {{data: MapData}} props */
 function Marks({ data }) {
   const states = Object.values(data.topics).map((topic) => topic.states).join("");
   const seen = Object.entries(MARKS).filter(([state]) => states.includes(state));

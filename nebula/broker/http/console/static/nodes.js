@@ -1,5 +1,5 @@
 // @ts-check
-/** Nodes: how each one is, what is set differently, and planned work: give leadership away, drain, remove. */
+/** Nodes: their state, differing settings, and maintenance: transfer leadership, drain, remove. */
 
 import { html, useState } from "./vendor/preact.js";
 import { bytes, clock, count, plural, short, span } from "./format.js";
@@ -17,7 +17,7 @@ function gone({ since, age_s: age }) {
   return seconds == null ? "" : ` ${span(seconds)}`;
 }
 
-/** How a node is, and for how long it was not heard. @param {any} node */
+/** A node's state, and for how long it has been unreachable. @param {any} node */
 export const nodeState = (node) =>
   node.state === "up" ? (node.ready === false ? html`<${State} is="behind">not ready</${State}>` : html`<${State} is="up" />`)
     : html`<${State} is=${node.state}>${node.state === "away" ? "down" : "unreachable"}${gone(node)}</${State}>`;

@@ -81,7 +81,7 @@ export function Lately({ rows }) {
   : html`<p class="soft">Nothing has happened since the nodes started.</p>`}${query.line && html`<${Timeline} name=${query.line} close=${() => ask({ line: null })} />`}</${Sheet}>`;
 }
 
-/** What somebody does first. @param {{cluster: any}} props */
+/** The first steps for a new user. @param {{cluster: any}} props */
 const First = ({ cluster }) => html`<${Sheet} title="Publish the first record"><div class="form">
   <p class="soft">There are no topics yet. Publishing from any Kafka client creates one.</p>
   <${Command} text=${`echo "k1=Hello, Nebula!" | nebula topic produce greetings -K =`} />

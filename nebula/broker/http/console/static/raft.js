@@ -1,5 +1,5 @@
 // @ts-check
-/** Raft and gossip, live: who leads each partition, how far its copies are, and which nodes hear each other. */
+/** Raft and gossip, live: each partition's leader, the progress of its replicas, and the links between nodes. */
 
 import { html } from "./vendor/preact.js";
 import { count, span } from "./format.js";
@@ -32,7 +32,7 @@ function Replica({ row, replica }) {
         : last ? `last report: ${report.role} in term ${report.term}, log end ${count(report.end)}` : "no report so far"}</p></div></li>`;
 }
 
-/** One partition, as each of its replicas tells. @param {{name: string}} props */
+/** One partition, as each of its replicas reports it. @param {{name: string}} props */
 function Partition({ name }) {
   const { value, error } = useWatch(api("/api/raft", split(name)));
   const row = value?.rows.find((one) => one.name === name);
@@ -48,10 +48,10 @@ function Partition({ name }) {
       <p>${event.type === "leaderless" ? "No leader" : event.type === "elected" ? `${event.to} leads` : event.type === "publishes" ? "Accepts writes" : `${event.node}: ${event.type} ${event.to || ""}`} <span class="soft">term ${event.term}</span></p></li>`)}</ol>`}</section>`;
 }
 
-/** What one node says of another. @param {any} link */
+/** One node's view of another. @param {any} link */
 const linked = (link) => (!link || link.raft == null ? "unknown" : link.raft && link.gossip === "alive" ? "alive" : link.gossip === "dead" || !link.raft ? "cut" : "suspect");
 
-/** The nodes in a ring, and a line for each pair that hears each other. @param {{nodes: any[], links: any[]}} props */
+/** The nodes in a ring, with a line for each connected pair. @param {{nodes: any[], links: any[]}} props */
 function Gossip({ nodes, links }) {
   const [wide, high, around] = [340, 190, nodes.length < 3 ? 60 : 72];
   const spot = (at) => {

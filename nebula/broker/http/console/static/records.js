@@ -13,7 +13,7 @@ import { Wrong } from "./ui.js";
 
 const SINCE = [["", "the beginning"], ["-60", "1 minute ago"], ["-600", "10 minutes ago"], ["-3600", "1 hour ago"], ["-86400", "1 day ago"], ["-604800", "7 days ago"]];
 
-/** A field that changes the address when somebody stops typing. @param {{name: string, label: string, hint: string, big?: boolean}} props */
+/** A field that updates the URL when the user stops typing. @param {{name: string, label: string, hint: string, big?: boolean}} props */
 function Filter({ name, label, hint, big }) {
   const { query } = useRoute();
   const [text, setText] = useState(query[name] || "");
@@ -38,7 +38,7 @@ function When({ name, label, choices }) {
     : html`<select value=${value} onChange=${pick}>${choices.map(([known, said]) => html`<option value=${known}>${said}</option>`)}<option value="exact">a date…</option></select>`}</label>`;
 }
 
-/** The text with what was searched for marked. A long one begins so that the mark is seen. @param {{text: string, find?: string}} props */
+/** The text with the search term highlighted. A long text is scrolled so that the match is visible. @param {{text: string, find?: string}} props */
 function Marked({ text, find }) {
   const wanted = (find || "").replace(/^=/, "").replace(/^[\w.]+=/, "");
   const at = wanted ? text.indexOf(wanted) : -1;
@@ -80,7 +80,7 @@ const Progress = ({ found, searched, oldest, busy, live, uncommitted, stop }) =>
   ${busy && html`<button type="button" onClick=${stop}>Stop</button>`}
   <label class="row end soft"><input type="checkbox" style="min-height:0" checked=${uncommitted} onChange=${() => ask({ uncommitted: uncommitted ? null : 1 })} />Include aborted and open transactions</label></div>`;
 
-/** Keep what somebody looks at while other things change. @param {{topic: string, partitions: number} & Writes} props */
+/** Keep the item that the user is viewing while other data changes. @param {{topic: string, partitions: number} & Writes} props */
 export function Records({ topic, partitions, again, resend }) {
   const { query } = useRoute();
   const filter = filterOf(query);

@@ -52,7 +52,7 @@ function replay(past, made, until) {
   return { nodes: past.map.nodes, topics };
 }
 
-/** Where the picture stands: `at` is null for now. `known` are the seconds that the nodes remember, an hour at most. */
+/** The time shown: `at` is null for now. `known` is the nodes' history in seconds, an hour at most. */
 export function useRewind() {
   const [at, setAt] = useState(/** @type {number | null} */ (null));
   const [past, setPast] = useState(null);

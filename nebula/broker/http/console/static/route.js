@@ -1,5 +1,5 @@
 // @ts-check
-/** The address is the state: page, filters, sorting and what is open. So every view can be sent to a colleague. */
+/** The URL holds the state: page, filters, sorting and the open item. So every view can be shared as a link. */
 
 import { useEffect, useReducer } from "./vendor/preact.js";
 

@@ -29,7 +29,7 @@ let stream = null;
 let streamed = "";
 let settling = false;
 
-/** The stream itself: is it heard, is the picture held? */
+/** The state of the stream: whether it is connected, and whether updates are paused. */
 export const live = { heard: 0, lost: true, held: false, events: /** @type {Happening[]} */ ([]), place: "" };
 
 const tell = () => watchers.forEach((watcher) => watcher());
@@ -53,7 +53,7 @@ function heard() {
   }
 }
 
-/** The node does not respond: what is on the page may not be so any more. */
+/** The node does not respond, so the page may be stale. */
 function silent() {
   if (live.lost) return;
   live.lost = true;
@@ -83,7 +83,7 @@ function happened(message) {
   live.events = [...live.events.slice(1 - MAX_EVENTS), event];
 }
 
-/** Have the stream follow what is looked at now; nothing is asked for a page in the background. */
+/** Make the stream watch the paths that are shown now. A page in the background watches nothing. */
 function follow() {
   settling = false;
   const wanted = document.hidden ? [] : [...answers].filter(([, answer]) => answer.users > 0).map(([path]) => path);
@@ -114,7 +114,7 @@ setInterval(() => {
   if (stream?.readyState === EventSource.CLOSED) refused();
 }, 1000);
 
-/** The node ended the stream for good. A plain question says why, and has the browser ask for a password where one is needed. */
+/** The node closed the stream. A plain request finds the reason, and makes the browser prompt for a password if needed. */
 async function refused() {
   stream = null;
   const path = "/api/cluster";
@@ -142,7 +142,7 @@ export function useNews() {
   }, []);
 }
 
-/** The newest answer of a path; `value` is undefined until it came. @param {string | null} path @returns {{value?: any, error?: ApiError | null}} */
+/** The latest response of a path; `value` is undefined until it arrives. @param {string | null} path @returns {{value?: any, error?: ApiError | null}} */
 export function useWatch(path) {
   useNews();
   useEffect(() => {

@@ -32,7 +32,7 @@ function Create({ close }) {
   const [partitions, setPartitions] = useState("");
   const fields = html`<div class="filter"><label class="field big"><span>Name</span><input value=${typed} onInput=${(e) => setTyped(e.target.value)} spellcheck=${false} autocapitalize="off" autofocus /></label>
     <label class="field"><span>Partitions</span><input type="number" min="1" value=${partitions} placeholder="default" onInput=${(e) => setPartitions(e.target.value)} /></label></div>`;
-  // One window from the first letter on: another one would bring a new field, and what is typed meanwhile would be lost.
+  // Use one dialog from the first keystroke on. A second would have a new field, and lose what is typed meanwhile.
   return html`<${Ask} title="Create a topic" name="topic-create" press=${`Create ${topic}`} close=${close} done=${() => (location.hash = to(["topics", topic]))}
     body=${topic ? { topic, ...(Number(partitions) > 0 ? { partitions: Number(partitions) } : {}) } : null}>${fields}
     <p class="soft">A topic's partitions are spread over the nodes. Records with the same key stay in order in one of them.</p></${Ask}>`;

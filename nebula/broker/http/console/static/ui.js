@@ -13,7 +13,7 @@ export const LETTERS = "123456789abcdefghijklmnopqrstuvwyz";
 /** @type {Map<string, {at: number, state: string}>} */
 const places = new Map();
 
-/** Learn which nodes there are. Their numbers give them letters and colours, which so stay when another node leaves. @param {any[]} nodes */
+/** Record the nodes. Letters and colours follow their IDs, so they stay the same when another node leaves. @param {any[]} nodes */
 export function learn(nodes) {
   places.clear();
   nodes.forEach(({ node, id, state }) => places.set(node, { at: (id - 1) % LETTERS.length, state }));
@@ -25,7 +25,7 @@ export const placeOf = (node) => places.get(node)?.at ?? -1;
 /** @param {string} node */
 export const letterOf = (node) => LETTERS[placeOf(node)] ?? "·";
 
-/** A node's square, with its letter and colour; hatched while the node is not heard. @param {{node: string | null, state?: string}} props */
+/** A node's square, with its letter and colour; hatched while the node is unreachable. @param {{node: string | null, state?: string}} props */
 export function Cell({ node, state }) {
   if (!node) return html`<span class="cell none" title="no leader">!</span>`;
   const place = places.get(node);
@@ -45,7 +45,7 @@ const SHAPES = {
 };
 const WORDS = { ok: "healthy", warn: "needs attention", bad: "failing", off: "unreachable", note: "" };
 
-/** A state as shape, colour and, for those who do not see it, a word. @param {{is: string, word?: string}} props */
+/** A state as a shape, a colour and, for screen readers, a word. @param {{is: string, word?: string}} props */
 export function Sign({ is, word }) {
   const kind = /** @type {keyof typeof SHAPES} */ (is in SHAPES ? is : "note");
   const said = word ?? WORDS[kind];
@@ -72,14 +72,14 @@ export function condition({ total, leaderless, behind, moving }) {
   return `${plural(total, "partition")}${wrong.length ? `: ${wrong.map(([number, how]) => `${number === total ? "all" : count(number)} ${how}`).join(", ")}` : ", all in sync"}`;
 }
 
-/** What a graph is high. A peak of half a minute, as at a start, leaves the graph: all else would be flat beside it. @param {(number | null)[]} values */
+/** A graph's height. Peaks of up to half a minute, as at a start, are clipped, or everything else would look flat. @param {(number | null)[]} values */
 export function ceilingOf(values) {
   const known = /** @type {number[]} */ (values.filter((value) => value != null)).sort((a, b) => b - a);
   const usual = known[Math.min(3, known.length - 1)] || 0;
   return (known.length > 12 && usual > 0 && known[0] > 4 * usual ? 1.25 * usual : known[0]) || 1;
 }
 
-/** Is there room for large graphs? */
+/** Whether the window is wide enough for large graphs. */
 export function useWide() {
   const [wide, setWide] = useState(WIDE.matches);
   useEffect(() => {
@@ -132,7 +132,7 @@ export function Copy({ text, children }) {
 /** A command for the terminal. @param {{text: string}} props */
 export const Command = ({ text }) => html`<div class="command"><code tabindex="0">${text}</code><${Copy} text=${text} /></div>`;
 
-/** What went wrong, and what to do. @param {{error: import("./store.js").ApiError}} props */
+/** An error and its remedy. @param {{error: import("./store.js").ApiError}} props */
 export const Wrong = ({ error }) =>
   html`<p class="note bad" role="alert"><b>${error.text}</b> ${error.todo || ""} ${error.code ? html`<span class="soft">${error.code}</span>` : ""}</p>`;
 
@@ -143,10 +143,10 @@ export const lazy = (load) => (props) => {
   return component ? html`<${component} ...${props} />` : error && html`<${Wrong} error=${error} />`;
 };
 
-/** A sentence of the node, with what it has in backticks as code. @param {string} text */
+/** A message from the node, with the parts in backticks as code. @param {string} text */
 export const worded = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
-/** What somebody has to see to. @param {{rows: any[]}} props */
+/** The health problems that need attention. @param {{rows: any[]}} props */
 export function HealthProblems({ rows }) {
   const [all, setAll] = useState(false);
   if (!rows.length) return "";
@@ -154,7 +154,7 @@ export function HealthProblems({ rows }) {
     ${!all && rows.length > 4 && html`<li><button type="button" onClick=${() => setAll(true)}>Show ${count(rows.length - 4)} more</button></li>`}</ul>`;
 }
 
-/** An empty list of somebody who may see nothing that could be in it. @param {{user: string | null, kind: string}} props */
+/** An empty list, for a user who may not see anything that it could contain. @param {{user: string | null, kind: string}} props */
 export const NoRight = ({ user, kind }) => html`<p>${user || "You"} may not describe any ${kind}. An administrator can allow it with:</p><${Command} text=${`nebula acl add ${quoted(user || "USER")} read ${kind} NAME`} />`;
 
 /** A part of a page with a heading. @param {{title: any, more?: any, children?: any, label?: string}} props */
