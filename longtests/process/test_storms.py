@@ -11,7 +11,7 @@ import time
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from longtests.tools import need, need_root
+from longtests.tools import need, need_root, s3_server_program
 
 SCRIPT = "import sys; from nebula.cli.main import main; main()"
 
@@ -55,6 +55,12 @@ class StormTests(SynchronousTestCase):
     def test_disks(self) -> None:
         """If this failed, a power cut or a lost disk would take acknowledged records."""
         self.assertIn(" 50 partitions on 3 nodes", self.storm(12, "power-cut-all,power-cut,wipe,rot"))
+
+    def test_tiers(self) -> None:
+        """If this failed, tiered topics would lose or repeat records while nodes and the object store fail."""
+        said = self.storm(14, "kill,cut,kill-store,freeze-store", "--tier-server", str(s3_server_program()))
+        self.assertRegex(said, r"faults .*freeze-store \d.*kill-store \d")
+        self.assertRegex(said, r"tier +[1-9][\d,]* offsets were read back from the bucket")
 
     def test_the_end_of_a_storm_is_the_end_of_all(self) -> None:
         """If this failed, an interrupted storm would leave nodes, mounts or loop devices behind."""
