@@ -31,6 +31,7 @@ MEANINGS = {
     "log": "A node logs no unexpected error.",
     "replicas differ": "All replicas of a partition have the same records.",
     "left over": "A node keeps no files of a partition that it does not have any more.",
+    "tier": "The bucket has no hole, and no corrupt or foreign object.",
     "damaged": "A node repairs its damaged files.",
 }
 """The explanation of each invariant. `nebula.testing.history` has the rules for records."""

@@ -196,9 +196,9 @@ class Storm:
         eventually("all moves done", lambda: not self._world.moves(), CALM_S)
         self._timeline.note("each partition gets a last record, and everything is read back")
         write_last(self._world)
-        outcome.cold = cold_offsets(self._world)
+        outcome.cold = wait_for_uploads(self._world)
         outcome.checked = read_back(self._world)
-        return self._world.history.judge()
+        return [*self._world.history.judge(), *(tier_problems(self._world) if self._plan.tiered else ())]
 
     def _stop(self) -> list[Violation]:
         """Stop the nodes, and check their exit codes, logs and files."""
@@ -280,9 +280,6 @@ OPERATIONS: dict[Callable[[Any, Random], Coroutine[Any, Any, None]], int] = {
 
 # Asks the cluster what is stored, during the storm and after it, and tells the judge.
 
-LIST_OFFSETS = 2
-EARLIEST_LOCAL = -4
-"""The timestamp with which ListOffsets asks for the local start of a tiered partition."""
 CALM_S = 180.0
 """The seconds that a healed cluster may need until every partition has a responsive leader, on a busy machine."""
 
@@ -315,17 +312,32 @@ def _offsets(world: World, topic: OperatedTopic) -> dict[int, tuple[int, int]]:
     return eventually(f"each partition of {topic.name} has a leader", known, CALM_S)
 
 
-def cold_offsets(world: World) -> int:
-    """The number of offsets that leaders no longer have on their disks, and must read from the bucket."""
-    count = 0
+def wait_for_uploads(world: World) -> int:
+    """Wait until all records of the tiered topics are uploaded. Return the number of offsets that are only in the bucket.
+
+    :raises ClusterFailed: uploads do not resume.
+    """
+    cold = 0
     for topic in world.topics.live():
-        for partition, (low, _high) in _offsets(world, topic).items() if topic.is_tiered else ():
-            leader = world.cluster.leader_of(topic.name, partition, CALM_S)
-            wanted = [{"name": topic.name, "partitions": [{"partition_index": partition, "timestamp": EARLIEST_LOCAL}]}]
-            with WireClient(world.cluster.client_address(leader)) as client:
-                response = client.call(LIST_OFFSETS, 8, {"replica_id": -1, "topics": wanted})
-            count += max(0, response["topics"][0]["partitions"][0]["offset"] - low)
-    return count
+        offsets = _offsets(world, topic) if topic.is_tiered else {}
+
+        def uploaded() -> dict[int, dict[str, Any]] | None:
+            reports = [world.client.report(f"tier/topics/{topic.name}", node=node.id) for node in world.client.nodes()]
+            rows = {row["partition"]: row for report in reports for row in report["partitions"]}
+            return rows if all(rows[number]["uploaded"] >= high for number, (_low, high) in offsets.items()) else None
+
+        rows = eventually(f"{topic.name} is uploaded", uploaded, CALM_S) if offsets else {}
+        cold += sum(max(0, rows[number]["local_start"] - low) for number, (low, _high) in offsets.items())
+    return cold
+
+
+def tier_problems(world: World) -> list[Violation]:
+    """The problems that `nebula tier check` reports."""
+    return [
+        Violation("tier", f"node {node.id}", problem)
+        for node in world.client.nodes()
+        for problem in world.client.report("tier/check", node=node.id, timeout=CALM_S)["problems"]
+    ]
 
 
 def read_back(world: World) -> int:
