@@ -8,9 +8,11 @@ import shutil
 from typing import Any
 
 from longtests.process.test_bucket_backups import BucketCase
+from nebula.client import NebulaClient
+from nebula.client.core.acls import Acl
 from nebula.records.tier_objects import ObjectName, partition_prefix
 from nebula.testing import Broker
-from nebula.testing.processes import eventually
+from nebula.testing.processes import ProcessCluster, eventually
 from tests.backup.test_backup import records
 from tests.cli.running import Ran, nebula
 
@@ -203,3 +205,26 @@ class TierCommandTests(TierCase):
             ran = nebula("tier", "check", "-b", plain.bootstrap)
         self.assertEqual(ran.code, 1)
         self.assertIn("no node has a tier", ran.err)
+
+
+class PermissionTests(BucketCase):
+    def test_acls(self) -> None:
+        """If this failed, any user could make the nodes list the whole bucket, or read the sizes of other users' topics."""
+        settings = {"TIER": self.url, "TIER_KEYS_FILE": self.server.keys_file}
+        with ProcessCluster(1, settings=settings, password="first") as cluster:
+            with NebulaClient(cluster.bootstrap, user="admin", password="first") as admin:
+                for topic in ("mine", "other"):
+                    admin.create_topic(topic, 1, 1, TIERED)
+                admin.set_password("bob", "bob's own")
+                admin.add_acls(
+                    [
+                        Acl("User:bob", "describe", "topic", "mine"),
+                        Acl("User:bob", "describe-configs", "cluster", "kafka-cluster"),
+                    ]
+                )
+                self.assertEqual(admin.report("tier/check")["problems"], [])
+            with NebulaClient(cluster.bootstrap, user="bob", password="bob's own") as bob:
+                eventually("bob sees his topic", lambda: bob.report("tier/topics/mine")["partitions"])
+                self.assertEqual(
+                    [list(bob.report(path)) for path in ("tier/topics/other", "tier/check")], [["error"]] * 2
+                )

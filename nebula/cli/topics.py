@@ -132,6 +132,7 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
     """Show the leader, term, replicas and offsets of each partition of NAME. Exits with status 10 if a partition has no leader.
 
     A tiered topic also shows the first offset on the leader's disk, the end of the uploaded offsets, and the bytes in the bucket.
+    These require permission to describe the cluster's configs.
     """
     with connect(brokers) as client:
         if with_configs:
