@@ -48,6 +48,10 @@ def explain(name: str, brokers: Any) -> None:
                 click.echo(
                     f"{topic} accepts no records until its restore is finished. Run `nebula doctor` for the next step."
                 )
+            if lines is not None and (mirror := _config(client, topic, "nebula.mirror").partition("/")[0]):
+                click.echo(
+                    f"{topic} is a mirror, and accepts no records until its promotion. Run `nebula mirror status {mirror}`."
+                )
             for line in lines or _group(client, name):
                 click.echo(line)
         except InvalidGroup as none:
@@ -56,13 +60,18 @@ def explain(name: str, brokers: Any) -> None:
             raise click.UsageError(f"there is no topic, partition or group {name!r}.{hint}") from none
 
 
-def _waits_for_restore(client: Any, topic: str) -> bool:
-    """Whether the topic is closed to producers by a restore. False if the user may not describe its configs."""
+def _config(client: Any, topic: str, name: str) -> str:
+    """The value of a topic's config; empty if there is none, or the user may not describe it."""
     try:
-        config = client.topic_configs(topic).get("nebula.restoring")
+        config = client.topic_configs(topic).get(name)
     except ClientError:
-        return False
-    return config is not None and config.value == "true"
+        return ""
+    return (config.value or "") if config is not None else ""
+
+
+def _waits_for_restore(client: Any, topic: str) -> bool:
+    """Whether the topic is closed to producers by a restore."""
+    return _config(client, topic, "nebula.restoring") == "true"
 
 
 def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:

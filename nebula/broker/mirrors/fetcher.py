@@ -5,7 +5,7 @@ A loop fetches committed records, appends them, waits for their commit, and fetc
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -33,8 +33,8 @@ MAX_FETCH_BYTES = 8 << 20
 MAX_WAIT_MS = 500
 BY_ID = 13
 """The first version of Fetch with topic ids. With them, a re-created topic can never be taken for the old one."""
-GATHER_S = 0.05
-"""The pause after a response that was not full. Fewer, larger fetches and syncs take much less CPU time."""
+GATHER_S, GATHER_PER_PARTITION_S, MAX_GATHER_S = 0.05, 0.0003, 0.5
+"""The pause after a response that was not full. Fewer, larger fetches take less CPU time, and each costs some for every partition."""
 COMMIT_WAIT_S = 0.5
 """How long a loop waits for commits. A partition that takes longer is left out of the next fetch."""
 ASSIGN_S = 0.2
@@ -161,12 +161,12 @@ class MirrorFetcher:
         if not assigned:
             self._brokers.discard(broker)
             return None
-        due = sorted(filter(self._prepare, assigned), key=lambda each: each.served_at)
-        if not due:
-            return GATHER_S
-        for each in due:
-            each.in_flight = True
+        gather_s = min(MAX_GATHER_S, GATHER_S + GATHER_PER_PARTITION_S * len(self.partitions))
+        due: list[FetchedCopy] = []
         try:
+            await self._select(broker, assigned, due)
+            if not due:
+                return gather_s
             rows = await self._client.call(partial(self._fetch, broker, due))
             await self._process(rows)
         except ClientError as failed:
@@ -178,7 +178,20 @@ class MirrorFetcher:
                 each.in_flight = False
         await self._wait_for_commits(due)
         is_behind = any(row["records"] and each.copy.position < row["last_stable_offset"] for each, row in rows)
-        return 0.0 if is_behind else GATHER_S
+        return 0.0 if is_behind else gather_s
+
+    async def _select(self, broker: int, assigned: list[FetchedCopy], due: list[FetchedCopy]) -> None:
+        """Add the partitions that are ready for a fetch to `due`. The batches that they hold for comparisons fit into one response."""
+        pace = Pace(self._turns)
+        held = 0
+        for each in sorted(assigned, key=lambda each: each.served_at):
+            may_hold = held < MAX_FETCH_BYTES or each.copy.is_verified
+            if each.broker == broker and may_hold and self._prepare(each):
+                each.in_flight = True
+                due.append(each)
+                held += each.copy.held_bytes
+            if pace.spend(5 if each.copy.is_verified else 200):
+                await pace.rest()
 
     def _prepare(self, each: FetchedCopy) -> bool:
         if each.in_flight or each.retry_at > self._clock.seconds() or each.copy.losses.diverged:
@@ -260,7 +273,7 @@ class MirrorFetcher:
             self.log.error(text, place=str(each.copy.place), count=skipped, name=self._name)
             self._on_skipped(each.copy.place.topic, skipped)
 
-    async def _guarded(self, each: FetchedCopy, work: Any) -> None:
+    async def _guarded(self, each: FetchedCopy, work: Awaitable[None]) -> None:
         """Await one partition's work. Its errors do not affect the other partitions."""
         try:
             try:

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import takewhile
 from typing import Any
 
 from twisted.internet.defer import Deferred, succeed
+from twisted.python.failure import Failure
 
 from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.view import ClusterView
@@ -38,6 +38,7 @@ from nebula.storage import CorruptLog
 
 BATCH_UNITS, BYTES_PER_UNIT = 20, 1000
 """The cost of copying a batch, in units of `Pace`."""
+READ_BYTES = 1 << 20
 MAX_SEARCH_STEP = 1024
 """The maximum number of offsets by which the search for the last batch with records goes back at once."""
 
@@ -53,48 +54,63 @@ def is_compacted(topic: Topic) -> bool:
 class TailComparison:
     """Compares the source's committed records with a replica's, from its last batch with records to its end."""
 
-    def __init__(self, replica: Replica, compacted: bool) -> None:
-        """:raises NotLeading: the log cannot be read."""
-        self.end = replica.high_watermark
-        self.first = replica.local_start
-        self._compacted = compacted
+    def __init__(self, batch: bytearray | None, start: Offset, end: Offset, compacted: bool) -> None:
+        """`batch` is the last one with records in the log from `start` to `end`, without its producer."""
+        header = read_header(batch) if batch else None
+        self.first = header.base_offset if header else start
+        self.end = end
+        self.newest_ms = header.newest_ms if header else -1
+        self.has_records = header is not None
+        self.batch = batch or bytearray()
+        """The local batch, until it is compared."""
         self._expected: dict[Offset, Record] = {}
-        self.newest_ms = -1
-        self.matched = 0
-        self.unmatched = 0
-        """The number of records that only one side has, presumably because the other has compacted them."""
+        self._compacted = compacted
+        self.has_match = False
+        self.has_mismatch = False
+        """Whether only one side has some record, presumably because the other has compacted it."""
+
+    @classmethod
+    async def of(cls, replica: Replica, topic: Topic) -> TailComparison:
+        """:raises NebulaError: the log cannot be read."""
+        start, end = replica.log_start, replica.high_watermark
         try:
-            last = _last_committed_batch(replica)
-            if last is not None:
-                batch = b"".join(replica.log.read_records_at(last.base_offset, 1, self.end))
-                self._expected = {record.offset: record for record in _records(batch)}
-                self.first = last.base_offset
-                self.newest_ms = last.newest_ms
+            return cls(await _last_committed_batch(replica, start, end), start, end, is_compacted(topic))
         except (CorruptLog, OSError) as error:
             replica.read_failed(error)
             raise NotLeading(f"{replica.name} cannot be read: {error}") from error
 
-    def add(self, header: Header, batch: Buffer) -> None:
-        """Compare a committed batch of the source that begins before `end`. :raises Diverged: it differs."""
+    def _decode(self) -> None:
+        if self.batch:
+            self._expected = {record.offset: record for record in _records(self.batch)}
+            self.batch = bytearray()
+
+    def add(self, header: Header, batch: bytearray) -> None:
+        """Compare a committed batch of the source, without its producer, that begins before `end`. :raises Diverged: it differs."""
         if header.end_offset > self.end:
             raise Diverged(
-                f"the source has a batch from offset {header.base_offset} that reaches beyond the mirror's end {self.end}"
+                f"the source's batch at offset {header.base_offset} reaches beyond the mirror's end {self.end}"
             )
+        if header.base_offset == self.first and batch[MAGIC_AT:] == self.batch[MAGIC_AT:]:
+            self.batch = bytearray()
+            self.has_match = True
+            return
+        self._decode()
         for record in _records(batch):
             expected = self._expected.pop(record.offset, None)
             if expected == record:
-                self.matched += 1
+                self.has_match = True
             elif expected is None and self._compacted:
-                self.unmatched += 1
+                self.has_mismatch = True
             else:
                 raise Diverged(f"the source has another record at offset {record.offset}")
 
     def finish(self, source_start: Offset) -> None:
         """End the comparison. :raises Diverged: the source lacks a record that it has neither expired nor compacted."""
+        self._decode()
         missing = [offset for offset in self._expected if offset >= source_start]
         if missing and not self._compacted:
             raise Diverged(f"the source no longer has the record at offset {missing[0]}")
-        self.unmatched += len(self._expected)
+        self.has_mismatch |= bool(self._expected)
 
 
 def _records(batch: Buffer) -> list[Record]:
@@ -104,25 +120,25 @@ def _records(batch: Buffer) -> list[Record]:
     return []
 
 
-def _last_committed_batch(replica: Replica) -> Header | None:
-    """The last batch with committed records. A log can only be read forwards, so the search goes back in growing steps."""
-    aborted = replica.producers.state.transactions.aborted
-
-    def is_committed(header: Header) -> bool:
-        overlapping = aborted.between(header.base_offset, header.end_offset) if header.is_transactional else ()
-        is_aborted = any(each.producer_id == header.producer_id for each in overlapping)
-        return bool(header.count) and not header.is_control and not is_aborted
-
-    start = replica.local_start
-    below = replica.high_watermark
+async def _last_committed_batch(replica: Replica, start: Offset, below: Offset) -> bytearray | None:
+    """The last batch with committed records, from either tier. Logs are read forwards, so the search goes back in growing steps."""
     step = 1
     while below > start:
-        first = max(start, below - step)
-        headers = list(takewhile(lambda each, end=below: each.base_offset < end, replica.log.headers_from(first)))  # type: ignore[misc]
-        found = next(filter(is_committed, reversed(headers)), None)
+        at = first = max(start, below - step)
+        found = None
+        while at < below:
+            read = await replica.await_batches(at, READ_BYTES, below)
+            if not read.chunks:
+                raise NotLeading(f"{replica.name} has no batch at offset {at}")
+            data = memoryview(b"".join(read.chunks))
+            aborted = [{"producer_id": row[0], "first_offset": row[1]} for row in read.aborted.between(at, read.end)]
+            for _header, batch in kept(data, aborted, at, below):
+                found = batch
+            first = min(first, read_header(data).base_offset)
+            at = read.end
         if found is not None:
             return found
-        below = min([first, *(each.base_offset for each in headers)])
+        below = first
         step = min(2 * step, MAX_SEARCH_STEP)
     return None
 
@@ -145,19 +161,19 @@ async def check_adoptable(client: SourceClient, replica: Replica, topic: Topic) 
     assert place is not None
     if replica.producers.state.transactions.open:
         raise MirrorRefused(f"a transaction is open in {place}")
-    tail = TailComparison(replica, is_compacted(topic))
+    tail = await TailComparison.of(replica, topic)
     start, end = (await source_ranges(client, [place]))[place]
     if end < tail.end:
         raise Diverged(f"it ends at offset {tail.end} here, and at {end} at the source")
-    position = max(start, tail.first) if tail.newest_ms >= 0 else start
+    position = max(start, tail.first) if tail.has_records else start
     while position < tail.end:
-        fetched = await client.call(partial(fetch_batches, client.cluster, place, position, 1 << 20))
+        fetched = await client.call(partial(fetch_batches, client.cluster, place, position, READ_BYTES))
         size, after = whole(fetched.data)
         for header, batch in kept(fetched.data[:size], fetched.aborted, position, tail.end):
             tail.add(header, batch)
         position = max(position + 1, after)
     tail.finish(start)
-    if tail.unmatched and not tail.matched:
+    if tail.has_mismatch and not tail.has_match:
         raise Diverged("the source has none of its last records")
 
 
@@ -195,6 +211,8 @@ class PartitionCopy:
         self._end: Offset = -1
         """The log's end after the last append; -1 if the log has to be compared with the source first."""
         self._comparison: TailComparison | None = None
+        self._loading: list[TailComparison | Failure] | None = None
+        """Receives the next comparison. If the last batch is in tiered storage, that takes a download."""
         self._source_leader = (-1, -1)
         self._source_start: Offset = 0
         self.position: Offset = 0
@@ -231,19 +249,39 @@ class PartitionCopy:
     def reset(self) -> None:
         """Compare the log with the source again before anything more is appended."""
         self._end = -1
+        self._comparison = None
 
     def prepare(self, source_leader: tuple[int, int]) -> bool:
-        """Set `position` for a fetch from this broker in this leader epoch. Return False if the replica is not ready for more records."""
+        """Set `position` for a fetch from this broker in this leader epoch. Return False if the replica is not ready for it.
+
+        :raises NebulaError: the log cannot be read.
+        """
         replica = self.replica
         if not (replica.serving and self.committed.called and replica.end.offset == replica.high_watermark):
             return False
-        if self._end != replica.end.offset or source_leader != self._source_leader:
-            self._comparison = TailComparison(replica, is_compacted(self.topic))
+        if self._loading is None and (self._end != replica.end.offset or source_leader != self._source_leader):
+            self.reset()
             self._source_leader = source_leader
-            self._end = self._comparison.end
-            self._complete_ms = max(self._complete_ms, self._comparison.newest_ms)
-            self.position = self._comparison.first
-        return True
+            self._loading = []
+            Deferred.fromCoroutine(TailComparison.of(replica, self.topic)).addBoth(self._loading.append)
+        if self._loading is None:
+            return True
+        if not self._loading:
+            return False
+        loaded = self._loading[0]
+        self._loading = None
+        if isinstance(loaded, Failure):
+            loaded.raiseException()
+        self._comparison = loaded
+        self._end = loaded.end
+        self._complete_ms = max(self._complete_ms, loaded.newest_ms)
+        self.position = loaded.first
+        return source_leader == self._source_leader
+
+    @property
+    def held_bytes(self) -> int:
+        """The size of the local batch that waits to be compared."""
+        return len(self._comparison.batch) if self._comparison is not None else 0
 
     @property
     def is_ahead(self) -> bool:
@@ -258,11 +296,11 @@ class PartitionCopy:
         if end < self._end:
             raise Diverged(f"the source was truncated to offset {end}, and the mirror ends at {self._end}")
         is_new = self._end == 0 and self.source_end is None
-        before = self.losses.skipped
-        if start > self._end and not is_new:
+        skipped = 0 if is_new else max(0, start - max(self._end, self.losses.skipped_to))
+        if skipped:
             await self.report(expired=(self._end, start))
         self.position = max(self.position, start)
-        return self.losses.skipped - before
+        return skipped
 
     async def report(self, **loss: Any) -> None:
         """Commit a `ReportMirrorLoss` with these fields."""
@@ -290,7 +328,7 @@ class PartitionCopy:
                 risks_tombstones = False
                 await self.report(tombstones=True)
             if is_committed and self._comparison is not None:
-                self._comparison.add(header, data[at : at + header.size])
+                self._comparison.add(header, without_producer(data[at : at + header.size], header))
             elif is_committed:
                 pending += placed(without_producer(data[at : at + header.size], header), header.base_offset)
             self.position = header.end_offset

@@ -33,10 +33,11 @@ from nebula.cluster.config_edits import INHERITED, validate_topic
 from nebula.cluster.configs import BadConfig, effective, find
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.cluster.mirrors import MIRROR, CopyMirrorAcls, PromoteMirror, SetMirror, origin
+from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.errors.client import ClientError
 from nebula.errors.words import counted, listed
-from nebula.model import GroupID, NebulaError, Offset, TopicPartition
+from nebula.model import GroupID, NebulaError, NodeName, Offset, TopicPartition
 from nebula.wire import errors
 
 ROUND_S, PROMOTING_ROUND_S, POLL_S = 5.0, 0.5, 0.1
@@ -230,21 +231,23 @@ class MirrorSynchronizer:
             )
         )
         self._config_notes = {name: notes for name, notes in self._config_notes.items() if name in mirrored}
-        outcomes = await _concurrently([partial(self._copy_topic, listing[name]) for name in names])
+        load = leaders(self._cluster.state)
+        outcomes = await _concurrently([partial(self._copy_topic, listing[name], load) for name in names])
         failed = {name: error for name, error in zip(names, outcomes, strict=True) if error is not None}
         self.left_out = {name: describe_error(error) for name, error in failed.items() if name not in mirrored}
         for name in failed.keys() & mirrored:
             self._config_notes[name] = [f"topic {name} is not up to date: {describe_error(failed[name])}"]
         return {name: known for name, known in listing.items() if is_mirrored(name)}
 
-    async def _copy_topic(self, source: KnownTopic) -> None:
+    async def _copy_topic(self, source: KnownTopic, load: dict[NodeName, int]) -> None:
+        """`load` counts the partitions that each node is to lead."""
         name = source.name
         described = await self._client.call(partial(self._client.core.admin.configs, name))
         state = self._cluster.state
         configs = self._copied_configs(name, described) | {MIRROR: f"{self._name}/{source.id.hex()}"}
         topic = self._cluster.topic(name)
         if topic is None:
-            await self._topics.create(self._topics.plan(name, len(source.leaders), configs=configs))
+            await self._topics.create(self._topics.plan(name, len(source.leaders), configs=configs, load=load))
             return
         if topic.own.get(MIRROR) != configs[MIRROR]:
             await self._check_adoptable(topic, source, described)
@@ -252,12 +255,11 @@ class MirrorSynchronizer:
         edits = [(key, "set", value) for key, value in configs.items() if topic.own.get(key) != value]
         deletions = [(key, "delete", None) for key in topic.own.keys() - configs.keys()]
         if len(source.leaders) > len(topic.partitions) and MIRROR in topic.own:
-            added = spread(
-                state, len(source.leaders) - len(topic.partitions), len(topic.partitions[0].goal), leaders(state)
-            )
+            added = spread(state, len(source.leaders) - len(topic.partitions), len(topic.partitions[0].goal), load)
             await self._topics.create(AddPartitions(name, len(topic.partitions), tuple((0, nodes) for nodes in added)))
         if edits or deletions:
             validate_topic(configs, state.cluster_configs, state.level)
+            validate_tiering(name, topic.own, {**state.topics.defaults, **configs}, state.level, has_tier=True)
             await self._submit(EditConfigs("topic", name, (*edits, *deletions)))
 
     def _copied_configs(self, name: str, described: Mapping[str, Config]) -> dict[str, str]:

@@ -132,6 +132,7 @@ class FollowingTests(SynchronousTestCase):
         self.assertRaises(InvalidConfig, new.create_topic, "private", configs={"nebula.mirror": "old/00"})
         self.assertRaises(InvalidPartitions, new.add_partitions, "orders", 2)
         self.assertEqual(new.offsets("orders")[0][1], end)
+        self.assertIn("orders is a mirror", pair.new.run("explain", "orders").out)
         new.delete_topic("local")
 
     def test_consumers_move_first(self) -> None:
