@@ -408,8 +408,10 @@ class ReactorLink:
         self._transport: Any = None
         endpoint: Any = HostnameEndpoint(turns.reactor, address.host, address.port, timeout=timeout_s)
         if tls is not None:
-            endpoint = wrapClientTLS(tls(address.host), endpoint)
-        self._connecting: Deferred[Any] | None = endpoint.connect(Factory.forProtocol(lambda: LinkProtocol(self)))
+            endpoint = wrapClientTLS(tls(address.host), endpoint, turns.reactor)  # the default is the global reactor
+        factory = Factory.forProtocol(lambda: LinkProtocol(self))
+        factory.noisy = False
+        self._connecting: Deferred[Any] | None = endpoint.connect(factory)
         # Even an immediate failure is reported asynchronously, as `Network` promises.
         self._connecting.addErrback(lambda why: turns.reactor.callLater(0, self.lost, why))
 
