@@ -467,6 +467,7 @@ class NebulaNode(MultiService):
         if self._admin_password or self._first_password:
             self.broker.authenticator.make_first(self._admin_password or self._first_password)
         self.membership.become_current()
+        self.mirrors.tick()
         for each in self.attached:
             each.ready()
         self.ready.callback(self)

@@ -22,7 +22,7 @@ COMMANDS = {
     "delete": (AT + "delete", "Forget a mirror. Its topics stay."),
 }
 ALIASES = {"list": "status", "ls": "status", "describe": "status", "add": "create", "rm": "delete", "remove": "delete"}
-POLL_S = 0.3
+POLL_S = 0.5
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES)
@@ -163,35 +163,53 @@ def promote(name: str, now: bool, wait: float, brokers: Any) -> None:
     The command waits until everything is copied, the source has had no new records for five seconds, no transaction is open there, and
     its groups have no members. If it gives up or is interrupted, the mirror keeps running.
     """
-    deadline = time.monotonic() + wait
-    shown: list[str] = []
     with connect(brokers) as client:
         (found,) = _mirrors(client, name)
-        topics = counted(len({row["topic"] for row in found["partitions"]}), "topic")
         if found["state"] == "promoted":
             click.echo(f"{name} is promoted already", err=True)
-            return
-        if now:
+        elif now:
             _order(client, "promote", name=name, now=True)
             click.echo(
-                f"promoted {name} without waiting: {topics} open to producers; {_last_known_lag(found)}", err=True
+                f"promoted {name} without waiting: {_topics(found)} open to producers; {_last_known_lag(found)}",
+                err=True,
             )
-            return
-        while found["state"] != "promoted":
-            topics = counted(len({row["topic"] for row in found["partitions"]}), "topic")
-            _order(client, "promote", name=name)
+        else:
+            topics = _topics(_promote_when_ready(client, found, wait))
+            click.echo(
+                f"promoted {name}: {topics} open to producers. Start the clients with this cluster's address", err=True
+            )
+
+
+def _promote_when_ready(client: Any, found: dict[str, Any], wait: float) -> dict[str, Any]:
+    """Repeat the request for a promotion until it is done. Return the last status before it. :raises ClickException: time is over."""
+    name = found["name"]
+    deadline = time.monotonic() + wait
+    shown: list[str] = []
+    _order(client, "promote", name=name)
+    try:
+        while time.monotonic() < deadline:
             for obstacle in found["obstacles"]:
                 if obstacle not in shown:
                     click.echo(f"waiting: {printable(obstacle)}", err=True)
             shown = found["obstacles"]
             time.sleep(POLL_S)
-            (found,) = _mirrors(client, name)
-            if found["state"] != "promoted" and time.monotonic() >= deadline:
-                why = "; ".join(found["obstacles"]) or "the last check has not finished"
-                raise click.ClickException(
-                    f"{name} is not promoted after {wait:g} s: {why}. Run the command again, or add --now"
-                )
-    click.echo(f"promoted {name}: {topics} open to producers. Start the clients with this cluster's address", err=True)
+            (latest,) = _mirrors(client, name)
+            if latest["state"] == "promoted":
+                return found
+            found = latest
+            _order(client, "promote", name=name, again=True)
+    except KeyboardInterrupt:
+        _order(client, "promote", name=name, withdraw=True)
+        raise
+    _order(client, "promote", name=name, withdraw=True)
+    if _mirrors(client, name)[0]["state"] == "promoted":
+        return found
+    why = "; ".join(found["obstacles"]) or "the last check has not finished"
+    raise click.ClickException(f"{name} is not promoted after {wait:g} s: {why}. Run the command again, or add --now")
+
+
+def _topics(found: dict[str, Any]) -> str:
+    return counted(len({row["topic"] for row in found["partitions"]}), "topic")
 
 
 @click.command()
@@ -204,7 +222,7 @@ def delete(name: str, yes: bool, brokers: Any) -> None:
         (found,) = _mirrors(client, name)
         if yes:
             _order(client, "delete", name=name)
-    topics = {row["topic"] for row in found["partitions"]}
-    kept = f", and open {counted(len(topics), 'topic')} to producers" if topics else ""
-    done = f"deleted mirror {name}{kept.replace('open', 'opened')}"
-    click.echo(done if yes else f"would delete mirror {name}{kept}; add --yes to do it", err=True)
+    opened = f"; {_topics(found)} {'now' if yes else 'then'} open to producers" if found["partitions"] else ""
+    click.echo(
+        f"deleted mirror {name}{opened}" if yes else f"would delete mirror {name}{opened}; add --yes to do it", err=True
+    )

@@ -177,7 +177,7 @@ async def check_adoptable(client: SourceClient, replica: Replica, topic: Topic) 
         raise Diverged("the source has none of its last records")
 
 
-def _source_batches(data: memoryview) -> Iterator[tuple[int, Header]]:
+def source_batches(data: memoryview) -> Iterator[tuple[int, Header]]:
     """The whole batches of a fetch response, whose last one may be cut off.
 
     :raises Diverged: one has an old message format. :raises InvalidBatch: one is corrupt.
@@ -318,13 +318,13 @@ class PartitionCopy:
         risks_tombstones = self._risks_tombstones()
         began = self.position
         pending = bytearray()
-        for at, header in _source_batches(data):
+        for at, header in source_batches(data):
             is_committed = not aborted.covers(data, at, header) and header.count and not header.is_control
             if header.end_offset <= self.position:
                 continue
             self._finish_comparison(header.base_offset)
             is_thinned = header.base_offset > self.position or header.count < header.width
-            if risks_tombstones and is_thinned and self._comparison is None:
+            if risks_tombstones and is_thinned and header.end_offset > self._end:
                 risks_tombstones = False
                 await self.report(tombstones=True)
             if is_committed and self._comparison is not None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
@@ -44,8 +43,6 @@ PROBE_S, STATUS_S = 7.0, 3.0
 """The timeouts of a node's first contact with a source, and of its status."""
 FAILING_S, LAGGING_S = 30.0, 300.0
 """The seconds after which an error, and lag without an error, count as health problems."""
-REPEATED_S = 10.0
-"""Requests for a planned promotion that follow each other within this time share one line of the audit log."""
 LOSS_SHOWN_MS = 86_400_000
 """How long expired records and missed tombstones are a health problem. The status shows them until the promotion."""
 
@@ -70,7 +67,6 @@ class Mirrors:
         self._closing: set[Deferred[None]] = set()
         self._stopped = False
         self._skipped: Counter[tuple[str, str]] = Counter()
-        self._requested_at: dict[tuple[str, str], float] = {}
         self._file: SourcesFile | None = None
         if host.settings.sources_file:
             from nebula.broker.mirrors.sources import SourcesFile
@@ -78,7 +74,9 @@ class Mirrors:
             self._file = SourcesFile(host.settings.sources_file)
         calls.serve("mirror_probe", lambda name: Deferred.fromCoroutine(self._probe(name)), str)
         calls.serve("mirror_status", self._status_here, None)
-        calls.serve("mirror_promote", lambda name: self._of(name).synchronizer.request_promotion(), str)
+        calls.serve(
+            "mirror_promote", lambda name, wanted: self._of(name).synchronizer.request_promotion(wanted), (str, bool)
+        )
         calls.serve("mirror_check", lambda *params: Deferred.fromCoroutine(self._check(*params)), (str, int))
         commit_form = (str, [(str, int, int, str, bool)])
         calls.serve("mirror_commit", lambda *params: Deferred.fromCoroutine(self._commit(*params)), commit_form)
@@ -174,12 +172,8 @@ class Mirrors:
             result_or_raise(await self._cluster.submit(PromoteMirror(name, delete=order == "mirror-delete")))
         else:
             with suppress(NebulaError):  # the command repeats its request, and the status says what is wrong
-                await self.ask_leader(CONTROLLER, "mirror_promote", name)
-            is_repeated = (
-                self._clock.seconds() - self._requested_at.get((name, caller.principal), -math.inf) < REPEATED_S
-            )
-            self._requested_at[name, caller.principal] = self._clock.seconds()
-            if is_repeated:
+                await self.ask_leader(CONTROLLER, "mirror_promote", [name, not fields.get("withdraw")])
+            if fields.get("again") or fields.get("withdraw"):
                 return
         self._host.audit.changed(caller, MIRROR_ORDERS[order], [name], "")
         self.tick()

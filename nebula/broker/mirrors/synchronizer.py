@@ -43,8 +43,8 @@ from nebula.wire import errors
 ROUND_S, PROMOTING_ROUND_S, POLL_S = 5.0, 0.5, 0.1
 STILL_S = 5.0
 """How long the source's ends must stand still before a planned promotion."""
-PROMOTION_LEASE_S = 3.0
-"""How long a request for a planned promotion holds. The command repeats it, so a promotion never happens after it was interrupted."""
+PROMOTION_LEASE_S = 5.0
+"""How long a request for a planned promotion holds. The command repeats it, so that the request does not outlive a killed command."""
 CONFIGS_PER_ROUND = 200
 """The number of mirrored topics whose configs a round compares. Each has some forty."""
 AT_ONCE = 32
@@ -137,9 +137,9 @@ class MirrorSynchronizer:
         contact = None if self._contact_at is None else round(self._clock.seconds() - self._contact_at, 1)
         return {"contact_seconds": contact, "error": self.error, "notes": self._notes, "obstacles": self._obstacles}
 
-    def request_promotion(self) -> None:
-        """Promote the mirror if a round finds no obstacle within `PROMOTION_LEASE_S`."""
-        self._promote_until = self._clock.seconds() + PROMOTION_LEASE_S
+    def request_promotion(self, wanted: bool) -> None:
+        """Promote the mirror if a round finds no obstacle within `PROMOTION_LEASE_S`, or withdraw that request."""
+        self._promote_until = self._clock.seconds() + PROMOTION_LEASE_S if wanted else 0.0
 
     async def _step(self) -> float:
         controller = self._cluster.controller

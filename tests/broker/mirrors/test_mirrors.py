@@ -92,6 +92,7 @@ class FollowingTests(SynchronousTestCase):
                     "members are an obstacle",
                     lambda: "members at the source: billing" in pair.new.mirror("status", "old"),
                 )
+        eventually("nothing is in the way", lambda: "ready for promotion" in pair.new.mirror("status", "old"))
         self.assertIn("3 topics open", pair.new.mirror("promote", "old"))
         self.assertIn("already", pair.new.mirror("promote", "old"))
         pair.wait_for_copy("orders")

@@ -1,0 +1,55 @@
+"""The comparison of a mirror's last batch with its source, and batches that a mirror cannot take."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.mirrors.partition_copy import Diverged, TailComparison, source_batches
+from nebula.model import InvalidBatch
+from nebula.records.batch import MAGIC_AT, read_header, stamp
+from nebula.records.record import build_batch
+
+
+def batch(offset: int, *values: bytes, codec: int = 0) -> bytearray:
+    made = build_batch([(b"k", value, (), 1000) for value in values], codec=codec)
+    stamp(made, offset, offset + 1)
+    return made
+
+
+def compare(*source: bytearray, compacted: bool = False, start: int = 0) -> TailComparison:
+    """Compare these batches with a log whose last records are a and b at offsets 5 and 6, and that ends at 9."""
+    tail = TailComparison(batch(5, b"a", b"b"), 0, 9, compacted)
+    for each in source:
+        tail.add(read_header(each), each)
+    tail.finish(start)
+    return tail
+
+
+class ComparisonTests(SynchronousTestCase):
+    def test_the_same_history(self) -> None:
+        """If this failed, a mirror would stop although its source has only recompressed, compacted or expired records."""
+        self.assertTrue(compare(batch(5, b"a", b"b")).has_match)
+        self.assertTrue(compare(batch(5, b"a", codec=1), batch(6, b"b")).has_match)
+        self.assertTrue(compare(batch(6, b"b"), batch(8, b"compacted here"), compacted=True).has_match)
+        self.assertTrue(compare(batch(6, b"b"), start=6).has_match)
+        expired = compare(start=9)
+        self.assertEqual((expired.has_match, expired.has_mismatch), (False, True))
+
+    def test_another_history(self) -> None:
+        """If this failed, a mirror would append records to a history that its source has replaced."""
+        for source in ([batch(5, b"a", b"x")], [batch(6, b"b")], [], [batch(5, b"a", b"b"), batch(8, b"in a gap")]):
+            self.assertRaises(Diverged, compare, *source)
+        for source in ([batch(6, b"x")], [batch(5, b"a", b"b"), batch(8, b"across", b"the end")]):
+            self.assertRaises(Diverged, compare, *source, compacted=True)
+
+
+class ResponseTests(SynchronousTestCase):
+    def test_cut_off_old_and_corrupt(self) -> None:
+        """If this failed, a mirror would store corrupt bytes, fail on a response that is cut off, or retry an old format forever."""
+        first, second = batch(0, b"a"), batch(1, b"b")
+        for size in range(len(second)):
+            self.assertEqual([at for at, _header in source_batches(memoryview(first + second[:size]))], [0])
+        second[-1] ^= 1
+        self.assertRaises(InvalidBatch, list, source_batches(memoryview(first + second)))
+        second[MAGIC_AT] = 1
+        self.assertRaises(Diverged, list, source_batches(memoryview(first + second[:40])))

@@ -1,0 +1,100 @@
+"""The sources file: what it refuses, and a secured source that is reached with a client certificate."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.mirrors.sources import SourcesFile
+from nebula.broker.trust.certificate_files import trusting
+from nebula.broker.trust.client_trust import client_authorities
+from nebula.broker.trust.secret import admin_password, read_secrets
+from nebula.model import StartRefused
+from nebula.testing import Broker
+from nebula.testing.processes import eventually
+from tests.authorities import pem, sign
+from tests.broker.mirrors.pair import short_intervals
+from tests.cli.running import nebula
+
+SECRET = "hunter2"
+BROKERS = '[old]\nbrokers = "old1:9092"\n'
+USER = f'{BROKERS}user = "u"\npassword = "{SECRET}"\n'
+REFUSED = {
+    f'[old]\npassword = "{SECRET}': "cannot read",
+    'brokers = "old1:9092"': "a source is a table",
+    '["a/b"]\nbrokers = "old1:9092"': "a source is a table",
+    "[old]": "brokers is missing",
+    '[old]\nbrokers = "old1:port"': "is not host:port",
+    f'{BROKERS}pasword = "{SECRET}"': "unknown key 'pasword'",
+    f'{BROKERS}user = "u"\npassword = 12345': "password must be text",
+    f'{BROKERS}user = "u"': "either password or password_file",
+    f'{BROKERS}password = "{SECRET}"': "needs user",
+    f'{USER}password_file = "empty"': "either password or password_file",
+    f'{BROKERS}user = "u"\npassword_file = "empty"': "is empty",
+    f'{BROKERS}user = "u"\npassword_file = "missing"': "No such file",
+    f'{USER}mechanism = "GSSAPI"': "one of SCRAM-SHA-256",
+    f'{USER}mechanism = "PLAIN"': "PLAIN needs TLS",
+    f'{BROKERS}token_file = "ca.pem"': "OAUTHBEARER needs TLS",
+    f'{BROKERS}certificate = "ca.pem"': "a certificate needs TLS",
+    f'{BROKERS}ca = "empty"': "empty",
+    f'{BROKERS}ca = "system"\ncertificate = "ca.pem"': "has no keys",
+    f'{BROKERS}ca = "ca.pem"\ncertificate = "ca.pem"\nkey = "other.key"': "does not belong",
+}
+
+
+class SourcesFileTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.folder = Path(self.mktemp()).absolute()
+        self.folder.mkdir()
+        self.path = self.folder / "sources.toml"
+
+    def write(self, name: str, data: bytes) -> str:
+        (self.folder / name).touch(0o600)
+        (self.folder / name).write_bytes(data)
+        return str(self.folder / name)
+
+    def test_mistakes(self) -> None:
+        """If this failed, a node would start with a source that cannot work, send a password without TLS, or log a password."""
+        self.write("empty", b"")
+        self.write("ca.pem", pem(sign(["an authority"])))
+        self.write("other.key", sign(["another"]).key_as())
+        for text, expected in REFUSED.items():
+            refused = str(self.assertRaises(StartRefused, SourcesFile, self.write("sources.toml", text.encode())))
+            self.assertIn(expected, refused)
+            self.assertNotIn(SECRET, refused)
+        source = SourcesFile(
+            self.write("sources.toml", USER.replace('"old1:9092"', '["a:1", "b:2"]').encode())
+        ).sources["old"]
+        self.assertEqual((source.addresses, source.settings.password), ([("a", 1), ("b", 2)], SECRET))
+        self.assertNotIn(SECRET, repr(source))
+
+    def test_a_client_certificate(self) -> None:
+        """If this failed, a source that requires client certificates could not be followed, or a new source would need a restart."""
+        self.enterContext(short_intervals())
+        authority = sign(["an authority"])
+        intermediate = sign(["an intermediate"], authority)
+        own = sign(["mirror.example.org"], intermediate)
+        secret = self.write("secret", b"0123456789abcdef" * 4)
+        trusted = self.write("ca.pem", client_authorities(read_secrets(secret)))
+        self.write("own.pem", own.key_as() + pem(own, intermediate))
+        client_ca = self.write("clients.pem", pem(authority))
+        old = self.enterContext(
+            Broker(secret_file=secret, client_ca=client_ca, super_users="User:admin;User:mirror.example.org")
+        )
+        admin = old.client(
+            user="admin", password=admin_password(read_secrets(secret)[0]), ssl_context=trusting(trusted)
+        )
+        admin.create_topic("orders", 1)
+        admin.publish("orders", "k", "v")
+        new = self.enterContext(Broker(sources_file=self.write("sources.toml", b"")))
+        self.write(
+            "sources.toml", f'[old]\nbrokers = "{old.bootstrap}"\nca = "ca.pem"\ncertificate = "own.pem"\n'.encode()
+        )
+        eventually(
+            "the node has read the file again", lambda: not nebula("mirror", "create", "old", "-b", new.bootstrap).code
+        )
+        client = new.client()
+        eventually(
+            "the record is copied", lambda: "orders" in client.topics() and client.offsets("orders") == {0: (0, 1)}
+        )

@@ -1,0 +1,56 @@
+"""Mirrors in the cluster's state."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.cluster.commands import CreateTopic, EditConfigs
+from nebula.cluster.mirrors import MIRROR, CopyMirrorAcls, MirrorLosses, PromoteMirror, ReportMirrorLoss, SetMirror
+from nebula.cluster.needed_levels import needed_level
+from nebula.cluster.state import ClusterState
+from nebula.levels import FIFTH
+from tests.cluster.test_json_forms import RULE
+from tests.cluster.test_levels import NODE, state_of
+
+CREATE = SetMirror("old", "id", ".*", ".*", True, 1)
+TOPIC = CreateTopic("t", "a" * 32, ((0, ("n1",)),), {MIRROR: "old/bb"})
+COMMANDS = (CREATE, TOPIC, CopyMirrorAcls("old", (RULE,), ()), ReportMirrorLoss(1, 7, "why", (2, 5)))
+
+
+class MirrorStateTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.state = state_of(replace(NODE, founded=FIFTH), *COMMANDS)
+
+    def test_level(self) -> None:
+        """If this failed, a mirror that is created during a rolling upgrade would stop the nodes of the earlier release."""
+        self.assertEqual({needed_level(each) for each in (*COMMANDS, PromoteMirror("old"))}, {FIFTH})
+        self.assertNotIn(b"mirrors", state_of(NODE).encode())
+
+    def test_snapshot(self) -> None:
+        """If this failed, a node that starts from a snapshot would forget a mirror, a stopped partition, or which ACLs it has copied."""
+        for command in (replace(CREATE, name="other"), PromoteMirror("other")):
+            self.state.carry_out(command)
+        self.assertEqual(vars(ClusterState.decode(self.state.encode()).mirrors), vars(self.state.mirrors))
+        self.assertTrue(all(vars(self.state.mirrors).values()))
+
+    def test_a_repeated_report(self) -> None:
+        """If this failed, a leader change would count expired records twice, or resume a stopped partition."""
+        self.state.carry_out(ReportMirrorLoss(1, 8, expired=(2, 6)))
+        self.assertEqual(self.state.mirrors.losses, {1: MirrorLosses(8, "why", 4, 6)})
+
+    def test_commands_after_the_promotion(self) -> None:
+        """If this failed, a round that overlaps a promotion would close a topic for ever, or remove an ACL."""
+        self.assertEqual(self.state.carry_out(PromoteMirror("old")), {"topics": ["t"]})
+        for late in (
+            replace(TOPIC, name="u", topic_id="c" * 32),
+            EditConfigs("topic", "t", ((MIRROR, "set", "old/bb"),)),
+            CopyMirrorAcls("old", (), (RULE,)),
+        ):
+            self.assertEqual(self.state.carry_out(late)["kind"], "UnknownMirror")
+        self.state.carry_out(ReportMirrorLoss(1, 9, "late"))
+        self.assertEqual(
+            (self.state.topics.topics["t"].own, self.state.mirrors.losses, self.state.access.acls.rules),
+            ({}, {}, {RULE}),
+        )
