@@ -19,7 +19,7 @@ MOVED = {
     "howto/failover": "reliability.html",
     "howto/groups": "client.html#consume-in-groups",
     "howto/logins": "authentication.html",
-    "howto/move-from-kafka": "differences.html#move-from-kafka",
+    "howto/move-from-kafka": "migration.html",
     "howto/permissions": "permissions.html",
     "howto/produce": "client.html#produce",
     "howto/secure-cluster": "security.html",

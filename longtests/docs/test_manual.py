@@ -20,12 +20,14 @@ ELSEWHERE = {
     "metrics.md",
     "configs.md",
     "differences.md",
+    "migration.md",
+    "mirroring.md",
     "scaling.md",
     "tiered-storage.md",
     "troubleshooting.md",
     "upgrades.md",
 }
-"""Most are made from the code; the last four need Kafka or special clusters, and have tests of their own."""
+"""Most are made from the code; the others need Kafka or special clusters, and have tests of their own."""
 PROGRAMS = tuple(DOCS / name for name in ("client.md", "clients.md", "examples.md", "queues.md", "tests.md"))
 
 

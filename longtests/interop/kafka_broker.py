@@ -36,13 +36,20 @@ SECURED = {
 """More settings, for a broker whose clients log in."""
 
 
+def _with_tls(text: str) -> str:
+    return text.replace("SASL_PLAINTEXT", "SASL_SSL").replace("sasl_plaintext", "sasl_ssl")
+
+
 class KafkaBroker:
     """Started by the constructor, ended by `close`."""
 
-    def __init__(self, password: str = "", more: Mapping[str, object] | None = None, place: str | None = None) -> None:
+    def __init__(
+        self, password: str = "", more: Mapping[str, object] | None = None, place: str | None = None, tls: str = ""
+    ) -> None:
         """With a password clients can log in at `secured`, and the first user is `admin`. `address` stays open to everybody.
 
-        `more` are further settings, and `place` is where its folder is made."""
+        `more` are further settings, and `place` is where its folder is made. With `tls`, a PEM file with a private key and its
+        certificates, `secured` uses TLS."""
         self.directory = tempfile.mkdtemp(prefix="kafka-", dir=place)
         port, quorum, other, _ = Ports.of(free_base(1))  # the system gives them to no connection before Kafka listens
         self.address, self.secured = ("127.0.0.1", port), f"127.0.0.1:{other}"
@@ -59,6 +66,9 @@ class KafkaBroker:
                 **SECURED,
                 **{name: f"{settings[name]}{login}" for name in ("listeners", "advertised.listeners")},
             }
+            if tls:
+                settings = {_with_tls(name): _with_tls(str(value)) for name, value in settings.items()}
+                settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": tls}
             words += ["--add-scram", f"SCRAM-SHA-256=[name=admin,password={password}]"]
         self._file = os.path.join(self.directory, "server.properties")
         with open(self._file, "w") as file:
