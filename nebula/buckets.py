@@ -21,6 +21,7 @@ from typing import IO, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
 from nebula.errors.extras import install_hint
+from nebula.platforms import mapped_buffer
 from nebula.text_files import UnclearText, decoded
 
 SCHEME = "s3://"
@@ -30,6 +31,8 @@ RETRY_S = 60.0
 """A failed request is not repeated later than this after its first attempt."""
 PART_BYTES = 16 << 20
 """Size of the parts of `S3Bucket.upload`. S3 allows 10,000 parts, so a file may have 156 GiB."""
+MIN_MAPPED_BYTES = 256 << 10
+"""Larger downloads are kept outside the heap. A node never shrinks its heap, and a cache of objects would fragment it."""
 MAX_KEYS_FILE_BYTES = 64 * 1024
 """Session tokens, the longest values, have a few kilobytes."""
 VARIABLES = {
@@ -318,7 +321,14 @@ class S3Bucket:
 
     def get(self, name: str) -> memoryview:
         with self._request("read", name) as store:
-            return memoryview(store.get(name).bytes())
+            response = store.get(name)
+            size = response.meta["size"]
+            if size < MIN_MAPPED_BYTES:
+                return memoryview(response.bytes())
+            buffer = mapped_buffer(size)
+            for chunk in response.stream(min_chunk_size=1):
+                buffer.write(chunk)
+            return memoryview(buffer)[: buffer.tell()]
 
     def put(self, name: str, data: bytes | bytearray | memoryview) -> None:
         with self._request("write", name) as store:

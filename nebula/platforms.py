@@ -10,6 +10,7 @@ Most functions test for the feature and not for the name of the system. `tests/p
 from __future__ import annotations
 
 import errno
+import mmap
 import os
 import socket
 import stat
@@ -244,6 +245,17 @@ def raise_open_files() -> int:
             resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
             return limit
     return soft
+
+
+def mapped_buffer(size: int) -> mmap.mmap:
+    """Allocate at least `size` bytes outside the heap, so that the system gets them back when they are freed. Huge pages make that cheap."""
+    if not LINUX:
+        return mmap.mmap(-1, size)
+    huge_page = 2 << 20
+    buffer = mmap.mmap(-1, size + -size % huge_page, flags=mmap.MAP_PRIVATE)  # Linux aligns whole huge pages
+    with suppress(OSError):  # a kernel without transparent huge pages
+        buffer.madvise(mmap.MADV_HUGEPAGE, 0, (size + size // 32) // huge_page * huge_page)  # wastes at most 3 %
+    return buffer
 
 
 def resident_bytes(pid: int) -> int:

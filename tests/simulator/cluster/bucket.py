@@ -38,6 +38,7 @@ class SimulatedBucket:
         return BucketClient(self, process)
 
     def store(self, name: str, data: bytes) -> None:
+        assert all(name.split("/")), "real stores refuse a name with an empty part"
         self.objects[name] = data
         self.modified_ms[name] = int((EPOCH_S + self.clock.now) * 1000)
         self.on_put(name)

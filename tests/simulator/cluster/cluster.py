@@ -271,7 +271,9 @@ class SimulatedCluster:
         folder = NodeLayout(DATA).log(replica.group, replica.name)
         voters = replica.raft.voters
         having = [v.node for v in voters if self._has(v.node, v.incarnation, folder, value)]
-        if len(having) * 2 <= len(voters):
+        before = replica.members.voters_before  # a response may arrive after a voter that counted was removed
+        had = sum(self._has(v.node, v.incarnation, folder, value) for v in before) if len(before) > len(voters) else 0
+        if len(having) * 2 <= len(voters) and had * 2 <= len(before):
             self.fail(f"{replica.name}: {value[:20]!r} is acknowledged, and durable on {having} of {voters} only")
 
     def in_deleted(self, topic: OperatedTopic, partition: int, value: bytes) -> bool:
