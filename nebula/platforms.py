@@ -248,7 +248,7 @@ def raise_open_files() -> int:
 
 
 def mapped_buffer(size: int) -> mmap.mmap:
-    """Allocate at least `size` bytes outside the heap, so that the system gets them back when they are freed. Huge pages make that cheap."""
+    """Allocate at least `size` bytes outside the heap, which the system gets back when they are freed. Huge pages make that cheap."""
     if not LINUX:
         return mmap.mmap(-1, size)
     huge_page = 2 << 20

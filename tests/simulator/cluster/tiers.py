@@ -96,7 +96,9 @@ class WithTiers:
             if known != header and fingerprint(known) and fingerprint(header):
                 self.fail(f"tier rule 2: {path} contradicts another object at offset {header.base_offset}")
             terms = {
-                r._log.term_at(header.base_offset) for r in replicas if r and min(r._raft.commit, r._log.end()).offset >= header.end_offset
+                r._log.term_at(header.base_offset)
+                for r in replicas
+                if r and min(r._raft.commit, r._log.end()).offset >= header.end_offset
             }
             if terms - {header.leader_epoch}:
                 self.fail(f"tier rule 1: {path} has a batch of another term at offset {header.base_offset}")
