@@ -111,8 +111,8 @@ class ClientTests(SynchronousTestCase):
             with urlopen(
                 f"http://127.0.0.1:{self.cluster.port(name) + 3000}/api/records?topic=t&limit=1000"
             ) as response:
-                rows = [row for line in response for row in json.loads(line).get("records", ())]
-            counted = sorted(row["offset"] for row in rows if not row.get("uncommitted"))
+                lines = [json.loads(line) for line in response]
+            counted = sorted(line["record"]["offset"] for line in lines if "record" in line)
             self.assertEqual(counted, [offset for offset, _timestamp, _value in committed])
 
     def test_a_frozen_store(self) -> None:
