@@ -160,7 +160,8 @@ class Tiers(ReplicaListener):
         for group, goal in rows:
             replica = self._replicas.groups.get(group)
             if replica is not None and group != CONTROLLER and not replica.leads:
-                replica.local_goal = max(replica.local_goal, goal)
+                # After a lost majority, this replica may continue the log with other records from its commit on.
+                replica.local_goal = max(replica.local_goal, min(goal, replica.high_watermark))
                 self._clean(replica)
 
     # ── the cluster's folder ────────────────────────────────────────────────────────────────────────────────────────
