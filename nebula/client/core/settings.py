@@ -123,7 +123,7 @@ class Settings:
     """The maximum number of bytes that a consumer fetches ahead of the program."""
 
     rack: str = ""
-    """The program's rack or zone (Kafka's `client.rack`). Consumers read from a replica in that rack, if it has the records."""
+    """The program's rack or zone (Kafka's client.rack). Consumers read from a replica in that rack, if it has the records."""
 
     isolation: Isolation = "read_committed"
     """read_committed, or read_uncommitted: then consumers also get records of open and aborted transactions."""
