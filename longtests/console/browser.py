@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import os
 import shutil
 import subprocess
 import sys
@@ -22,6 +23,7 @@ from longtests.tools import need
 from nebula.testing.processes import PATIENT_S, START_S
 
 P = ParamSpec("P")
+SCREENS = (("light", 1366, 768), ("dark", 1366, 768), ("light", 390, 844), ("dark", 390, 844))
 
 
 def packages() -> Path:
@@ -124,3 +126,19 @@ class Looked:
             self.page.evaluate((packages() / "axe-core" / "axe.min.js").read_text())
         found = self.page.evaluate("axe.run(document, {resultTypes: ['violations']})")["violations"]
         return [f"{one['id']}: {node['target']} {node['failureSummary']}" for one in found for node in one["nodes"]]
+
+    def check_view(self, name: str) -> None:
+        """Check that the view is accessible in both themes and fits a phone. NEBULA_SCREENSHOTS names a directory for pictures."""
+        for theme, width, height in SCREENS:
+            self.page.emulate_media(color_scheme=theme)
+            self.page.set_viewport_size({"width": width, "height": height})
+            self.page.locator(f"html[data-theme={theme}]").wait_for()
+            assert self.page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0, f"{name} is too wide"
+            if (theme == "light") == (width > 400):
+                violations = self.violations()
+                assert not violations, (name, violations)
+            if directory := os.environ.get("NEBULA_SCREENSHOTS"):
+                self.page.screenshot(path=f"{directory}/{name}-{theme}-{width}.png")
+        self.page.set_viewport_size({"width": 1366, "height": 768})
+        errors = [error for error in self.wrong if "Failed to load resource" not in error]
+        assert not errors, (name, errors)

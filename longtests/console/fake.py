@@ -16,7 +16,7 @@ from twisted.internet.task import LoopingCall
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
 
-from longtests.console import rights
+from longtests.console import rights, tiers_and_mirrors
 from longtests.console.world import OPEN, Answer, World, listed, reader
 from nebula.broker.http.console.static import mount
 
@@ -77,6 +77,8 @@ class Api(Resource):
                 return world.group(name)
             case ["rights" | "users" | "may" as page]:
                 return rights.answer(page, query, world.is_open)
+            case ["tiers" | "mirrors" | "mirrored", *_name]:
+                return tiers_and_mirrors.response(parts)
             case ["timeline"]:
                 return world.timeline()
             case ["chaos"]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import atexit
-import os
 from functools import cache
 
 from longtests.console.browser import BrowserTestCase, Looked
@@ -13,7 +12,6 @@ from tests.broker.http.console.test_workflows import ConsoleBroker
 
 AVRO = '{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}%s]}'
 CURRENCY = ', {"name": "currency", "type": "string", "default": "EUR"}'
-SCREENS = (("light", 1366, 768), ("dark", 1366, 768), ("light", 390, 844), ("dark", 390, 844))
 
 
 @cache
@@ -40,20 +38,6 @@ class WorkflowTests(BrowserTestCase):
         self.page.get_by_role("button", name=name, exact=True).last.click()
         if name.endswith("…"):  # its dialog is loaded on demand, and may have a button with the name of one on the page
             self.page.locator("dialog[open]").wait_for()
-
-    def check_view(self, name: str) -> None:
-        """The view is accessible in both themes, and fits a phone."""
-        for theme, width, height in SCREENS:
-            self.page.emulate_media(color_scheme=theme)
-            self.page.set_viewport_size({"width": width, "height": height})
-            self.page.locator(f"html[data-theme={theme}]").wait_for()
-            self.assertLessEqual(self.page.evaluate("document.documentElement.scrollWidth - innerWidth"), 0, name)
-            if (theme == "light") == (width > 400):
-                self.assertEqual(self.looked.violations(), [], name)
-            if directory := os.environ.get("NEBULA_SCREENSHOTS"):
-                self.page.screenshot(path=f"{directory}/{name}-{theme}-{width}.png")
-        self.page.set_viewport_size({"width": 1366, "height": 768})
-        self.assertEqual([error for error in self.looked.wrong if "Failed to load resource" not in error], [])
 
     def register(self, subject: str, schema: str) -> bytes:
         """Returns the prefix of records that have this schema."""
@@ -92,7 +76,7 @@ class WorkflowTests(BrowserTestCase):
             self.looked.go(f"#/topics/again?partition=2&offset={offset}&open=2%2F{offset}")
             self.press("Publish again…")
             if value == avro:
-                self.check_view("publish")
+                self.looked.check_view("publish")
             self.press("Publish")
             self.see(f"Published to again-2 at offset {offset + 1}")
             self.page.keyboard.press("Escape")
@@ -110,19 +94,19 @@ class WorkflowTests(BrowserTestCase):
         self.register("payments-value", AVRO % CURRENCY)
         self.looked.go("#/schemas?q=pay")
         self.see("Avro, version 2")
-        self.check_view("subjects")
+        self.looked.check_view("subjects")
         self.looked.go("#/topics/payments?open=0%2F0")
         self.press("hex")
         self.assertRegex(self.page.locator(".opened pre").inner_text(), r"00 00 00 00 0\d 54")
-        self.check_view("record")
+        self.looked.check_view("record")
         self.page.locator(".opened").get_by_role("link", name="Schema").click()
         self.page.get_by_role("link", name="payments-value, version 1").click()
         self.page.get_by_role("heading", name="Version 1").wait_for()
-        self.check_view("schema")
+        self.looked.check_view("schema")
         self.page.get_by_label("Compare with").select_option("2")
         self.see("5 lines added, 0 removed")
         self.assertIn('"currency"', " ".join(self.page.locator(".diff ins").all_inner_texts()))
-        self.check_view("diff")
+        self.looked.check_view("diff")
         diff = "async () => (await import('./console/schemas.js')).diff([...'abcde'], [...'xacdyf']).flat().join('')"
         self.assertEqual(self.page.evaluate(diff), "+x a-b c d-e+y+f")
         self.looked.go("#/schemas/missing")
@@ -135,10 +119,10 @@ class WorkflowTests(BrowserTestCase):
         self.see("the next is due in 60 min")
         self.see("holds 1 dead letter")
         self.assertEqual(self.page.locator(".fact dd:not(.more)").all_inner_texts(), ["0", "0", "1", "1"])
-        self.check_view("queue")
+        self.looked.check_view("queue")
         self.press("Send back…")
         self.see("1 record would be sent back to mails")
-        self.check_view("resend")
+        self.looked.check_view("resend")
         self.press("Send back")
         self.see("1 record went back to mails")
         self.press("Done")
@@ -160,7 +144,7 @@ class WorkflowTests(BrowserTestCase):
         self.press("Set the offset of orders-1")
         self.press("Skip one record")
         self.see("billing would skip 1 record of orders")
-        self.check_view("reset")
+        self.looked.check_view("reset")
         self.press("Reset")
         self.dialog.wait_for(state="detached")
         self.assertEqual([row["committed"] for row in broker().request("/api/groups/billing")["partitions"]], [0, 1])
@@ -170,14 +154,14 @@ class WorkflowTests(BrowserTestCase):
         self.client.publish("logs", None, "line")
         self.looked.go("#/topics/logs/settings")
         self.assertEqual(self.page.locator("td .name").first.inner_text(), "retention.ms")
-        self.check_view("configs")
+        self.looked.check_view("configs")
         self.page.get_by_label("Filter configs").fill("retention.ms")
         self.page.get_by_role("button", name="cleanup.policy").wait_for(state="detached")
         self.press("retention.ms")
         self.dialog.get_by_label("Value").fill("1h")
         self.see("This deletes records older than 1 hour")
         self.assertEqual(self.dialog.locator("tbody td").all_inner_texts(), ["retention.ms", "604800000", "3600000"])
-        self.check_view("retention")
+        self.looked.check_view("retention")
 
     def test_transaction(self) -> None:
         """Broken: a transaction that has blocked consumers for minutes looks healthy, or a phone cannot abort it."""
@@ -192,7 +176,7 @@ class WorkflowTests(BrowserTestCase):
             producer.publish("bills", None, "bill")
             self.looked.go("#/groups?view=transactions")
             self.page.get_by_role("row", name="Blocking").locator(".sign.bad").wait_for()
-            self.check_view("transactions")
+            self.looked.check_view("transactions")
             self.page.set_viewport_size({"width": 390, "height": 844})
             self.press("Abort bills-1")
             self.press("Abort")

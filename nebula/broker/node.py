@@ -357,7 +357,8 @@ class NebulaNode(MultiService):
             identity=self.identity, settings=self.settings, authorizer=self.broker.authorizer, turns=self.broker.turns,
             wall_ms=self.broker.wall_ms,
             hand_over=self.replicas.hand_over, tell=lambda what, text: self.observer.events.emit("console", what, cause=text),
-            past=memory.past, chaos=Chaos(lambda: self.breaker),
+            past=memory.past, chaos=Chaos(lambda: self.breaker), tier_url=self.tiers.health.url, tier_status=self.tiers.status,
+            mirror_statuses=self.mirrors.status,
         )  # fmt: skip
         self._notes = Repeated(self.clock, lambda _late: memory.flush(), lambda: 1.0)
         self._beats = Repeated(self.clock, lambda _late: traffic.beat(), lambda: STEP_S)
@@ -392,7 +393,7 @@ class NebulaNode(MultiService):
         if path.startswith("tier/topics/"):
             topic = path.removeprefix("tier/topics/")
             self.broker.authorizer.require(reader, Operation.DESCRIBE, Resource.TOPIC, topic)
-            return {"partitions": [row for row in self.tiers.status()["partitions"] if row["topic"] == topic]}
+            return {"partitions": self.tiers.status(topic)["partitions"] if topic else []}
         return {"missing": await self.health.ready()} if path == "ready" else await self.console.report(path, reader)
 
     def startService(self) -> None:

@@ -203,8 +203,10 @@ class Tiers(ReplicaListener):
 
     # ── for operators ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def status(self) -> TierStatus:
-        return {"url": self.health.url, "partitions": [partition.status() for partition in self._led.values()]}
+    def status(self, topic: str = "") -> TierStatus:
+        """The bucket and the tiered partitions that this node leads: those of `topic`, or all."""
+        led = (each for each in self._led.values() if each.replica.place and topic in ("", each.replica.place.topic))
+        return {"url": self.health.url, "partitions": [partition.status() for partition in led]}
 
     async def check(self) -> list[str]:
         """Write, list, read and delete an object, list this node's partitions again, and return the problems."""

@@ -16,7 +16,7 @@ What the serving node makes of the reports:
 - `cluster`, `raft`, `topics`, `groups`, `permissions`: the handlers of the paths. `cluster` also computes the verdict, and which nodes
   may be stopped.
 - `search`, `partition_search`: record search. `console_users`: authentication and authorization.
-- `queues`: the jobs of share groups.
+- `queues`: the jobs of share groups. `tiers`: the state of tiered storage.
 - `actions`, `record_actions`: state-changing actions. `internal_calls`: the Kafka requests that they make.
 - `chaos`, `injected_faults`: fault injection in development clusters.
 - `responses`: the types of the API's responses. `static`: the files that browsers load.

@@ -49,12 +49,15 @@ from nebula.broker.http.console.responses.cluster import (
 )
 from nebula.broker.http.console.responses.events import ErrorText, WatchedResponse
 from nebula.broker.http.console.responses.lists import ResponseTime
+from nebula.broker.http.console.responses.mirrors import MirroredPartitionRow, MirroredResponse, MirrorsResponse
 from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, MemoryGap, TopicLetters
 from nebula.broker.http.console.responses.paths import ApiDetailPages, ApiPages, ItemResponse, PageResponse
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.console.responses.topics import TopicResponse
 from nebula.broker.http.console.search import Search, asked
-from nebula.broker.http.console.tables import BadRequest, moment, near, number, one, patch
+from nebula.broker.http.console.tables import ROWS, BadRequest, moment, near, number, one, patch, table
+from nebula.broker.http.console.tiers import CALL as TIER_CALL
+from nebula.broker.http.console.tiers import TierHandlers
 from nebula.broker.http.console.topics import TopicHandlers, no_topic
 from nebula.broker.http.console.traffic_history import joined
 from nebula.broker.http.source import Query, Tell
@@ -62,11 +65,13 @@ from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
 from nebula.broker.kafka.publish import InProcessPublisher
+from nebula.broker.mirrors.types import MirrorStatus
 from nebula.broker.monitoring.types import Event
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.process.clock import within
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.settings import NodeSettings
+from nebula.broker.tiers.service import TierStatus
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import counted
@@ -77,6 +82,7 @@ PEER_TIMEOUT_S = 2.0
 LONG_S = 5.0
 """Seconds that a question about the past may take: a node reads its files for it."""
 MAX_SEARCHES = 4
+MirrorStatuses = Callable[[], Awaitable[list[MirrorStatus]]]
 AskNode = Callable[[NodeName, str, object], Awaitable[Any]]
 """Makes a call to a node, which may be this one."""
 
@@ -105,6 +111,9 @@ class Console:
         tell: Callable[[str, str], object],
         past: Callable[[int, int], Deferred[ArchivedPeriod]],
         chaos: Chaos,
+        tier_url: str,
+        tier_status: Callable[[str], TierStatus],
+        mirror_statuses: MirrorStatuses,
     ) -> None:
         """:param links: the links to the other nodes. :param hand_over: transfers this node's leaderships.
         :param tell: records an event: its type, and what was done by whom. :param past: returns this node's archive for a period."""
@@ -122,16 +131,20 @@ class Console:
         calls.serve("span", searcher.span, SPAN)
         calls.serve("look", searcher.scan, LOOK)
         calls.serve("needed", lambda: needed(authorizer), None)
+        calls.serve(TIER_CALL, lambda topic: tier_status(topic)["partitions"], str)
         events = MergedEvents()
         self._snapshot = ClusterSnapshot(cluster.me.node, lambda: cluster.state, self._clock.seconds, cluster.is_there)
         permissions = AclHandlers(
             self._snapshot, authorizer, self._clock, lambda node: self._ask_briefly(node, "needed", None)
         )
         group_details = GroupDetails(cluster, settings, self._ask_briefly)
+        tier_handlers = TierHandlers(
+            self._snapshot, tier_url, lambda node, topic: self._ask_briefly(node, TIER_CALL, topic)
+        )
         self._answers = PathHandlers(
             self._snapshot, events, links, self._ask_briefly, self._permissions_of, self._me, readers,
             lambda node, since, until: within(self._clock, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
-            identity, turns, wall_ms, permissions, chaos, group_details,
+            identity, turns, wall_ms, permissions, chaos, group_details, tier_handlers, mirror_statuses,
         )  # fmt: skip
         self._followers = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(
@@ -349,6 +362,8 @@ class PathHandlers:
         permissions: AclHandlers,
         chaos: Chaos,
         group_details: GroupDetails,
+        tiers: TierHandlers,
+        mirror_statuses: MirrorStatuses,
     ) -> None:
         """:param permissions_of: returns a reader's permissions. :param me: returns these and the connection details.
         :param past: fetches a node's history.
@@ -373,6 +388,9 @@ class PathHandlers:
             "topics": lambda query, reader: self._topics.rows(
                 query, lambda name: readers.sees(reader, Resource.TOPIC, name), pace()
             ),
+            "tiers": lambda query, _reader: tiers.rows(query, pace()),
+            "mirrors": lambda query, _reader: mirrors(mirror_statuses, query),
+            "mirrored": lambda query, _reader: mirrored(mirror_statuses, query),
             "groups": lambda query, reader: self._groups.rows(
                 query, lambda name: readers.sees(reader, Resource.GROUP, name), pace()
             ),
@@ -388,7 +406,11 @@ class PathHandlers:
             "may": lambda query, _reader: permissions.may(query),
             "chaos": lambda _query, _reader: chaos.status(),
         }  # fmt: skip
-        self._things: ApiDetailPages = {"topics": self._topic, "groups": lambda name, _reader: self._groups.one(name)}
+        self._things: ApiDetailPages = {
+            "topics": self._topic,
+            "tiers": lambda name, _reader: tiers.one(name),
+            "groups": lambda name, _reader: self._groups.one(name),
+        }
 
     async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         """The response for a path below /api, from the current snapshot.
@@ -415,7 +437,10 @@ class PathHandlers:
         response["groups"] = [
             row for row in response["groups"] if self._readers.sees(reader, Resource.GROUP, row["group"])
         ]
-        response["may_publish"] = self._permissions_of(reader)["writes"] and self._readers.writes(reader, name)
+        topic = self._snapshot.state.topics.topics.get(name)
+        is_open = topic is not None and not topic.copies_offsets
+        is_permitted = self._permissions_of(reader)["writes"] and self._readers.writes(reader, name)
+        response["may_publish"] = is_open and is_permitted
         return response
 
     def _overview(self, reader: Caller) -> ClusterResponse:
@@ -436,6 +461,29 @@ class PathHandlers:
                 f"There is no node {unknown[0]!r}." if unknown else "Specify a node.", f"The nodes are {known}."
             )
         return names
+
+
+async def mirrors(statuses: MirrorStatuses, query: Query) -> MirrorsResponse:
+    """All mirrors. With `brief` they have only partitions that need attention, because a page gets the response every second."""
+    found = await statuses()
+    if one(query, "brief"):
+        for mirror in found:
+            failing = [row for row in mirror["partitions"] if row["state"] in ("failing", "stopped")]
+            mirror["partitions"] = sorted(failing, key=lambda row: row["state"] != "stopped")[:ROWS]
+    return {"mirrors": found}
+
+
+async def mirrored(statuses: MirrorStatuses, query: Query) -> MirroredResponse:
+    """A page of one mirror's partitions. :raises BadRequest: there is no such mirror."""
+    name = one(query, "mirror")
+    by_name = {mirror["name"]: mirror for mirror in await statuses()}
+    if name not in by_name:
+        raise BadRequest(f"There is no mirror {name!r}.", near(name, by_name), 404)
+    rows: list[MirroredPartitionRow] = [
+        {**row, "name": f"{row['topic']}-{row['partition']}"} for row in by_name[name]["partitions"]
+    ]
+    numbers, page = table(rows, "name", query, by="")
+    return {**numbers, "rows": page}
 
 
 MAX_PERIOD_S = 600

@@ -118,8 +118,8 @@ class NodeReporter:
         self._traffic = traffic
         self._replica_sheet: VersionedRows[GroupID, Sequence[object]] = VersionedRows()
         self._group_sheet: VersionedRows[str, GroupReport] = VersionedRows()
-        self._asleep: dict[GroupID, tuple[int, Term, Offset]] = {}
-        """Replicas that slept at the latest look: how often they had been read from, their term, and how much was committed."""
+        self._asleep: dict[GroupID, tuple[int, Term, Offset, Offset]] = {}
+        """Replicas that slept at the latest look: how often they had been read from, their term, commit and local start."""
         self._now: NodeGauges
         self._gathered = float("-inf")
         self._look = 0
@@ -157,13 +157,13 @@ class NodeReporter:
     async def _go_through(self) -> None:
         pace = Pace(self._turns)
         replicas = self._replicas.groups
-        asleep: dict[GroupID, tuple[int, Term, Offset]] = {}
+        asleep: dict[GroupID, tuple[int, Term, Offset, Offset]] = {}
         for group in list(replicas):
             replica = replicas.get(group)
             if replica is None:
                 continue
             if replica.dormant:
-                asleep[group] = now = replica.fetched.requests, replica.term, replica.commit.offset
+                asleep[group] = now = replica.fetched.requests, replica.term, replica.commit.offset, replica.local_start
                 if self._asleep.get(group) == now and (group + self._look) % SLEEPERS:
                     if pace.spend(1):
                         await pace.rest()

@@ -79,7 +79,8 @@ class ConsoleCase(SynchronousTestCase):
             reporter, group_reports, searcher, readers, node.peer_calls, node, node.calls, node.broker.publisher, cluster=node.cluster,
             identity=node.broker.identity, settings=node.settings, authorizer=node.broker.authorizer, turns=node.broker.turns,
             wall_ms=node.broker.wall_ms, hand_over=node.replicas.hand_over, past=self.memory.past, chaos=Chaos(str),
-            tell=lambda what, text: self.events.emit("console", what, cause=text),
+            tell=lambda what, text: self.events.emit("console", what, cause=text), tier_url="",
+            tier_status=lambda _topic: {"url": "", "partitions": []}, mirror_statuses=lambda: succeed([]),
         )  # fmt: skip
         if "login" not in self.settings:
             self.me = self.console.reader("", "127.0.0.1")

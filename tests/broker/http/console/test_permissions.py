@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.access.quotas import AlterQuotas
@@ -56,6 +57,14 @@ class PermissionTests(ConsoleCase):
         rows = self.get("topics")["rows"]
         self.me = before
         return rows
+
+    def test_tiers_and_mirrors(self) -> None:
+        """If this failed, a user of one topic would learn the bucket, the mirrors' sources, or the offsets of other topics."""
+        self.me = self.alice
+        for path in ("tiers", "tiers/other", "mirrors", "mirrored"):
+            self.assertEqual(self.failureResultOf(self.fired(*path.split("/")), BadRequest).value.status, 403, path)
+        own = self.failureResultOf(self.fired("tiers", "orders"), BadRequest).value
+        self.assertEqual((own.status, str(own)), (404, "orders does not use tiered storage."))
 
     def test_who_decides(self) -> None:
         """Broken: the page says that somebody may do what their program is refused, or names another rule as the reason."""

@@ -16,7 +16,9 @@ from nebula.broker.http.console.responses.cluster import (
 )
 from nebula.broker.http.console.responses.events import EventsResponse
 from nebula.broker.http.console.responses.groups import GroupResponse, GroupsResponse, TransactionsResponse
+from nebula.broker.http.console.responses.mirrors import MirroredResponse, MirrorsResponse
 from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, RaftResponse
+from nebula.broker.http.console.responses.tiers import TieredTopicResponse, TiersResponse
 from nebula.broker.http.console.responses.topics import TopicResponse, TopicsResponse
 from nebula.broker.http.source import Query
 
@@ -43,6 +45,11 @@ class ApiPages(TypedDict):
     stop: Annotated[PageResponse[StopResponse], {"node": "a node that you plan to stop; may be repeated"}]
     nodes: PageResponse[NodesResponse]
     topics: Annotated[PageResponse[TopicsResponse], LIST | INTERNAL]
+    tiers: Annotated[PageResponse[TiersResponse], LIST]
+    mirrors: Annotated[
+        PageResponse[MirrorsResponse], {"brief": "`1`: only stopped and failing partitions, up to 30 of each mirror"}
+    ]
+    mirrored: Annotated[PageResponse[MirroredResponse], LIST | {"mirror": "the name of the mirror"}]
     groups: Annotated[PageResponse[GroupsResponse], LIST]
     transactions: Annotated[PageResponse[TransactionsResponse], LIST]
     raft: Annotated[
@@ -81,4 +88,5 @@ class ApiDetailPages(TypedDict):
     """One topic or group."""
 
     topics: ItemResponse[TopicResponse]
+    tiers: ItemResponse[TieredTopicResponse]
     groups: ItemResponse[GroupResponse]

@@ -16,8 +16,10 @@ import { Topics } from "./topics.js";
 import { Window, Wrong, lazy, learn } from "./ui.js";
 
 const Schemas = lazy(() => import("./schemas.js").then((module) => module.Schemas));
+const Tiers = lazy(() => import("./tiers.js").then((module) => module.Tiers));
+const Mirrors = lazy(() => import("./mirrors.js").then((module) => module.Mirrors));
 
-/** @type {{page: string, name: string, draw: (props: any) => any, icon: string}[]} */
+/** @type {{page: string, name: string, draw: (props: any) => any, icon?: string, under?: string}[]} `under`: the page is a tab of that one, and not in the navigation. */
 const PAGES = [
   { page: "overview", name: "Overview", draw: Overview, icon: "M3 12h4l3-8 4 16 3-8h4" },
   { page: "raft", name: "Raft", draw: Raft, icon: "M4 4h6v6H4zM14 4h6v6h-6zM4 14h6v6H4zM14 14h6v6h-6z" },
@@ -27,6 +29,8 @@ const PAGES = [
   { page: "nodes", name: "Nodes", draw: Nodes, icon: "M4 5h16v5H4zM4 14h16v5H4zM7 7.5h1M7 16.5h1" },
   { page: "rights", name: "ACLs", draw: Acls, icon: "M8 15a4 4 0 1 1 3.5-6H21v4h-3v3h-3v-3h-3.5A4 4 0 0 1 8 15z" },
   { page: "chaos", name: "Chaos", draw: Chaos, icon: "M13 2 5 13.5h6L10 22l9-12.5h-6.5z" },
+  { page: "tiers", name: "Tiered storage", draw: Tiers, under: "topics" },
+  { page: "mirrors", name: "Mirrors", draw: Mirrors, under: "topics" },
 ];
 
 /** The home page of a user who may not describe the cluster: their own topics, groups and schemas. */
@@ -153,7 +157,7 @@ function App() {
   if (cluster) learn(cluster.nodes);
   const empty = error ? "" : html`<p class="empty">${live.lost && live.heard ? "The node does not respond." : "Loading…"}</p>`;
   return html`<header class="top"><a class="skip" href=${location.hash || "#/"} onClick=${(e) => (e.preventDefault(), main.current.focus())}>Skip to content</a><a class="brand" href="#/" aria-label="Nebula, overview">${MARK}<b>Nebula</b></a>
-      <nav class="pages" aria-label="Pages">${pages.map(({ page: one, name, icon }) => html`<a href=${one === "overview" ? "#/" : `#/${one}`} aria-current=${one === shown.page ? "page" : null}>
+      <nav class="pages" aria-label="Pages">${pages.filter(({ under }) => !under).map(({ page: one, name, icon }) => html`<a href=${one === "overview" ? "#/" : `#/${one}`} aria-current=${one === (shown.under || shown.page) ? "page" : null}>
         <svg viewBox="0 0 24 24" aria-hidden="true"><path d=${icon} /></svg>${name}</a>`)}</nav>
       <${Search} box=${box} nodes=${cluster?.nodes || []} />${cluster && html`<${Seen} cluster=${cluster} />`}
       <button class="bare" onClick=${turn} aria-label=${`Switch to the ${theme === "dark" ? "light" : "dark"} theme`} title=${`Switch to the ${theme === "dark" ? "light" : "dark"} theme`}>${theme === "dark" ? "☀" : "☾"}</button></header>

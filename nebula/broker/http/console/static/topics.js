@@ -8,9 +8,10 @@ import { Resend, holdsDeadLetters } from "./queues.js";
 import { Records } from "./records.js";
 import { ask, to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
-import { Ask, Command, List, State, Table, Tabs, HealthProblems, Who, Window, Wrong, NoRight, lazy } from "./ui.js";
+import { Ask, Command, List, State, Table, Tabs, TopicTabs, HealthProblems, Who, Window, Wrong, NoRight, lazy } from "./ui.js";
 
 const Publish = lazy(() => import("./publish.js").then((module) => module.Publish));
+const TopicTiers = lazy(() => import("./tiers.js").then((module) => module.TopicTiers));
 
 /** @type {import("./ui.js").Column[]} */
 const COLUMNS = [
@@ -93,7 +94,7 @@ function entry({ open, tls, user }) {
   };
 }
 
-const TABS = [["records", "Records"], ["partitions", "Partitions"], ["groups", "Groups"], ["settings", "Configs"]];
+const TABS = [["records", "Records"], ["partitions", "Partitions"], ["tiers", "Tiers"], ["groups", "Groups"], ["settings", "Configs"]];
 
 /** @param {{name: string, tab: string, cluster: any}} props */
 function Topic({ name, tab, cluster }) {
@@ -107,11 +108,15 @@ function Topic({ name, tab, cluster }) {
   if (!topic) return html`<div class="title"><h1>${name}</h1></div><p class="empty">Loading…</p>`;
   const sum = (key) => topic.partitions.reduce((all, one) => (all == null || one[key] == null ? null : all + one[key]), 0);
   const count_ = topic.partitions.length;
-  return html`<div class="title"><h1>${name}</h1><small>${plural(count_, "partition")} on ${plural(topic.replicas, "node")}, ${sum("records") === 1 ? "1 record" : `${short(sum("records"))} records`}, ${bytes(sum("bytes"))}, ${short(sum("published_per_s"))} published/s</small>
+  const config = (key) => topic.configs.find((row) => row.name === key)?.value || "";
+  const tiered = config("remote.storage.enable") === "true";
+  const source = config("nebula.mirror").split("/")[0];
+  return html`<div class="title"><h1>${name}</h1><small>${plural(count_, "partition")} on ${plural(topic.replicas, "node")}, ${sum("records") === 1 ? "1 record" : `${short(sum("records"))} records`}, ${bytes(sum("bytes"))}${tiered ? " on disk" : ""}, ${short(sum("published_per_s"))} published/s</small>
       ${topic.state !== "ok" && html`<${State} is=${topic.state} />`}<span class="row" style="margin-left:auto">${publishes && html`<button type="button" class="main" onClick=${() => (setLike(null), setOpen("publish"))}>Publish</button>`}${writes && holdsDeadLetters(name) && html`<button type="button" onClick=${() => setOpen("resend")}>Send back…</button>`}<button type="button" onClick=${() => setOpen("copy")}>Copy as…</button></span></div>
     ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
-    <${Tabs} label=${name} at=${tab} tabs=${TABS.map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
-    ${tab === "partitions" ? html`<${Partitions} topic=${topic} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
+    ${source && html`<p class="note" style="margin-bottom:16px">This topic is a mirror of ${cluster.troubles ? html`<a href=${to(["mirrors", source])}>${source}</a>` : source}. It accepts producers once the mirror is promoted.</p>`}
+    <${Tabs} label=${name} at=${tab} tabs=${TABS.filter(([one]) => one !== "tiers" || tiered).map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
+    ${tab === "partitions" ? html`<${Partitions} topic=${topic} />` : tab === "tiers" ? html`<${TopicTiers} name=${name} cluster=${cluster} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
       : html`<${Records} key=${name} topic=${name} partitions=${count_} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} resend=${writes ? () => setOpen("resend") : undefined} />`}
     ${open === "resend" && html`<${Resend} topic=${name} close=${() => setOpen("")} />`}
     ${open === "publish" && html`<${Publish} topic=${name} partitions=${count_} like=${like} close=${() => setOpen("")} />`}${open === "copy" && html`<${CopyAs} topic=${name} query=${query} close=${() => setOpen("")} />`}`;
@@ -125,6 +130,7 @@ export function Topics({ cluster }) {
   const writes = cluster.console?.writes;
   return html`<div class="title"><h1>Topics</h1><span class="row" style="margin-left:auto"><label class="row"><input type="checkbox" style="min-height:0" checked=${!!query.internal} onChange=${() => ask({ internal: query.internal ? null : 1, page: null })} />Include internal topics</label>
       ${writes && html`<button type="button" class="main" onClick=${() => ask({ create: 1 })}>Create a topic</button>`}</span></div>
+    ${cluster.troubles && html`<${TopicTabs} at="topics" />`}
     <${List} path="/api/topics" more=${{ internal: query.internal }} columns=${COLUMNS} id=${(row) => row.topic} sort="topic" what="topics"
       empty=${me && !me.sees_topics ? html`<${NoRight} user=${me.user} kind="topic" />` : !cluster.nodes.length || cluster.partitions.total ? "There are no topics that you may see." : html`<p>There are no topics yet. Publishing a record creates one:</p><${Command} text=${'echo "k1=Hello, Nebula!" | nebula topic produce greetings -K ='} />`} />
     ${query.create && writes && html`<${Create} close=${() => ask({ create: null })} />`}`;

@@ -164,6 +164,9 @@ export const Sheet = ({ title, more, children }) =>
 /** Views of the same thing, each with an address. @param {{label: string, at: string, tabs: string[][]}} props */
 export const Tabs = ({ label, at, tabs }) => html`<nav class="tabs" aria-label=${label}>${tabs.map(([tab, name, href]) => html`<a href=${href} aria-current=${tab === at ? "page" : null}>${name}</a>`)}</nav>`;
 
+/** The tabs of the lists under Topics. @param {{at: string}} props */
+export const TopicTabs = ({ at }) => html`<${Tabs} label="Views of topics" at=${at} tabs=${[["topics", "All", "#/topics"], ["tiers", "Tiered storage", "#/tiers"], ["mirrors", "Mirrors", "#/mirrors"]]} />`;
+
 /** A window over the page. Esc closes it. @param {{title: any, close: () => void, children?: any}} props */
 export function Window({ title, close, children }) {
   const box = useRef(null);
