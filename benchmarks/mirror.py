@@ -4,6 +4,7 @@
 
 First the mirror copies a backlog of `--mb`. Then a producer writes `--rate` MB/s to the source. Lag is the time from the source's
 acknowledgement of a batch until a consumer of the mirror could read it. CPU time is that of the mirror's process, with one replica.
+It includes the responses to the polls for its offsets, which matter with hundreds of partitions.
 """
 
 from __future__ import annotations

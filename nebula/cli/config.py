@@ -67,6 +67,7 @@ def check(file: str) -> None:
 
     from twisted.internet import reactor
 
+    from nebula.broker.mirrors.sources import SourcesFile
     from nebula.broker.network.listeners import Listeners
     from nebula.broker.settings import load_settings
     from nebula.model import StartRefused
@@ -74,6 +75,8 @@ def check(file: str) -> None:
     found = load_settings({"config": file}, os.environ)
     try:
         Listeners(found, reactor)  # reads certificates and keys, and listens nowhere
+        if found.sources_file:
+            SourcesFile(found.sources_file)
     except StartRefused as refused:
         if not isinstance(refused.__cause__, FileNotFoundError):
             raise

@@ -75,7 +75,7 @@ class SourcesFile:
             with open(self._path, "rb") as file:
                 tables = tomllib.loads(decoded(file.read()))
         except (OSError, UnclearText, tomllib.TOMLDecodeError) as error:
-            raise StartRefused(f"NEB-1206 sources_file: cannot read {self._path}: {error}") from None
+            raise StartRefused(f"NEB-1206 sources_file: cannot read {self._path}: {error}") from error
         self._named = []
         sources = {}
         for name, table in tables.items():
@@ -83,7 +83,7 @@ class SourcesFile:
                 sources[name] = _source(self._checked(name, table))
             except (OSError, ValueError, UnclearText, ClientError) as error:
                 text = error.text if isinstance(error, ClientError) else error
-                raise StartRefused(f"NEB-1206 sources_file: [{name}] in {self._path}: {text}") from None
+                raise StartRefused(f"NEB-1206 sources_file: [{name}] in {self._path}: {text}") from error
         self.sources = sources
 
     def _checked(self, name: str, table: Any) -> dict[str, str]:

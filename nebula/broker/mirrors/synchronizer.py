@@ -194,7 +194,14 @@ class MirrorSynchronizer:
             await self._copy_access(notes)
         if recreated := {place.topic for place in rows if place.topic in listing and place.topic not in sources}:
             obstacles.append(f"created again at the source: {_some(recreated)}")
-        obstacles += await self._compare_ends(sources, ends)
+        if hidden := {
+            place.topic for place, row in rows.items() if place.topic not in listing and row["state"] != "stopped"
+        }:
+            obstacles.append(f"not listed by the source: {_some(hidden)}")
+        try:
+            obstacles += await self._compare_ends(sources, ends)
+        except ClientError as failed:
+            obstacles.append(f"the source's ends are unknown: {describe_error(failed)}")
         self._notes = notes[:MAX_NOTES]
         self._obstacles = obstacles
         if is_promoting and not obstacles and self._clock.seconds() < self._promote_until:
@@ -404,6 +411,8 @@ class MirrorSynchronizer:
             for number in range(len(known.leaders))
         }
         cluster = self._client.cluster
+        if leaderless := [place for place in wanted if cluster.metadata.leader(place) < 0]:
+            return [f"without a leader at the source: {_some(leaderless)}"]
         stable = await self._client.call(lambda deadline: list_offsets(cluster, wanted, deadline, COMMITTED))
         latest = await self._client.call(lambda deadline: list_offsets(cluster, wanted, deadline))
         source_ends = {place: offset for place, (offset, _time) in latest.items()}

@@ -63,6 +63,8 @@ class SourcesFileTests(SynchronousTestCase):
             refused = str(self.assertRaises(StartRefused, SourcesFile, self.write("sources.toml", text.encode())))
             self.assertIn(expected, refused)
             self.assertNotIn(SECRET, refused)
+        config = self.write("node.toml", f'id = "n1"\nsources_file = "{self.path}"'.encode())
+        self.assertIn("does not belong", nebula("config", "check", config).err)
         source = SourcesFile(
             self.write("sources.toml", USER.replace('"old1:9092"', '["a:1", "b:2"]').encode())
         ).sources["old"]
