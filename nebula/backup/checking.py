@@ -128,9 +128,14 @@ def checked(place: Place, on_progress: Callable[[int], object]) -> int:
     """
     files, faults = inventory(place)
     count = 0
+    unreadable: list[tuple[BackupChunk, Gap]] = []
     for chunk in files:
-        count += sum(1 for _batch in whole_batches(place, chunk, lambda gap: faults.append(gap.why)))
+        count += sum(1 for _batch in whole_batches(place, chunk, lambda gap: unreadable.append((chunk, gap))))
         on_progress(1)
+    if any(isinstance(chunk, TierChunk) for chunk, _gap in unreadable):  # retention may have deleted it meanwhile
+        files, faults = inventory(place)
+    names = {chunk.name for chunk in files}
+    faults += [gap.why for chunk, gap in unreadable if chunk.name in names]
     if faults:
         raise BackupFailed(f"{listed(faults)}. What is whole can be restored. Begin another backup in a new place")
     return count

@@ -126,6 +126,12 @@ class ReferenceTests(SynchronousTestCase):
         self.upload(40, 50)
         self.assertEqual((self.read(), self.current().lost), ((list(range(40, 50)), []), []))
 
+    def test_retention_during_a_check(self) -> None:
+        """If this failed, a check that takes long would report objects that the cluster has expired meanwhile."""
+        self.catalog.topics["clicks"].configs["retention.ms"] = "1000"
+        self.place.write("catalogs/1.json", self.catalog.encode())
+        self.assertEqual(checked(self.place, lambda _count: self.store.objects.pop(self.first, None)), 15)
+
     def test_chunks_are_removed_once_uploaded(self) -> None:
         """If this failed, a backup would keep a second copy of tiered records, or would delete objects of the tier."""
         third = self.upload(20, 30)
