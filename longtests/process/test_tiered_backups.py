@@ -23,6 +23,8 @@ TIERED = {
     "segment.bytes": "20000",
     "nebula.tier.upload.ms": "1000",
 }
+LOCAL_FROM_NOW = {"local.retention.ms": "-2", "nebula.tier.upload.ms": "3600000", "segment.bytes": "10000000"}
+"""Changes after which new records are neither uploaded nor deleted from the disk."""
 
 
 class Abandoned(Exception):
@@ -102,7 +104,7 @@ class TieredBackupTests(TierCase):
 
     def test_records_that_are_not_uploaded(self) -> None:
         """If this failed, a backup would lack the newest records, or a cluster without a tier could not take a tiered topic."""
-        self.client.alter_topic_configs("clicks", {"nebula.tier.upload.ms": "3600000", "segment.bytes": "10000000"})
+        self.client.alter_topic_configs("clicks", LOCAL_FROM_NOW)
         self.publish(2)
         self.backup("create", self.old)
         self.assertNotEqual(self.names("backup/topics"), [])
@@ -161,15 +163,19 @@ class TieredBackupTests(TierCase):
 
     def test_rescue(self) -> None:
         """If this failed, `log rescue` would fail on a tiered partition, or would not say that it lacks the older records."""
-        expected = records(self.client, "clicks")
-        start = self.describe(self.old)[0]["local_start"]
+        eventually(
+            "no record is local", lambda: all(row["local_start"] == row["end"] for row in self.describe(self.old))
+        )
+        cold = records(self.client, "clicks")
+        self.client.alter_topic_configs("clicks", LOCAL_FROM_NOW)
+        self.publish(1)
+        local = [row for place, row in records(self.client, "clicks").items() if place not in cold]
         directory = self.mktemp()
         shutil.copytree(self.old.cluster.node.settings.data_dir, directory, ignore=shutil.ignore_patterns("*.sock"))
         ran = nebula("log", "rescue", directory, "-t", "clicks", "--to", "rescued", "--yes", "-b", self.old.bootstrap)
         self.assertEqual(ran.code, 0, ran.err)
         self.assertIn("are only in tiered storage", ran.err)
-        local = {row for (partition, offset), row in expected.items() if partition or offset >= start}
-        self.assertLessEqual(set(records(self.client, "rescued").values()), local)
+        self.assertEqual(sorted(records(self.client, "rescued").values()), sorted(local))
 
 
 class TierCommandTests(TierCase):
@@ -194,7 +200,7 @@ class TierCommandTests(TierCase):
         self.server.kill()
         self.assertTrue(all(row["problems"] for row in json.loads(self.check(10, "-o", "json").out)))
         self.server.start()
-        self.store.delete([objects[1].name])
+        self.store.delete([objects[0].name])
         self.assertIn("clicks-0", self.check(10).err)
 
     def test_without_a_tier(self) -> None:
