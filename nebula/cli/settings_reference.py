@@ -27,7 +27,7 @@ def rows() -> Iterator[dict[str, Any]]:
     """For every setting its key, flag, variable, default, meaning and, if it is a number, its bounds."""
     from nebula.tap import Options
 
-    flags = {row[0] for row in Options.optParameters} | {"listen-clients", "advertise", "insecure"}
+    flags = {row[0] for row in Options.optParameters} | {"listen-clients", "advertise", "insecure", "tier-role"}
     for setting in SETTABLE:
         key = "id" if setting.name == "node" else setting.name
         flag = key.replace("_", "-")

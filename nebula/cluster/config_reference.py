@@ -59,7 +59,7 @@ DescribeConfigs for a broker also lists the [node settings](settings.md). To cha
 variables or TOML file. A setting appears under Kafka's name if it has one (`num.partitions`, `auto.create.topics.enable`, `log.dirs` …),
 and otherwise under its own name with the prefix `nebula.`. If it was set explicitly, its source is STATIC_BROKER_CONFIG.
 
-Kafka has further dynamic broker configs, for thread counts, log cleaner buffers, TLS and tiered storage. They have no equivalent in
+Kafka has further dynamic broker configs, for thread counts, log cleaner buffers, TLS and remote log managers. They have no equivalent in
 Nebula, which rejects them with an explanation.
 """
 
