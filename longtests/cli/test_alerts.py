@@ -216,7 +216,7 @@ class AlertTests(SynchronousTestCase):
             code, said = self.doctor()
         self.assertEqual(code, 10, said)
         for sentence in (
-            "The clock of n2 is 10 days ahead of the others.", "The certificate of n3 for nebula.example.org ends in 3 days",
+            "The clock of n2 is 10 days ahead of the others.", "The certificate of n3 for nebula.example.org expires in 3 days",
             "The disk of n1 (95%) is filling up.", "The topic copy accepts no records",
             "The group billing is stalled, with no active consumers", "read_committed consumers are blocked in bills-0 at offset 0",
             "The event loop of n3 recently stalled for 0.", "observer.Observer.alive",

@@ -202,7 +202,7 @@ class PartialTests(SynchronousTestCase):
         ClusterAccess(self.other).put_back(DEAD, bytes(placed(filler(0, 2, 0), 0)))
         ran = self.restore()
         self.assertEqual(ran.code, 1)
-        self.assertIn("offset 1 of orders-0 (a change of its replicas has taken the offset", ran.err)
+        self.assertIn("offset 1 of orders-0 (a replica change has used the offset", ran.err)
         wanted = {place: record for place, record in records(self.client, "orders").items() if place >= (0, 2)}
         self.assertEqual(records(self.other, "orders"), wanted)
 

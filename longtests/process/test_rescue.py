@@ -66,7 +66,7 @@ class RescueTests(SynchronousTestCase):
         self.assertIn("unknown", self.unknown_offsets().out)
         ran = self.rescue(self.data, "-c", "retention.ms=-1", "--yes")
         self.assertNotIn("will soon delete", ran.err)
-        self.assertIn("orders-0 has other records too", ran.err)
+        self.assertIn("orders-0 also has other records", ran.err)
         self.assertEqual(self.client.topic_configs("orders")["retention.ms"].value, "-1")
         self.assertEqual(self.client.group_offsets("middle"), {FIRST: 0, SECOND: 6})
         self.assertEqual(self.client.group_offsets("behind"), {FIRST: 1, SECOND: 6})

@@ -108,7 +108,9 @@ class Catalog:
             fields = json.loads(data)
             form = fields.pop("form")
             if form not in range(1, FORM + 1):
-                raise DecodeError(f"a backup's catalog of form {form}; this release of Nebula reads forms up to {FORM}")
+                raise DecodeError(
+                    f"the backup's catalog has format {form}, but this release of Nebula reads only formats up to {FORM}"
+                )
             topics = {
                 name: CatalogTopic(
                     row["id"],
@@ -122,4 +124,4 @@ class Catalog:
             groups = {name: [CatalogOffset(**row) for row in rows] for name, rows in fields.pop("groups").items()}
             return cls(topics=topics, groups=groups, **fields)
         except (ValueError, KeyError, TypeError, AttributeError) as wrong:
-            raise DecodeError(f"a damaged catalog: {wrong!r}") from wrong
+            raise DecodeError(f"a corrupt catalog: {wrong!r}") from wrong

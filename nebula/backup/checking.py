@@ -46,14 +46,14 @@ def whole_batches(
             # The checksum does not cover a batch's offset. The first batch may begin before its chunk does.
             placed = (behind if where else 0) <= header.base_offset < chunk.end and chunk.first < header.end_offset
             if not placed or not crc_ok(data, where):
-                why = why or f"{chunk.name} is damaged at byte {where}"
+                why = why or f"{chunk.name} is corrupt at byte {where}"
                 continue
             if why:
                 lost(Gap(behind, header.base_offset, why))
             behind, why = header.end_offset, ""
             yield data[where : where + header.size], header
     except (InvalidBatch, DecodeError) as corrupt:
-        why = why or f"{chunk.name} is damaged: {corrupt}"
+        why = why or f"{chunk.name} is corrupt: {corrupt}"
     except OSError as error:
         why = f"{chunk.name} cannot be read: {error.strerror or error}"
     if why:
@@ -137,5 +137,7 @@ def checked(place: Place, on_progress: Callable[[int], object]) -> int:
     names = {chunk.name for chunk in files}
     faults += [gap.why for chunk, gap in unreadable if chunk.name in names]
     if faults:
-        raise BackupFailed(f"{listed(faults)}. What is whole can be restored. Begin another backup in a new place")
+        raise BackupFailed(
+            f"{listed(faults)}. The intact data can be restored. Create a new backup in another location"
+        )
     return count

@@ -173,7 +173,7 @@ class ClusterAccess:
     def share_positions(self, group: str) -> dict[TopicPartition, ShareProgress]:
         """Where a share group is in each partition that it has read."""
         body = {"groups": [{"group_id": group, "topics": None, "with_spans": True}]}
-        what = f"reading where share group {group!r} is"
+        what = f"reading the offsets of share group {group!r}"
         (row,) = self._ask_coordinator(group, DESCRIBE_SHARE_OFFSETS, body, what)["groups"]
         return {
             TopicPartition(topic["topic_name"], part["partition_index"]): ShareProgress(
@@ -202,7 +202,7 @@ class ClusterAccess:
             part = {"partition_index": place.partition, "start_offset": start, "spans": packed}
             topics.setdefault(place.topic, []).append(part)
         rows = [{"topic_name": name, "partitions": parts} for name, parts in topics.items()]
-        what = f"setting where share group {group!r} is"
+        what = f"setting the offsets of share group {group!r}"
         answer = self._ask_coordinator(group, ALTER_SHARE_OFFSETS, {"group_id": group, "topics": rows}, what)
         for topic in answer["responses"]:
             for row in topic["partitions"]:

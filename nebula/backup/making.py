@@ -102,7 +102,9 @@ def moments(place: Place) -> list[str]:
     """The moments of a place that should have some. :raises BackupFailed: it has none."""
     every = made_at(place)
     if not every:
-        raise BackupFailed(f"{place.path} has no whole backup: correct the name, or make one (nebula backup create)")
+        raise BackupFailed(
+            f"{place.path} contains no complete backup. Check the name, or create one with `nebula backup create`"
+        )
     return every
 
 
@@ -209,8 +211,8 @@ class BackupWriter:
         for previous in islice(readable(self._place, reversed(made_at(self._place)), self.notes), 1):
             if previous.cluster != self.catalog.cluster:
                 raise BackupFailed(
-                    f"{self._place.path} has a backup of another cluster, {previous.cluster}; this one is {self.catalog.cluster}."
-                    " Name a new place"
+                    f"{self._place.path} contains a backup of another cluster, {previous.cluster}; this cluster is "
+                    f"{self.catalog.cluster}. Use a new location"
                 )
             self._previous = previous
             self.catalog.diverged.extend(previous.diverged)
@@ -240,7 +242,7 @@ class BackupWriter:
     ) -> tuple[Offset, Offset]:
         """The offsets that the backup will have of a partition: `span`, or those of the previous backup if it cannot be copied."""
         if f"{topic.id}/{place.partition}" in self.catalog.diverged:
-            why = "the cluster has lost records that this backup has; keep it, and begin another one in a new place"
+            why = "the cluster has lost records that this backup contains. Keep this backup, and create the next one in a new location"
         elif span is None:
             why = "it has no leader"
         else:
@@ -321,7 +323,7 @@ class BackupWriter:
             names = self._cluster.configured_groups() if groups is None else groups
             side_by_side(read, [group.name for group in self._client.groups()] if names is None else names)
         except NotAuthorised as refused:
-            self.notes.append(f"without the configs of groups: {refused}")
+            self.notes.append(f"the configs of groups are not backed up: {refused}")
         except InvalidRequest:
             pass  # groups have no configs in this release
 
@@ -334,7 +336,7 @@ class BackupWriter:
                     raise
                 configs = self._previous.node_configs.get(str(node.id), {})
                 self.notes.append(
-                    f"node {node.id} does not answer: its own configs are those of the previous backup, if any"
+                    f"node {node.id} does not respond, so its configs are taken from the previous backup, if any"
                 )
             if configs:
                 self.catalog.node_configs[str(node.id)] = configs
@@ -347,14 +349,14 @@ class BackupWriter:
         self.catalog.quotas.extend({"entity": each.entity, "values": each.values} for each in self._client.quotas())
         users, rules = self._client.report("credentials"), self._rules()
         if isinstance(users, dict):  # the node says why not
-            self.notes.append(f"without users and their passwords: {users['error']['text']}")
+            self.notes.append(f"users and their passwords are not backed up: {users['error']['text']}")
             users = None
         if users is None:
             with suppress(ClientError):
                 self.catalog.users_without_credentials.extend(user.name for user in self._client.users())
         if self.catalog.users_without_credentials:
             names = ", ".join(self.catalog.users_without_credentials)
-            self.notes.append(f"the cluster does not give out the credentials of these users: {names}")
+            self.notes.append(f"the cluster does not export the credentials of these users: {names}")
         listed = None if rules is None else [rule._asdict() for rule in rules]
         self.catalog = replace(self.catalog, users=users, rules=listed)
 
@@ -370,7 +372,7 @@ class BackupWriter:
             return self._client.acls()
         except (InvalidRequest, NotAuthorised) as refused:
             if refused.kafka_code != SECURITY_DISABLED:
-                self.notes.append(f"without ACLs: {refused}")
+                self.notes.append(f"ACLs are not backed up: {refused}")
             return None
 
     def _topic(self, name: str) -> tuple[CatalogTopic, dict[str, Config]] | None:
@@ -387,7 +389,7 @@ class BackupWriter:
         own = inherited | _set_at(configs, TOPIC_SOURCE)
         own.pop(MIRROR, None)  # a restored mirror adopts the topic
         if own.get(RESTORING) == "true":
-            self.notes.append(f"{name} is left out: it is being restored from a backup")
+            self.notes.append(f"{name} is skipped: it is being restored from a backup")
             return None
         replicas = max(len(part.replicas) for part in info.partitions)
         return CatalogTopic(info.id.hex(), replicas, own, [(0, 0)] * len(info.partitions)), configs
@@ -428,7 +430,7 @@ class BackupWriter:
                     elif (begin := self._begin(topic.id, number, self._tier_end(place, first))) < end:
                         topic.partitions[number] = self._partition(topic, place, first, begin, end, on_progress)
             except NoSuchTopic:
-                self.notes.append(f"{name} was deleted meanwhile, and is left out")
+                self.notes.append(f"{name} was deleted during the backup, and is skipped")
                 del self.catalog.topics[name]
                 self.catalog.tier_ends.pop(name, None)
         self._place.write(f"catalogs/{self._made}.json", self.catalog.encode())
@@ -518,11 +520,11 @@ def chosen(place: Place, moment: str | None) -> Catalog:
     every = moments(place)
     count = len(every) if moment is None else bisect_right(every, _as_listed(moment.strip(), every) + "~")
     if not count:
-        raise BackupFailed(f"there is no backup from {moment} or before; the first is from {every[0]}")
+        raise BackupFailed(f"there is no backup from {moment} or earlier; the first is from {every[0]}")
     unreadable: list[str] = []
     for catalog in readable(place, [every[count - 1]], unreadable):
         return catalog
-    earlier = f". The moment before it is restored with --at {every[count - 2]}" if count > 1 else ""
+    earlier = f". To restore the previous restore point, use --at {every[count - 2]}" if count > 1 else ""
     raise BackupFailed(unreadable[0] + earlier)
 
 
@@ -537,6 +539,6 @@ def _as_listed(moment: str, every: list[str]) -> str:
             named = {"earliest": every[0], "latest": every[-1]}
             return named.get(start) or datetime.fromtimestamp(int(start[1:]) // 1000, UTC).strftime(MOMENT)
     raise BackupFailed(
-        f"--at {moment!r} is no moment. Write it as `nebula backup list` does ({every[-1]}), as 2026-11-25 or 2026-11-25T10:00:00, "
-        "or as an age such as 2d"
+        f"--at {moment!r} is not a valid time. Write it as shown by `nebula backup list` ({every[-1]}), as 2026-11-25 or "
+        "2026-11-25T10:00:00, or as an age such as 2d"
     )

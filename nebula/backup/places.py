@@ -82,7 +82,9 @@ def _locked(path: str, place: str) -> Iterator[None]:
         try:
             try_lock(lock)
         except BlockingIOError:
-            raise BackupFailed(f"another `nebula backup create` writes to {place}: wait until it has ended") from None
+            raise BackupFailed(
+                f"another `nebula backup create` is writing to {place}. Wait until it has finished"
+            ) from None
         except OSError as error:
             if error.errno not in NO_LOCKS:
                 raise
@@ -183,7 +185,7 @@ class BackupFile:
                     self._members[member.name], self._end = (member.offset_data, member.size), end
         except tarfile.ReadError as wrong:
             if not self._members:
-                raise BackupFailed(f"{self.path} is no tar file: {wrong}") from wrong
+                raise BackupFailed(f"{self.path} is not a tar file: {wrong}") from wrong
 
     def names(self) -> list[str]:
         return sorted(self._members)
@@ -267,8 +269,8 @@ class BucketLease:
         for name, modified_ms in written_ms.items():
             if (left_s := EXPIRY_S - (now_ms - modified_ms) / 1000) > 0:
                 raise BackupFailed(
-                    f"another `nebula backup create` is writing to {self._store.url}. Wait until it has ended. If it was "
-                    f"killed, wait {left_s:.0f} s or delete {self._store.url}/{name}"
+                    f"another `nebula backup create` is writing to {self._store.url}. Wait until it has finished. "
+                    f"If it was killed, wait {left_s:.0f} s or delete {self._store.url}/{name}"
                 )
         self._store.delete(list(written_ms))
 
@@ -343,5 +345,5 @@ def place_at(path: str) -> Place:
     if path.endswith(".tar"):
         return BackupFile(path)
     if os.path.exists(path) and not os.path.isdir(path):
-        raise BackupFailed(f"{path} is a file: name a directory, or a file whose name ends with .tar")
+        raise BackupFailed(f"{path} is a file: specify a directory, or a file whose name ends with .tar")
     return BackupDirectory(path)

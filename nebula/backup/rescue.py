@@ -410,7 +410,7 @@ class Rescue:
                 shares.setdefault(group, {})[place] = new.position(position)
             if not new.exact and (place in self._commits or place in self._shares):
                 self.notes.append(
-                    f"{place} has other records too. Its groups begin before those, and read rescued records again"
+                    f"{place} also has other records. Its groups start before those records, so they consume the rescued records again"
                 )
         state = self._survivor.state
         if state is not None and not self.everything:

@@ -113,13 +113,13 @@ class Restorer:
         self._include_tier({wish.name for wish in wishes})
         if taken and not (opening and self._are_full(wishes)):
             raise BackupFailed(
-                f"the cluster has a topic {taken[0].into!r} already. Delete it, or restore this one under another name"
+                f"the cluster already has a topic {taken[0].into!r}. Delete it, or restore this topic under another name"
             )
         self._opened = {wish.into for wish in taken}
         names = {wish.name for wish in wishes}
         for topic, what in self._catalog.incomplete:
             if topic in names or (not topic and names == self._catalog.topics.keys()):
-                self.missing[f"what the backup could not copy: {what}"] = None
+                self.missing[f"missing from the backup: {what}"] = None
         return sum(end - first for wish in wishes for first, end in self._catalog.topics[wish.name].partitions)
 
     def _include_tier(self, names: set[str]) -> None:
@@ -210,8 +210,8 @@ class Restorer:
                 if not failed.retriable and not isinstance(failed, OutOfOrderSequence):  # that waits for a majority yet
                     raise
                 if tries == TRIES:
-                    text = f"{place} takes no more records. `nebula doctor` says why ({failed.text or failed.what})"
-                    raise BackupFailed(f"{text}. Then type the command again: it goes on where it was") from failed
+                    text = f"{place} no longer accepts records. Run `nebula doctor` for the reason ({failed.text or failed.what})"
+                    raise BackupFailed(f"{text}. Then rerun the command: it resumes where it stopped") from failed
                 self._cluster.pause(PAUSE_S * tries)
                 at = self._resume(topic, place, first, end)
         if first:
@@ -237,7 +237,7 @@ class Restorer:
                     f"{place} has a record at offset {offset} that this backup does not have. Delete the topic, and restore it again"
                 )
         for offset in sorted(wanted.keys() - found.keys()):
-            why = "a change of its replicas has taken the offset; delete the topic, and restore it again"
+            why = "a replica change has used the offset; delete the topic, and restore it again"
             self.missing[f"offset {offset} of {place} ({why})"] = None
         return at
 

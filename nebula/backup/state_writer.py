@@ -106,7 +106,7 @@ class StateWriter:
         with self.unless_refused(f"share group {group}"):
             self._cluster.begin_share(group, {place: at.start for place, at in positions.items()}, spans)
             if spans and any(at.spans is None for at in self._cluster.share_positions(group).values()):
-                why = "the cluster takes them from level 5 on, so they are delivered again"
+                why = "the cluster supports them only from level 5, so they are delivered again"
                 self.missing[f"the finished and delayed jobs of share group {group} ({why})"] = None
 
     # ── the cluster ─────────────────────────────────────────────────────────────────────────────────────────────────
@@ -124,7 +124,7 @@ class StateWriter:
                 self._configure(f"node {node}", partial(self._cluster.set_node_configs, int(node)), configs)
             else:
                 self.notes.append(
-                    f"no node {node} runs in this cluster, so its configs are left out: {', '.join(configs)}"
+                    f"there is no running node {node} in this cluster, so its configs are skipped: {', '.join(configs)}"
                 )
 
     def group_configs(self, group: str, configs: Mapping[str, str]) -> None:
@@ -171,7 +171,7 @@ class StateWriter:
     def _acls(self, acls: Sequence[Acl]) -> None:
         refused = _refusal(partial(self._client.add_acls, acls))
         if refused is not None and refused.kafka_code == SECURITY_DISABLED:
-            self.notes.append("the ACLs are left out: this cluster does not authenticate clients")
+            self.notes.append("the ACLs are skipped: this cluster does not authenticate clients")
         elif refused is not None:
             for acl in acls:
                 with self.unless_refused(f"the ACL {' '.join(map(str, acl))}"):
@@ -183,7 +183,7 @@ class StateWriter:
         side_by_side(partial(self._set_credential, nodes), [row for row in rows if row[0] not in there])
         both = sorted(there.intersection(row[0] for row in rows))
         if both:
-            self.notes.append(f"users that the cluster has already keep their passwords: {', '.join(both)}")
+            self.notes.append(f"existing users keep their passwords: {', '.join(both)}")
 
     def _set_credential(self, nodes: list[Node], row: list[Any]) -> None:
         """Set a credential through any node, because some may be down."""

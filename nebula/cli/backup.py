@@ -18,10 +18,10 @@ if TYPE_CHECKING:
 
 AT = "nebula.cli.backup:"
 COMMANDS = {
-    "create": (AT + "create", "Copy the cluster; later copies hold only what is new."),
-    "list": (AT + "list_", "List the moments that a backup holds."),
-    "restore": (AT + "restore", "Put all, or single topics, back into a cluster."),
-    "check": (AT + "check", "Read a whole backup, and compare its checksums."),
+    "create": (AT + "create", "Back up the cluster. Later backups are incremental."),
+    "list": (AT + "list_", "List a backup's restore points."),
+    "restore": (AT + "restore", "Restore a whole backup, or single topics."),
+    "check": (AT + "check", "Verify a backup's checksums."),
 }
 KEPT = 10
 """Moments that stay unless the command says another number."""
@@ -29,7 +29,7 @@ KEPT = 10
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases={"make": "create", "ls": "list", "verify": "check"})
 def backup() -> None:
-    """Copy a running cluster into a directory, a .tar file or a bucket: records, groups, configs, users, rights. And put it back."""
+    """Back up a running cluster to a directory, a .tar file or a bucket, and restore it: records, groups, configs, users and ACLs."""
 
 
 def _open(place: str, keys_file: str | None, use_role: bool) -> Place:
@@ -50,25 +50,25 @@ def _open(place: str, keys_file: str | None, use_role: bool) -> Place:
     "topics",
     multiple=True,
     shell_complete=names.topics,
-    help="Only this topic, and the groups' offsets in it.",
+    help="Back up only this topic, and the groups' offsets in it.",
 )
 @click.option(
     "--keep",
     type=click.IntRange(1),
     default=KEPT,
     show_default=True,
-    help="How many moments stay in a directory or bucket.",
+    help="Number of restore points to keep in a directory or bucket.",
 )
 @bucket_options
 @brokers_option
 def create(
     place: str, topics: tuple[str, ...], keep: int, s3_keys_file: str | None, s3_role: bool, brokers: Any
 ) -> None:
-    """Copy the cluster to PLACE: a directory, a file whose name ends with .tar, or s3://BUCKET/PREFIX.
+    """Back up the cluster to PLACE: a directory, a file whose name ends with .tar, or s3://BUCKET/PREFIX.
 
-    Records are published and read meanwhile. If PLACE has an earlier backup, only what is new is copied. If it is
-    interrupted, run it again. Partitions and groups that cannot be read are named and stay as the previous backup has them;
-    the command then exits with status 1. The cluster may also be Apache Kafka.
+    Producers and consumers keep working. If PLACE has an earlier backup, only new data is copied. If the command is interrupted,
+    rerun it. Partitions and groups that cannot be read are reported and keep their state from the previous backup; the command then
+    exits with status 1. The cluster may also be Apache Kafka.
     """
     from nebula.backup.catalog import BackupFailed
     from nebula.backup.checking import listed
@@ -104,7 +104,7 @@ def create(
 @bucket_options
 @output_option
 def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> int:
-    """List the moments to which PLACE can take a cluster back."""
+    """List the restore points of the backup in PLACE."""
     from nebula.backup.making import moments, readable
 
     where = _open(place, s3_keys_file, s3_role)
@@ -129,21 +129,21 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
     "--topic",
     "topics",
     multiple=True,
-    help="Only this topic, as NAME or NAME=NEW_NAME; without groups, users and rights.",
+    help="Restore only this topic, given as NAME or NAME=NEW_NAME, without groups, users and ACLs.",
 )
 @click.option(
     "--at",
     "moment",
-    help="The newest moment that is not after this one: as `nebula backup list` writes it, a day (its end), a local time such as "
-    "2026-11-25T10:00:00, or an age such as 2d. Default: the newest.",
+    help="Use the newest restore point at or before this time: a value from `nebula backup list`, a date (the end of that day), a local "
+    "time such as 2026-11-25T10:00:00, or an age such as 2d. Default: the newest.",
 )
 @click.option(
-    "-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Another value for a config of the topics."
+    "-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Override a config of the restored topics."
 )
 @click.option(
     "--keep-closed",
     is_flag=True,
-    help="Copy only records, and keep the topics closed to producers. The next restore adds what is new.",
+    help="Restore only the records, and keep the topics closed to producers. The next restore adds the newer records.",
 )
 @bucket_options
 @brokers_option
@@ -157,11 +157,11 @@ def restore(
     s3_role: bool,
     brokers: Any,
 ) -> None:
-    """Put the backup in PLACE back into a running cluster, which must not have these topics.
+    """Restore the backup in PLACE into a running cluster, which must not have these topics.
 
-    Records keep their offsets and times. Those older than a topic's retention.ms are deleted soon afterwards, unless you add
-    -c retention.ms=-1. If it is interrupted, run it again. What is damaged in the backup or refused by the cluster is left
-    out and named; the command then exits with status 1.
+    Records keep their offsets and timestamps. Records older than a topic's retention.ms are deleted soon afterwards, unless you add
+    -c retention.ms=-1. If the command is interrupted, rerun it. Data that is corrupt in the backup or rejected by the cluster is
+    skipped and reported; the command then exits with status 1.
     """
     from nebula.backup.catalog import BackupFailed
     from nebula.backup.checking import listed
@@ -190,7 +190,7 @@ def restore(
     closed = ", closed to producers until a restore without --keep-closed" if keep_closed else ""
     click.echo(f"{counted(len(wishes), 'topic')} as of {catalog.made}{closed}", err=True)
     if restoring.missing:
-        done = "all records are restored" if keep_closed else "all is restored and open"
+        done = "all records are restored" if keep_closed else "everything is restored and open to producers"
         raise BackupFailed(f"{done}, except for {listed(list(restoring.missing))}")
 
 
@@ -218,9 +218,9 @@ def parse_configs(given: tuple[str, ...]) -> dict[str, str]:
 @click.argument("place", type=click.Path())
 @bucket_options
 def check(place: str, s3_keys_file: str | None, s3_role: bool) -> None:
-    """Read all of PLACE. Ends with code 1 and names the file if one is damaged or missing."""
+    """Verify the whole backup in PLACE. If a file is corrupt or missing, report it and exit with status 1."""
     from nebula.backup.checking import checked, inventory
 
     where = _open(place, s3_keys_file, s3_role)
     with progress("checking", len(inventory(where)[0]), "files") as on_progress:
-        click.echo(f"{checked(where, on_progress):,} batches in good order", err=True)
+        click.echo(f"{checked(where, on_progress):,} batches verified", err=True)

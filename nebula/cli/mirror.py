@@ -16,10 +16,10 @@ from nebula.errors.client import ClientError
 
 AT = "nebula.cli.mirror:"
 COMMANDS = {
-    "create": (AT + "create", "Start to follow a cluster of the nodes' sources file."),
+    "create": (AT + "create", "Start mirroring a cluster from the nodes' sources file."),
     "status": (AT + "status", "Show lag, errors, and what a promotion would wait for."),
     "promote": (AT + "promote", "Stop following, and open the topics to producers."),
-    "delete": (AT + "delete", "Forget a mirror. Its topics stay."),
+    "delete": (AT + "delete", "Delete a mirror, and keep its topics."),
 }
 ALIASES = {"list": "status", "ls": "status", "describe": "status", "add": "create", "rm": "delete", "remove": "delete"}
 POLL_S = 0.5
@@ -152,9 +152,16 @@ def _last_known_lag(found: dict[str, Any]) -> str:
 
 @click.command()
 @click.argument("name")
-@click.option("--now", is_flag=True, help="Do not wait for the source. Records that are not copied yet stay behind.")
 @click.option(
-    "--wait", type=click.FloatRange(min=0), default=300, show_default=True, metavar="SECONDS", help="When to give up."
+    "--now", is_flag=True, help="Do not wait for the source. Records that are not copied yet remain only at the source."
+)
+@click.option(
+    "--wait",
+    type=click.FloatRange(min=0),
+    default=300,
+    show_default=True,
+    metavar="SECONDS",
+    help="Timeout in seconds.",
 )
 @brokers_option
 def promote(name: str, now: bool, wait: float, brokers: Any) -> None:
@@ -166,7 +173,7 @@ def promote(name: str, now: bool, wait: float, brokers: Any) -> None:
     with connect(brokers) as client:
         (found,) = _mirrors(client, name)
         if found["state"] == "promoted":
-            click.echo(f"{name} is promoted already", err=True)
+            click.echo(f"{name} is already promoted", err=True)
         elif now:
             _order(client, "promote", name=name, now=True)
             click.echo(
@@ -214,10 +221,10 @@ def _topics(found: dict[str, Any]) -> str:
 
 @click.command()
 @click.argument("name")
-@click.option("--yes", is_flag=True, help="Really do it; without it, say what would be done.")
+@click.option("--yes", is_flag=True, help="Delete the mirror. Without --yes, only show what would be done.")
 @brokers_option
 def delete(name: str, yes: bool, brokers: Any) -> None:
-    """Stop and forget the mirror NAME. Its topics keep their records, and become ordinary ones."""
+    """Stop and delete the mirror NAME. Its topics keep their records, and become ordinary ones."""
     with connect(brokers) as client:
         (found,) = _mirrors(client, name)
         if yes:

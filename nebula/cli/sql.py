@@ -41,9 +41,13 @@ ROWS = 100_000
 @click.command()
 @click.argument("query")
 @click.option(
-    "-s", "--from", "since", default="earliest", help="Where topics begin, as for `consume`: 1h, 2026-11-25, an offset."
+    "-s",
+    "--from",
+    "since",
+    default="earliest",
+    help="Where to start reading each topic, as for `consume`: 1h, 2026-11-25 or an offset.",
 )
-@click.option("-u", "--until", default="latest", help="Where they end, in these forms too.")
+@click.option("-u", "--until", default="latest", help="Where to stop reading, in the same forms as --from.")
 @click.option(
     "-o", "--output", default="table", show_default=True, metavar="FORM|FILE",
     help="table, json, csv, ndjson, parquet or arrow on standard output; or a file or s3:// URL "
@@ -58,20 +62,20 @@ ROWS = 100_000
 )
 @click.option(
     "--values", type=click.Choice(["auto", "json", "schema", "text", "bytes"]), default="auto", show_default=True,
-    help="What the values are. text and bytes give the one column _value.",
+    help="The format of the values. text and bytes produce a single column, _value.",
 )  # fmt: skip
 @click.option(
     "--on-invalid", "--odd", "on_invalid", type=click.Choice(["error", "skip", "keep"]), default="error", show_default=True,
-    help="How to handle a record that does not fit the columns. keep: it gets the columns _value and _error.",
+    help="How to handle a record that does not match the columns. With keep, it gets the columns _value and _error.",
 )  # fmt: skip
 @click.option(
-    "--thorough", is_flag=True, help="Find fields and types in all records first, not in the first and last ones."
+    "--thorough", is_flag=True, help="Infer fields and types from all records, instead of from the first and last ones."
 )
 @click.option(
     "--escape-formulas/--no-escape-formulas", default=True, show_default=True,
     help="In CSV, put ' before text that a spreadsheet would run as a formula. Turn it off for programs.",
 )  # fmt: skip
-@click.option("--yes", is_flag=True, help="Write over a file that is there.")
+@click.option("--yes", is_flag=True, help="Overwrite an existing file.")
 @bucket_options
 @brokers_option
 def sql(
@@ -89,9 +93,10 @@ def sql(
     s3_role: bool,
     brokers: Any,
 ) -> None:
-    """Answer QUERY (-: standard input), in the SQL of DuckDB. Each topic is a table; a name with a dot or dash stands in double quotes.
+    """Run QUERY (- for standard input) in DuckDB's SQL dialect.
 
-    Its columns are _partition, _offset, _time, _key, _headers, and the fields of the values.
+    Each topic is a table with the columns _partition, _offset, _time, _key, _headers, and the fields of the values. Put a topic name
+    that contains a dot or a dash in double quotes.
     """
     form = output if output in ("table", "json", *FORMATS) else ENDINGS.get(os.path.splitext(output)[1].lower())
     if form is None:
@@ -100,12 +105,12 @@ def sql(
         )
     path = None if form == output else output
     if path is None and form in ("arrow", "parquet") and sys.stdout.isatty():
-        raise click.UsageError(f"{form} is not for a terminal: name a file, as in -o found.{form}")
+        raise click.UsageError(f"{form} output cannot be written to a terminal: specify a file, as in -o found.{form}")
     bucket = _bucket_for(path, s3_keys_file, s3_role)
     if path is not None and not yes and _exists(path, bucket):
-        raise click.ClickException(f"{path} is there already; add --yes to write over it")
+        raise click.ClickException(f"{path} already exists; add --yes to overwrite it")
     if not all("=" in each for each in types):
-        raise click.UsageError("--type takes FIELD=TYPE, such as at=timestamp")
+        raise click.UsageError("--type must be FIELD=TYPE, such as at=timestamp")
     how = {
         "since": parse_start(since), "until": parse_start(until, "--until"), "values": values, "on_invalid": on_invalid,
         "types": dict(each.rsplit("=", 1) for each in types) or None,
@@ -215,7 +220,7 @@ class SqlQuery:
                 # DuckDB quotes values of records, which must not control the terminal.
                 message = "\n".join(map(printable, str(error).split("\n\n")[0].split("\n")))
                 if "not found in FROM clause" in message:
-                    message += "" if how["thorough"] else " --thorough finds rare fields too."
+                    message += "" if how["thorough"] else " Add --thorough to find rare fields too."
                 elif not catalog.opened or isinstance(error, duckdb.ParserException):
                     message += catalog.quoting_hint(self._text)
                 raise click.ClickException(message) from error
@@ -326,4 +331,4 @@ def _show(reader: Any) -> None:
         )
         click.echo("  ".join(padded).rstrip())
     if len(rows) > SHOWN:
-        click.echo(f"these are the first {SHOWN:,} rows; -o csv prints all", err=True)
+        click.echo(f"showing the first {SHOWN:,} rows; -o csv prints all of them", err=True)

@@ -160,14 +160,14 @@ class BackupTests(SynchronousTestCase):
             failed = self.assertRaises(
                 BackupFailed, put_back, self.other, self.place, [TopicToRestore("orders", "again")]
             )
-        self.assertIn("again-0 takes no more records. `nebula doctor` says why", str(failed))
+        self.assertIn("again-0 no longer accepts records. Run `nebula doctor` for the reason", str(failed))
 
     def test_one_topic_under_another_name(self):
         """Broken: a single topic could not be looked at as it was, beside the one that goes on."""
         self.fill("orders", **{"cleanup.policy": "compact"})
         back_up(self.client, self.place, ["orders"])
         text = self.assertRaises(BackupFailed, put_back, self.client, self.place)
-        self.assertIn("has a topic 'orders' already", str(text))
+        self.assertIn("already has a topic 'orders'", str(text))
         self.assertIn(
             "no topic 'order'",
             str(self.assertRaises(BackupFailed, put_back, self.client, self.place, [TopicToRestore("order", "x")])),
@@ -218,7 +218,7 @@ class BackupTests(SynchronousTestCase):
         self.assertEqual(ran.code, 1)
         lost = records(self.client, "damaged").items() - records(self.other, "damaged").items()
         self.assertEqual(sorted(place for place, _record in lost), [(0, offset) for offset in range(len(lost))])
-        self.assertIn(f"offsets 0 to {len(lost) - 1} of damaged-0 ({damaged} is damaged at byte 0)", ran.err)
+        self.assertIn(f"offsets 0 to {len(lost) - 1} of damaged-0 ({damaged} is corrupt at byte 0)", ran.err)
         self.assertLess(len(lost), 100, "the batches behind the damaged one are whole")
         self.assertIn("of missing-0 (their file is missing)", ran.err)
         self.assertNotIn("To resume", ran.err)
@@ -263,7 +263,7 @@ class BackupTests(SynchronousTestCase):
         ):  # fmt: skip
             self.assertEqual(chosen(self.place, at).made, made[number], at)
         for at in ("yesterday", "21.12.2026", "7", "", "2026-13-45"):
-            self.assertIn("is no moment", str(self.assertRaises(BackupFailed, chosen, self.place, at)))
+            self.assertIn("is not a valid time", str(self.assertRaises(BackupFailed, chosen, self.place, at)))
         self.place.write(f"catalogs/{made[2]}.json", b"{")
         self.assertIn(f"--at {made[1]}", str(self.assertRaises(BackupFailed, chosen, self.place, None)))
         self.assertEqual(chosen(self.place, made[1]).made, made[1])
@@ -281,7 +281,7 @@ class BackupTests(SynchronousTestCase):
         self.place.write(f"catalogs/{catalog.made}.json", catalog.encode())
         done = put_back(self.other, self.place, configs={"min.insync.replicas": "1"})
         self.assertEqual(
-            (done.notes, done.missing), (["the ACLs are left out: this cluster does not authenticate clients"], {})
+            (done.notes, done.missing), (["the ACLs are skipped: this cluster does not authenticate clients"], {})
         )
         self.assertEqual([each.values for each in self.other.quotas()], [quota["values"]])
         self.other.publish("orders", "k", "open")
@@ -304,7 +304,7 @@ class BackupTests(SynchronousTestCase):
         self.fill("orders")
         for _time in range(2):
             for read in (lambda: checked(self.place, unheard), lambda: chosen(self.place, None)):
-                self.assertIn("no whole backup", str(self.assertRaises(BackupFailed, read)))
+                self.assertIn("no complete backup", str(self.assertRaises(BackupFailed, read)))
             self.assertRaises(Interrupted, back_up, self.client, self.place, told=interrupted)
 
     def test_thinned_out(self):

@@ -161,7 +161,7 @@ class Mirrors:
             fields = json.loads(value)
             name = str(fields["name"])
         except (ValueError, KeyError, TypeError):
-            raise MirrorRefused("The value of this order is a JSON object with the mirror's name.") from None
+            raise MirrorRefused("The value of this operation must be a JSON object with the mirror's name.") from None
         if not self._cluster.finalized(FIFTH):
             result_or_raise(OLDER_NODES)
         if order == "mirror-create":
@@ -424,7 +424,7 @@ class Mirrors:
     ) -> Iterator[HealthProblem]:
         place = replica.name
         lag = row["lag_seconds"] or 0.0
-        copy_again = f"To copy the topic anew, back it up if you need its records, and run `nebula topic delete {row['topic']} --yes`."
+        copy_again = f"To copy the topic again, back it up if you need its records, and run `nebula topic delete {row['topic']} --yes`."
         if row["state"] == "stopped":
             yield problem(place, f"{place} is stopped and keeps its records: {row['reason']}", copy_again)
         elif lag >= (FAILING_S if row["reason"] else LAGGING_S):

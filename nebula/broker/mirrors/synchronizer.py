@@ -305,7 +305,7 @@ class MirrorSynchronizer:
         if why:
             self._unrelated[key] = why
             raise MirrorRefused(
-                f"it exists here with other records ({why}). Back it up and delete it, or leave it out of --topics"
+                f"it exists here with other records ({why}). Back it up and delete it, or exclude it from --topics"
             )
 
     # ── groups ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -423,7 +423,7 @@ class MirrorSynchronizer:
         obstacles = []
         if self._clock.seconds() - self._ends_since < STILL_S:
             obstacles.append(
-                f"the source's topics have not been without new records for {counted(round(STILL_S), 'second')}"
+                f"the source's topics have received records in the last {counted(round(STILL_S), 'second')}"
             )
         if not moved and (held := [place for place in wanted if stable[place][0] < source_ends[place]]):
             obstacles.append(f"transactions are open at the source in {_some(held)}")

@@ -25,13 +25,13 @@ def read(arguments: Sequence[str]) -> tuple[list[Order], int, str]:
     """The storms that are asked for, how many run at the same time, and where their results are."""
     parser = argparse.ArgumentParser(prog="python -m nebula.testing.storm", description=__doc__)
     add = parser.add_argument
-    add("--seeds", default="1", help="one seed, or the first and the last: 1-200")
-    add("--minutes", type=float, default=1.0, help="how long each storm lasts")
-    add("--jobs", type=int, default=1, help="how many storms go on at the same time")
-    add("--faults", help="the kinds of faults to draw from, with commas; default: all that are possible")
+    add("--seeds", default="1", help="one seed, or a range of seeds such as 1-200")
+    add("--minutes", type=float, default=1.0, help="the duration of each storm")
+    add("--jobs", type=int, default=1, help="the number of storms to run in parallel")
+    add("--faults", help="the kinds of faults to inject, separated by commas; default: all that are possible")
     add("--upgrade-from", default="", metavar="DIRECTORY", help="an earlier version, for the fault `upgrade`")
     add("--tier-server", default="", metavar="PROGRAM", help="minio or moto_server, for tiered topics")
-    add("--directory", help="where results are, and the files of broken storms; default: a new directory")
+    add("--directory", help="the directory for results and for the files of failed storms; default: a new directory")
     ask = parser.parse_args(arguments)
     first, _, last = ask.seeds.partition("-")
     faults = tuple(filter(None, ask.faults.split(","))) if ask.faults is not None else None

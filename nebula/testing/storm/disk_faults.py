@@ -77,11 +77,11 @@ def _ends(world: World, name: str) -> None:
     try:
         code = eventually(f"{name} ended", lambda: process.poll() is not None and (process.returncode,), ENDS_S)[0]
     except ClusterFailed:
-        world.timeline.note(f"   {name} has not noticed that its disk fails, and is killed")
+        world.timeline.note(f"   {name} has not noticed that its disk fails, so it is killed")
         world.cluster.kill(name)
     else:
         if code != FAILED:
-            world.exits.append(f"{name} ended with {code} when its disk failed, not with {FAILED}")
+            world.exits.append(f"{name} exited with status {code} when its disk failed, instead of {FAILED}")
 
 
 @contextmanager
@@ -113,7 +113,7 @@ def rollback(world: World, names: Sequence[str], dice: Random) -> Iterator[None]
     with _opened(world, names) as name:
         data, copy = world.cluster.data_dir(name), _copy(world, name)
         if os.path.exists(copy):
-            world.timeline.note(f"   {name} gets the files that it had some time ago")
+            world.timeline.note(f"   the files of {name} are rolled back to an earlier copy")
             world.cluster.wipe(name)
             shutil.copytree(copy, data, dirs_exist_ok=True)
         else:
@@ -129,7 +129,7 @@ def truncate(world: World, names: Sequence[str], dice: Random) -> Iterator[None]
         for files in _chosen(world, name, dice, 1):
             path = files.path(dice.choice(files.bases))
             size = dice.randrange(os.path.getsize(path) + 1)
-            world.timeline.note(f"   {path} is cut at byte {size}")
+            world.timeline.note(f"   {path} is truncated at byte {size}")
             os.truncate(path, size)
     yield
     world.cluster.spawn(name)
@@ -160,7 +160,7 @@ def rot(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
     def repaired(files: PartitionFiles) -> bool:
         process = world.cluster.processes[name]
         if process.poll() == FAILED:  # it cannot continue without its copy of the controller
-            world.timeline.note(f"   {name} ended because of the damage, and is started again")
+            world.timeline.note(f"   {name} exited because of the corruption, and is restarted")
             world.cluster.spawn(name)
         return _is_whole(files.directory)
 

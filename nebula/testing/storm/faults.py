@@ -67,7 +67,7 @@ def upgrade(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]
     """Stop a node as a supervisor does, and start the present version instead of the earlier one."""
     for name in names:
         if code := world.end(name, signal.SIGTERM):
-            world.exits.append(f"{name} ended with {code} before its upgrade")
+            world.exits.append(f"{name} exited with status {code} before its upgrade")
         world.cluster.old.discard(name)
     yield
     for name in names:

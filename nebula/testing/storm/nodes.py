@@ -50,7 +50,7 @@ class NodeWatch(Thread):
     def _raise(self, name: str) -> None:
         code = self._cluster.processes[name].poll()
         if code is not None:  # it was not restarted meanwhile
-            self.ended.append(Violation("node ended", name, f"by itself, with exit code {code}"))
+            self.ended.append(Violation("node ended", name, f"unexpectedly, with status {code}"))
             self._cluster.spawn(name)
 
     def sample(self) -> None:

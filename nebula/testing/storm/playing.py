@@ -69,8 +69,8 @@ def _play(order: Order, privileges: Privileges) -> int:
     kinds = ", ".join(plan.faults + plan.store_faults) or "no faults"
     _print(f"Storm {plan.seed}: {plan.nodes} nodes, {plan.seconds:.0f} s of {kinds}")
     if len(allowed) < len(wanted):
-        _print(f"  Left out, because {_lacking(privileges)}: {', '.join(sorted(set(wanted) - set(allowed)))}")
-    _print(f"  Writers use {' and '.join(plan.producers)}. Seconds, and what happens:")
+        _print(f"  Skipped, because {_lacking(privileges)}: {', '.join(sorted(set(wanted) - set(allowed)))}")
+    _print(f"  Writers use {' and '.join(plan.producers)}. Timeline, in seconds:")
     said = os.path.join(order.directory, "clients.log")  # the client libraries' log
     logging.basicConfig(filename=said, level=logging.WARNING, format="%(asctime)s %(name)s %(message)s")
     before = order.before if "upgrade" in plan.faults else ""
@@ -88,7 +88,7 @@ def _lacking(privileges: Privileges) -> str:
     """Why some faults cannot be played."""
     if privileges.network:
         return "only root may mount disks (with e2fsprogs)"
-    return "this needs Linux's namespaces, iproute2 and nftables, and for disks root"
+    return "this needs Linux's namespaces, iproute2 and nftables, and root for disk faults"
 
 
 def _print(text: str) -> None:

@@ -14,25 +14,25 @@ from nebula.testing.storm.outcome import Outcome
 SHOWN = 5
 """How many violations of one rule are listed. The others are only counted."""
 MEANINGS = {
-    "refused": "A record for an existing topic is stored within a minute, if nothing is broken.",
-    "never answered": "A client learns of each record whether it is stored.",
+    "refused": "A record for an existing topic is stored within a minute while no fault is active.",
+    "never answered": "A client learns whether each record was stored.",
     "operation failed": "An operation succeeds within two minutes while no node has a fault.",
-    "reader failed": "A consumer goes on while its topic exists.",
+    "reader failed": "A consumer keeps working while its topic exists.",
     "reader hangs": "A consumer can be closed.",
-    "program hangs": "A program that writes in transactions or works on a queue comes to its end.",
-    "torn": "A committed transaction is there as a whole, and an aborted one not at all.",
-    "left open": "Each transaction ends, also if its producer is gone.",
-    "left undone": "Each task of a queue is accepted by a worker in the end.",
-    "done again": "A task that was accepted does not come again.",
-    "held for ever": "Each record of a queue is accepted or given up in the end, even if a worker that had it is gone.",
-    "not at rest": "A cluster that was healed is soon as well as before.",
-    "node ended": "A node does not end by itself.",
-    "exit code": "A node ends with exit code 0 when it is asked to, and with 5 when its disk fails.",
+    "program hangs": "An application that writes in transactions or works on a queue finishes.",
+    "torn": "A committed transaction is visible in full, and an aborted one not at all.",
+    "left open": "Each transaction ends, even if its producer is gone.",
+    "left undone": "Each task of a queue is eventually accepted by a worker.",
+    "done again": "A task that was accepted is not redelivered.",
+    "held for ever": "Each record of a queue is eventually accepted or given up, even if the worker that acquired it is gone.",
+    "not at rest": "A cluster recovers soon after its faults are healed.",
+    "node ended": "A node does not exit unexpectedly.",
+    "exit code": "A node exits with status 0 when it is asked to stop, and with 5 when its disk fails.",
     "log": "A node logs no unexpected error.",
     "replicas differ": "All replicas of a partition have the same records.",
-    "left over": "A node keeps no files of a partition that it does not have any more.",
+    "left over": "A node keeps no files of a partition that it no longer hosts.",
     "tier": "The bucket has no hole, and no corrupt or foreign object.",
-    "damaged": "A node repairs its damaged files.",
+    "damaged": "A node repairs its corrupt files.",
 }
 """The explanation of each invariant. `nebula.testing.history` has the rules for records."""
 
@@ -42,7 +42,10 @@ def lines(outcome: Outcome) -> Iterator[str]:
     plan = outcome.plan
     verdict = f"{len(outcome.violations)} VIOLATIONS" if outcome.violations else "nothing was broken"
     yield f"Storm {plan.seed}: {verdict}"
-    yield f"  records     {outcome.written:,} acknowledged, {outcome.read:,} read meanwhile, {outcome.checked:,} read back in the end"
+    yield (
+        f"  records     {outcome.written:,} acknowledged, {outcome.read:,} read during the storm, {outcome.checked:,} read back at the "
+        "end"
+    )
     if plan.tiered:
         yield f"  tier        {outcome.cold:,} offsets were read back from the bucket"
     yield "  faults      " + (_counts(outcome.faults) or "none")
@@ -89,4 +92,4 @@ def _counts(counts: Mapping[str, int]) -> str:
 
 def _course(numbers: list[int]) -> str:
     """The first, the highest and the last number."""
-    return f"{numbers[0]}, at most {max(numbers)}, {numbers[-1]} in the end"
+    return f"{numbers[0]}, at most {max(numbers)}, {numbers[-1]} at the end"

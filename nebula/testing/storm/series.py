@@ -91,7 +91,7 @@ def _reap(running: dict[int, tuple[Order, float]], directory: str) -> None:
             "faults": {},
             "acknowledged": 0,
             "checked": 0,
-            "violations": {f"ended with {code}": 1},
+            "violations": {f"exited with status {code}": 1},
         }
     row["cpu_s"] = round(usage.ru_utime + usage.ru_stime, 1)
     with open(os.path.join(directory, RESULTS), "a") as file:
@@ -113,7 +113,7 @@ def sums(rows: list[dict[str, Any]]) -> Iterator[str]:
     bad = [row["seed"] for row in rows if row["violations"]]
     records = f"{sum(row['acknowledged'] for row in rows):,} records acknowledged, {sum(row['checked'] for row in rows):,} checked"
     yield f"{len(rows)} storms: {records}, {len(bad)} storms with violations {bad or ''}"
-    yield f"  {sum(row.get('cpu_s', 0) for row in rows) / max(1, len(rows)):.0f} s of processor time each"
+    yield f"  {sum(row.get('cpu_s', 0) for row in rows) / max(1, len(rows)):.0f} s of CPU time each"
     played: Counter[str] = Counter()
     storms: Counter[str] = Counter()
     for row in rows:

@@ -155,7 +155,7 @@ class Storm:
 
     def _rest(self, outcome: Outcome) -> list[Violation]:
         """End operations, faults and clients. Return what failed or did not end."""
-        self._timeline.note("the storm ends: faults are healed; operations, writers and readers come to rest")
+        self._timeline.note("the storm ends: faults are healed, and operations, writers and readers finish")
         self._calm.set()
         if not self._world.cluster.old:
             self._hush()
@@ -234,9 +234,9 @@ async def restart(world: World, dice: Random) -> None:
                 _wait_until_ready(world, each)
             began = time.monotonic()
             code = world.end(name, signal.SIGTERM)
-            world.timeline.note(f"   {name} ended with {code} after {time.monotonic() - began:.1f} s")
+            world.timeline.note(f"   {name} exited with status {code} after {time.monotonic() - began:.1f} s")
             if code:
-                world.exits.append(f"{name} ended with {code} after SIGTERM")
+                world.exits.append(f"{name} exited with status {code} after SIGTERM")
             time.sleep(dice.choice((0.0, 1.0, 5.0)))
             world.cluster.spawn(name)
             _wait_until_ready(world, name)
@@ -470,7 +470,7 @@ class Writing(Thread):
             while self.waiting > MAX_RECORDS_IN_FLIGHT and not self.stop.is_set():
                 producer.serve(0.05)
             if self._row > HOPELESS:
-                self._timeline.note(f"{self.kind} {self._senders[-1][0]} has ended for good and is replaced")
+                self._timeline.note(f"{self.kind} {self._senders[-1][0]} has failed permanently and is replaced")
                 closing.append(Thread(target=producer.close, daemon=True))
                 closing[-1].start()
                 producer = self._open()

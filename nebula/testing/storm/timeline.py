@@ -66,7 +66,7 @@ class Timeline:
             text = f"{kind} {what}: {type(error).__name__}: {error}"
             if not self._calm_since(began):
                 self.undecided[kind] += 1
-                return self.note(f"   no answer after {self._clock() - began:.1f} s, amid faults: {text}")
+                return self.note(f"   no response after {self._clock() - began:.1f} s, amid faults: {text}")
             self.failed.append(text)
             self.note(f"FAILED after {self._clock() - began:.1f} s: {text}")
         else:

@@ -139,7 +139,7 @@ class Transacting(Thread):
                 client = client or TRANSACTORS[self._kind](self._brokers, self.name)
                 self._transact(client, f"{self._kind} {number}".encode())
             except Exception as error:  # the next client of this name ends what this one has left open
-                log.warning("%s begins anew after transaction %d: %s", self.name, number, error)
+                log.warning("%s restarts after transaction %d: %s", self.name, number, error)
                 if client is not None:
                     client.close()
                 client = None
@@ -174,7 +174,7 @@ class CommittedReading(Thread):
                         while time.monotonic() < until and not self.stop.is_set():
                             self.seen.update(record.key or b"" for record in records.poll(0.5))
                 except ClientError as error:
-                    log.warning("%s begins anew: %s", self.name, error)
+                    log.warning("%s restarts: %s", self.name, error)
                     self.stop.wait(PAUSE_S)
 
 

@@ -60,7 +60,7 @@ class World:
         """End a node with a signal, and return its exit code. It must have run until now."""
         code = self.cluster.processes[name].poll()
         if code is not None:
-            self.exits.append(f"{name} ended by itself, with exit code {code}")
+            self.exits.append(f"{name} exited unexpectedly, with status {code}")
             return code
         return self.cluster.kill(name, how)
 
@@ -68,7 +68,7 @@ class World:
         """Whether the node's process works. If it has exited by itself, it is restarted. :raises OSError: it does not listen."""
         code = self.cluster.processes[name].poll()
         if code is not None:
-            self.exits.append(f"{name} ended by itself, with exit code {code}")
+            self.exits.append(f"{name} exited unexpectedly, with status {code}")
             self.cluster.spawn(name)
         return bool(self.cluster.page(name, "healthz"))
 
