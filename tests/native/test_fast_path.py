@@ -204,9 +204,9 @@ class FastPathTests(SynchronousTestCase):
             getattr(sys, "_clear_internal_caches", sys._clear_type_cache)()
             return sys.getallocatedblocks()
 
-        counts = [blocks(range(40)) for _ in range(4)]
-        growth = [after - before for before, after in pairwise(counts)]
-        self.assertLess(min(growth), 10, growth)  # the interpreter's caches grow at times, and a leak every time
+        # The interpreter's caches grow at times, for longer in Python 3.14. A leak grows every time.
+        counts = (blocks(range(40)) for _ in range(20))
+        self.assertTrue(any(after - before < 10 for before, after in pairwise(counts)))
 
     def test_transactions_that_are_followed(self) -> None:
         """If this failed, a follower that becomes the leader would know other transactions, or other producers, than its log has."""
