@@ -200,6 +200,8 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     def __init__(self, name: str, settings: ConsumerGroupSettings, host: ConsumerGroupHost) -> None:
         super().__init__(name, host, ConsumerRoster())
+        self.epoch_at_last_leave = 0
+        """The group's epoch just before a member of the consumer protocol last left."""
         self._settings = settings
         self._host = host
         self.patterns: dict[str, frozenset[str]] = {}
@@ -289,6 +291,8 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
             self._set_goal(member.member_id, Goal(place for place in goal if place.topic_id in known))
 
     def remove(self, member: ConsumerMember) -> None:
+        if member.classic is None:
+            self.epoch_at_last_leave = self.epoch + self._changed  # an earlier change may still await its epoch
         super().remove(member)
         self._drop_patterns()
 

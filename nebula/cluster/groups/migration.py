@@ -42,11 +42,13 @@ def upgraded_members(before: Group, group: ConsumerGroup, now: float) -> list[Co
 def classic_record(group: ConsumerGroup, wall_ms: int) -> dict[str, Any]:
     """The group as the record of a classic one, if all of its members speak that protocol.
 
-    It has no leader, which tells a coordinator that loads it that the members have yet to rebalance.
+    It has no leader, which tells a coordinator that loads it that the members have yet to rebalance. As in Kafka, its generation is
+    the epoch in which the last member of the consumer protocol left: a member of an earlier one gets ILLEGAL_GENERATION.
     """
     members = [(member, member.classic) for member in group.roster if member.classic is not None]
     known = [[name for name, _metadata in classic.protocols] for _member, classic in members]
     protocol = next(filter(set(known[0]).intersection(*known).__contains__, known[0]))
+    generation = max(group.epoch_at_last_leave, *(member.epoch for member, _classic in members))
     rows = [
         {
             "member_id": member.member_id, "group_instance_id": member.instance_id, "client_id": member.client_id,
@@ -56,7 +58,7 @@ def classic_record(group: ConsumerGroup, wall_ms: int) -> dict[str, Any]:
         for member, classic in members
     ]  # fmt: skip
     return {
-        "protocol_type": CONSUMER, "generation": max(member.epoch for member, _classic in members), "protocol": protocol,
+        "protocol_type": CONSUMER, "generation": generation, "protocol": protocol,
         "leader": None, "current_state_timestamp": wall_ms, "members": rows,
     }  # fmt: skip
 

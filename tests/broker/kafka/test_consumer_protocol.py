@@ -288,6 +288,7 @@ class CallsTests(SynchronousTestCase):
     def test_next_coordinator_after_a_downgrade(self) -> None:
         """If this failed, a fail-over would undo the group's conversion, or nobody would read the partitions of the member that left."""
         self.beat("a", 0)
+        self.node.step_on(2)  # the next assignment is due, so the classic member joins in the group's epoch
         old = self.join_classic()
         self.sync(old)
         self.beat("a", -1)
@@ -304,6 +305,19 @@ class CallsTests(SynchronousTestCase):
             self.node.step_on(1)
         self.assertEqual((codes[0], errors.REBALANCE_IN_PROGRESS in codes), (0, True))
         self.assertEqual(set(codes), {0, errors.REBALANCE_IN_PROGRESS})
+        self.assertEqual(self.join_classic(old["member_id"])["leader"], old["member_id"])
+
+    def test_downgrade_with_a_member_of_an_earlier_epoch(self) -> None:
+        """If this failed, a classic member that has missed an epoch would count as current after a downgrade, unlike in Kafka."""
+        self.beat("a", 0)
+        self.beat("b", 0)
+        old = self.join_classic()
+        self.sync(old)
+        for member in "a", "b":
+            self.beat(member, -1)
+            self.node.step_on(1)
+            self.node.step_on()
+        self.assertEqual(self.beat_classic(old), errors.ILLEGAL_GENERATION)
         self.assertEqual(self.join_classic(old["member_id"])["leader"], old["member_id"])
 
     def test_upgrade_and_downgrade_in_place(self) -> None:
