@@ -190,7 +190,7 @@ def _run_demo(cluster: ProcessCluster, records: int, keep: bool, started_s: floa
     read, lost, doubled, checksum = check(cluster, story)
     leader = cluster.leader_of(TOPIC, 0)
     click.echo(
-        f"  kill -9 {victim}, leader of {TOPIC}-0: {leader} took over; writes paused for {story.silence_s * 1000:.0f} ms; {lost} "
+        f"  kill -9 {victim}, leader of {TOPIC}-0: {leader} took over; writes paused {story.silence_s * 1000:.0f} ms; {lost} "
         f"acknowledged records lost, {doubled} duplicated"
     )
     click.echo(f"  consume  {read:,} of {records:,}, sha256 {checksum[:16]}")

@@ -14,6 +14,12 @@ scrape_configs:
       - targets: {targets}
 """
 
+
+def _health_problem(kind: str) -> str:
+    """Return the expression for health problems of one kind, with one series per subject however many nodes report it."""
+    return f'max by (about) (nebula_trouble{{kind="{kind}"}})'
+
+
 ALERTS: tuple[tuple[str, str, str, str], ...] = (
     ("NebulaNodeDown", 'up{job="nebula"} == 0', "1m", "A node is down or unreachable. A three-node cluster needs two nodes for a quorum."),
     ("NebulaNodeNotReady", "nebula_ready == 0", "5m", "A node is running but not ready. Check its /readyz."),
@@ -34,25 +40,25 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
      "{{ $labels.about }} cannot use the object store, so records stay on its disk. `nebula doctor` shows how long the disk will last."),
     ("NebulaTierDiskFillsUp", "nebula_tier_disk_full_seconds < 86400", "5m",
      "The object store fails, and the disk will be full in {{ $value | humanizeDuration }}. Repair the store, or add disk space."),
-    ("NebulaTierProblem", 'max by (about) (nebula_trouble{kind="tier"})', "5m",
+    ("NebulaTierProblem", _health_problem("tier"), "5m",
      "Tiered storage has a problem with {{ $labels.about }}, such as a missing or corrupt object. Run `nebula doctor` for details."),
-    ("NebulaWrongClock", 'max by (about) (nebula_trouble{kind="clock"})', "5m",
+    ("NebulaWrongClock", _health_problem("clock"), "5m",
      "The clock of {{ $labels.about }} differs from the other nodes' clocks. Correct it and enable NTP. `nebula doctor` shows the skew."),
     ("NebulaCertificateEnds", 'nebula_trouble{kind="certificate"}', "1m",
      "A certificate of {{ $labels.about }} expires within two weeks. Replace the certificate file; no restart is needed."),
     ("NebulaCertificateEnded", "nebula_certificate_left_seconds <= 0", "1m",
      "A certificate has expired, so clients reject this node. Replace the certificate file; no restart is needed."),
-    ("NebulaTopicWaitsForRestore", 'max by (about) (nebula_trouble{kind="restore"})', "30m",
+    ("NebulaTopicWaitsForRestore", _health_problem("restore"), "30m",
      "The topic {{ $labels.about }} accepts no records until its restore is finished. If `nebula backup restore` has exited, rerun it."),
-    ("NebulaMirrorProblem", 'max by (about) (nebula_trouble{kind="mirror"})', "1m",
+    ("NebulaMirrorProblem", _health_problem("mirror"), "1m",
      "The mirror of {{ $labels.about }} is stopped, is far behind, or has missed records. Run `nebula mirror status`."),
-    ("NebulaGroupUnread", 'max by (about) (nebula_trouble{kind="group"})', "10m",
+    ("NebulaGroupUnread", _health_problem("group"), "10m",
      "The group {{ $labels.about }} has lag but no active consumers. Start its consumers, or delete the group."),
-    ("NebulaTransactionHangs", 'max by (about) (nebula_trouble{kind="transaction"})', "1m",
+    ("NebulaTransactionHangs", _health_problem("transaction"), "1m",
      "A hanging transaction is blocking consumers of {{ $labels.about }}. "
      "Find it with `nebula txn list`, and end it with `nebula txn abort`."),
-    ("NebulaDeadLettersBlocked", 'max by (about) (nebula_trouble{kind="dead_letter"})', "1m",
-     "Share group {{ $labels.about }} cannot write to its dead letter topic. Run `nebula doctor` for the reason."),
+    ("NebulaDeadLettersBlocked", _health_problem("dead_letter"), "1m",
+     "Share group {{ $labels.about }} cannot write to its dead-letter topic. Run `nebula doctor` for the reason."),
     ("NebulaLongTurns", 'nebula_trouble{kind="turn"}', "1m",
      "The event loop of {{ $labels.about }} was busy for over 0.5 s, so it may lose its leaderships. `nebula doctor` shows the cause."),
     ("NebulaBitRot", "nebula_log_damaged > 0", "5m",

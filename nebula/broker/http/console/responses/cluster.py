@@ -24,7 +24,7 @@ class NodeNumbers(TypedDict):
 
     version: Annotated[str | None, "the node's Nebula version"]
     kernel: Annotated[str | None, "`C` if it has loaded the C extension, otherwise `Python`"]
-    kernel_reason: Annotated[str | None, "the reason for the value of `kernel`"]
+    kernel_reason: Annotated[str | None, "why the C extension is or is not loaded"]
     fast_path: Annotated[str | None, "`on`, or why its fast path is off or limited"]
     ready: Annotated[bool | None, "whether it has caught up with the cluster's metadata"]
     leads: Annotated[int | None, "partitions that it leads, excluding internal ones"]

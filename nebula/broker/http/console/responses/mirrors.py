@@ -23,4 +23,4 @@ class MirroredPartitionRow(MirroredPartitionStatus):
 class MirroredResponse(PageNumbers):
     """The partitions of one mirror."""
 
-    rows: Annotated[list[MirroredPartitionRow], "by topic and number, unless `sort` says otherwise"]
+    rows: Annotated[list[MirroredPartitionRow], "sorted by topic and partition, unless `sort` is given"]

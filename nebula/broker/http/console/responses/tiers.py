@@ -30,7 +30,7 @@ class TiersResponse(PageNumbers):
 
     url: Annotated[str | None, "the bucket of the responding node; null if it has none"]
     totals: Annotated[TierTotals, "the sums over all tiered topics"]
-    rows: Annotated[list[TieredTopicRow], "by name, unless `sort` says otherwise"]
+    rows: Annotated[list[TieredTopicRow], "sorted by name, unless `sort` is given"]
 
 
 class TieredPartitionRow(TypedDict):
