@@ -96,6 +96,18 @@ class LostDiskTests(SynchronousTestCase):
             leader.wipe(quietly=False)
             scene.wait("another node leads", lambda: scene.leads(topic) not in ("", leader.name), 10.0)
 
+    def test_a_new_disk_that_fails_while_joining(self) -> None:
+        """If this failed, a node that could not store its cluster's id would run on without ever opening a replica."""
+        with Scene() as scene:
+            member = scene.members["n3"]
+            member.wipe()
+            member.start()
+            node = member.node
+            assert node is not None and not node.identity.cluster
+            member.machine.files.failing = member.machine.files.excused = True
+            scene.wait("the node ends", lambda: member.node is not node, 10.0)
+            self.assertEqual(node.exit_code, 5)
+
 
 class ManyPartitionsTests(SynchronousTestCase):
     """Idle partitions in such numbers that a start takes several turns."""

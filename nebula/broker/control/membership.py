@@ -125,7 +125,10 @@ class ClusterMembership(ReplicaListener):
         if self._stopped:
             return
         self.view.met(voter)
-        self._try_formation()
+        try:
+            self._try_formation()
+        except OSError as error:  # the node's identity is not durable (durability rule 3)
+            return self._host.drain.disk_failed(error)
         if not self.view.formed:
             return
         if name in self.view.state.former:
