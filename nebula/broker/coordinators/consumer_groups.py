@@ -674,7 +674,8 @@ def _forget(shard: GroupShard, deleted: DeletedTopics) -> Iterator[int]:
         if group is None or not shard.alive:
             continue
         yield 1 + len(group.offsets) // 20
-        places = [place for place, row in group.offsets.items() if deleted.had(place[0], row)]
+        rows = *group.offsets.items(), *group.offsets.waiting.rows()
+        places = list({place: None for place, row in rows if deleted.had(place[0], row)})
         for first in range(0, len(places), EXPIRED_MAX):
             if (now := shard.groups.get(name)) is not None and shard.alive:
                 gone = [each for each in places[first : first + EXPIRED_MAX] if _is_gone(shard, now, each, deleted)]
@@ -689,7 +690,7 @@ def _is_gone(shard: GroupShard, group: AnyGroup, place: PartitionKey, deleted: D
     or be in flight.
     """
     row, topic = group.offsets.get(place), place[0]
-    if row is None or not deleted.had(topic, row):
+    if place not in group.offsets.waiting and (row is None or not deleted.had(topic, row)):
         return False
     return not group.offsets.in_use(place) or shard.topic(topic) is None
 

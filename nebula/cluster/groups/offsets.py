@@ -50,6 +50,10 @@ class WaitingOffsets:
     def __iter__(self) -> Iterator[PartitionKey]:
         return iter(self._rows)
 
+    def rows(self) -> Iterator[tuple[PartitionKey, Committed]]:
+        """All offsets that may still take effect."""
+        return ((place, row) for place, waiting in self._rows.items() for row in waiting.values() if row is not None)
+
     def forget(self, place: PartitionKey) -> None:
         """Discard the pending offsets of a partition whose offset was deleted after they were written."""
         for producer_id, row in self._rows.pop(place, {}).items():

@@ -409,6 +409,15 @@ class OffsetTests(TransactionTestCase):
         (row,) = self.ask("DescribeGroups", 6, {"groups": [GROUP]})["groups"]
         self.assertEqual((row["error_code"], row["group_state"]), (0, "Empty"))
 
+    def test_topic_deleted_inside_it(self) -> None:
+        """If this failed, a group would get an offset for a deleted topic when the transaction commits."""
+        self.commit_offset(5)
+        self.ask("DeleteTopics", 5, {"topic_names": ["t"], "timeout_ms": 1000})
+        self.settle()
+        self.assertEqual((self.end(), self.offset(stable=True)), (0, (-1, 0)))
+        self.reload()
+        self.assertEqual(self.offset(stable=True), (-1, 0))
+
     def test_deleted_inside_it(self) -> None:
         """If this failed, a group or an offset that was deleted would come back with its transaction, or with the next coordinator."""
         topics = [{"name": "t", "partitions": [{"partition_index": 0}]}]
