@@ -171,6 +171,6 @@ class SegmentTests(SynchronousTestCase):
                 while True:
                     next(found)
             except StopIteration as over:
-                self.assertIn("damaged", over.value.wrong, at)
+                self.assertIn("corrupt", over.value.wrong, at)
             disk.damage(path, at)
         self.assertTrue(path.startswith(PATH))
