@@ -371,6 +371,17 @@ class Deleting(TierCase):
         self.assertGreater(self.names()[0].end, self.replica.log_start)
         self.assert_all_readable(self.replica.log_start)
 
+    def test_a_lagging_group_keeps_objects_but_no_files(self):
+        """A slow group would lose records that are in the bucket, or would fill the disks."""
+        self.fill(10)
+        self.do(self.admin.reset_group("slow", "t", 4))
+        self.configure(retention_ms="1")
+        self.produce(10)
+        self.wait("all has left the disks", lambda: self.replica.local_start == 20)
+        self.scene.run_for(3)
+        self.assertIn(self.replica.log_start, range(5))
+        self.assert_all_readable(self.replica.log_start)
+
     def test_retention_waits_for_the_listing(self):
         """A new leader would take its local start for the log start, and delete the history."""
         self.fill()

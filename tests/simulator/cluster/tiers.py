@@ -188,4 +188,9 @@ class TieredWorld(WithTiers, WholeWorld):
 
     def judge(self) -> None:
         self.run_for(4.0)  # so that nearly everything is read from the bucket
+        for topic in filter(lambda each: each.recorded.retained, self.topics.live()):
+            for partition in range(topic.widest):
+                for group in topic.recorded.part(partition).groups:
+                    # Records may expire before a group's first commit, and switching off spares nothing for groups.
+                    group.over = True
         super().judge()
