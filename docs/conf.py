@@ -1,12 +1,8 @@
-"""Sphinx's configuration. `sphinx-build -W docs build/docs` builds the manual, and first generates the pages in `GENERATED`."""
+"""Sphinx's configuration. `sphinx-build -W docs build/docs` builds the manual."""
 
 import re
 import sys
 from pathlib import Path
-
-from nebula.broker.http.console.responses import reference as console_api
-from nebula.broker.monitoring import metrics_reference as metrics
-from nebula.errors import reference as errors
 
 project = "Nebula"
 author = "The Nebula authors"
@@ -25,12 +21,6 @@ html_css_files = ["manual.css"]
 exclude_patterns = ["_build"]
 myst_enable_extensions = ["colon_fence", "deflist"]
 myst_heading_anchors = 3
-
-GENERATED = {"console-api": console_api.page, "errors": errors.page, "metrics": metrics.page}
-"""The function that generates each of these pages."""
-for name, page in GENERATED.items():
-    (Path(__file__).parent / f"{name}.md").write_text(page())
-
 
 PICTURE = re.compile(
     r'<picture>\s*<source [^>]*srcset="(?P<dark>[^"]+)">'
