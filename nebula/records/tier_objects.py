@@ -76,8 +76,9 @@ class ObjectName(NamedTuple):
 
 def fingerprint(header: Header) -> int:
     """The checksum of a batch that is the same on all replicas; 0 if compaction may have changed it, which each replica does itself."""
-    is_original = header.count == header.width and not header.is_control and not header.attributes & HORIZON
-    return header.crc if is_original else 0
+    is_original = header.count == header.width and not header.attributes & HORIZON
+    is_membership = header.is_control and not header.is_transactional  # objects have a filler in its place
+    return header.crc if is_original and not is_membership else 0
 
 
 def outermost(names: Iterable[ObjectName]) -> list[ObjectName]:

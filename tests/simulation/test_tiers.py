@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import itertools
 import random
@@ -9,12 +10,14 @@ from dataclasses import replace
 from types import SimpleNamespace
 from unittest import mock
 
-from twisted.internet.defer import gatherResults
+from twisted.internet.defer import Deferred, gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.tiers import cache, service
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
+from nebula.records.batch import read_header
+from nebula.records.compaction import filler
 from nebula.records.tier_objects import ObjectName, ObjectWriter, TierObject
 from nebula.storage import NotLocal
 from tests.simulator.cluster.bucket import SimulatedBucket
@@ -214,6 +217,18 @@ class Reading(TierCase):
 
         self.assertEqual(self.do(work()), [(list(range(20)), [b"2 "])])
 
+    def test_the_topic_of_the_schema_registry(self):
+        """After a restart, no node could load the schemas that are only in the bucket."""
+        topic = SimpleNamespace(name="_schemas", partitions=1)
+        self.do(self.admin.create_topic("_schemas", 1, 3, TIERED))
+        for _ in range(10):
+            self.do(self.admin.publish("_schemas", b'{"keytype":"NOOP","magic":0}', None, headers=[("h", bytes(200))]))
+        leader = self.scene.leader_of(topic)
+        self.wait("files are deleted", lambda: self.scene.replica(leader.name, topic).local_start > 0)
+        schemas = leader.node.broker.schemas
+        ((batches, _, end),) = self.do(schemas._read_here(schemas.topic.topic_id, 0, True))
+        self.assertEqual((read_header(base64.b64decode(batches)).base_offset, end), (0, 10))
+
     def test_lag_needs_no_download(self):
         """Every scrape of the metrics would download an object for each lagging group."""
         self.fill()
@@ -321,6 +336,53 @@ class Failures(TierCase):
         self.offload()
         self.assert_all_readable()
 
+    def test_another_history_that_ends_with_a_transaction(self):
+        """A recreated partition with transactions would take the old objects for its own, and delete its new records."""
+        self.create()
+        writer = self.client(transactional_id="w")
+
+        async def commit():
+            async with writer.transaction():
+                await writer.publish("t", None, b"x")
+
+        self.do(commit())
+        self.wait("the marker is committed", lambda: self.replica.high_watermark == 2)
+        self.scene.tier_rules = False
+        foreign = f"{self.replica.tier.prefix}/{ObjectName(2, 0, NOW_MS, 7)}"
+        self.bucket.store(foreign, b"")
+        self.assertIn(f"{foreign} is not from the log of t-0", " ".join(self.do(self.leader.node.tiers.check())[0]))
+
+    def test_many_waiting_uploads_are_dropped(self):
+        """If hundreds of waiting partitions had nothing to upload any more, as after a topic's deletion, all uploads would end."""
+        self.create()
+        partition = self.replica.tier
+        uploads = partition._context.uploads
+        running = [Deferred() for _ in range(uploads.limit)]
+        for each in running:
+            uploads.run(lambda each=each: each)
+        for _ in range(1000):
+            uploads.run(partition._upload)
+        for each in running:
+            each.callback(None)
+        self.produce(10)
+        self.scene.wait("all is uploaded", lambda: partition.uploaded > 8, 10)
+
+    def test_a_compaction_ends_during_an_upload(self):
+        """A compaction from before the topic was tiered would make a healthy replica look corrupt."""
+        self.enterContext(mock.patch("nebula.broker.tiers.partition.READ_BYTES", 1))
+        self.create(remote_log_copy_disable="true", local_retention_bytes="-2")
+        self.produce(6)
+        replica = self.replica
+        read = replica.batches_at
+
+        def merged(offset, max_bytes, below):
+            found = read(offset, max_bytes, below)
+            return found._replace(chunks=[filler(0, 2, replica.term)]) if offset == 1 else found
+
+        with mock.patch.object(type(replica), "batches_at", staticmethod(merged)):
+            (writer,) = self.do(replica.tier._assemble(0, 3))
+        self.assertEqual((writer.name.first, writer.name.end), (0, 1))
+
     def test_nodes_with_different_buckets(self):
         """A leader would delete local records that the next leader cannot find."""
         self.create()
@@ -413,6 +475,33 @@ class Deleting(TierCase):
         self.scene.run_for(5)
         self.assertEqual(names - set(self.names()), set())
 
+    def test_a_log_start_that_is_not_durable(self):
+        """Followers would delete records that were never uploaded, and that the next leader still offers."""
+        self.create(remote_log_copy_disable="true", local_retention_bytes="-2")
+        self.produce(20)
+        leader = self.leader
+        with mock.patch.object(type(self.replica.log.beginning), "is_moving", property(lambda it: it is stuck)):
+            stuck = self.replica.log.beginning
+            self.replica.follow_start(10)
+            self.configure(remote_log_copy_disable="false", local_retention_bytes="0")
+            self.scene.run_for(4)
+            self.assertEqual(self.names()[0].first, 10)
+            self.assertEqual([each.log.start().offset for each in self.replicas()], [0] * 3)
+            leader.kill()
+        self.offload()
+        self.assert_all_readable()
+
+    def test_a_leaders_start_record_keeps_the_log_start(self):
+        """A follower that starts over from a lagging leader would forget a log start that a majority has acknowledged."""
+        self.fill()
+        older = self.replica.log.start_record()
+        self.do(self.admin.delete_records("t", 0, 10))
+        self.wait("all logs begin there", lambda: {each.log.log_start for each in self.replicas()} == {10})
+        follower = next(each for each in self.replicas() if not each.leads)
+        with mock.patch.object(type(follower.log), "reset", side_effect=ZeroDivisionError) as reset:
+            self.assertRaises(ZeroDivisionError, follower._install, older)
+        reset.assert_called_once_with(replace(older, visible=10))
+
     def test_future_timestamps_do_not_keep_files(self):
         """One record from the future would keep a partition's files on the disks."""
         self.create(local_retention_bytes="-1", local_retention_ms="2000")
@@ -453,6 +542,23 @@ class Deleting(TierCase):
         self.configure(remote_storage_enable="false", remote_log_delete_on_disable="true")
         self.wait("the objects are deleted", lambda: not self.names())
         self.assert_all_readable(start)
+
+    def test_switching_off_after_the_store_is_gone(self):
+        """Consumers and retention would wait for the bucket for ever, and nodes without --tier would always report a problem."""
+        self.fill()
+        start = self.replica.local_start
+        self.bucket.fault = "refuses"
+        self.change_leader()
+        self.configure(remote_storage_enable="false", remote_log_delete_on_disable="true")
+        self.scene.wait("the logs begin later", lambda: {each.log.log_start for each in self.replicas()} == {start}, 70)
+        self.assert_all_readable(start)
+        for member in self.scene.members.values():
+            member.settings = replace(member.settings, tier="", tier_keys_file="")
+            member.kill()
+        self.scene.heal()
+        self.assertEqual(
+            [list(member.node.tiers.health.problems()) for member in self.scene.members.values()], [[]] * 3
+        )
 
 
 class Moving(TierCase):

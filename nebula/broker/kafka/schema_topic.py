@@ -28,7 +28,7 @@ from nebula.records.batch import walk
 from nebula.records.record import read_records
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore, context_of
 from nebula.schemas.values import framing
-from nebula.storage import CorruptLog
+from nebula.storage import CorruptLog, NotLocal
 
 PIECE = 64 << 10
 """Bytes read and applied per reactor turn."""
@@ -174,12 +174,14 @@ class SchemaTopic:
         if self.topic is None or self.topic.topic_id != topic_id or replica is not self.led_here():
             raise NotLeading(f"{SCHEMAS_TOPIC} was recreated")
         offset, end = max(offset, replica.log_start), replica.high_watermark
+        if offset >= end:
+            return "", end, end
         try:
-            chunks = replica.log.read_records_at(offset, PIECE, end) if offset < end else []
-        except (CorruptLog, OSError) as error:
+            found = await replica.await_batches(offset, PIECE, end)
+        except (CorruptLog, NotLocal, OSError) as error:
             replica.read_failed(error)
             raise NotLeading(f"{SCHEMAS_TOPIC} cannot be read on this node: {error}") from error
-        return base64.b64encode(b"".join(chunks)).decode(), min(end, replica.log.read_to) if chunks else end, end
+        return base64.b64encode(b"".join(found.chunks)).decode(), min(end, found.end) if found.chunks else end, end
 
     # ── schema validation ───────────────────────────────────────────────────────────────────────────────────────────
 

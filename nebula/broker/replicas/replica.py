@@ -462,6 +462,9 @@ class Replica(ReplicaState):
         self._listener.appended(self)
 
     def _install(self, start: Any) -> None:
+        known = min(self.log.log_start, start.position.offset)
+        if start.log_start < known:  # a new leader may lag, and objects before this replica's log start may be deleted
+            start = replace(start, visible=known, tiered=known < start.position.offset)
         self._drain.retry_if_disk_full(self.log.reset, start)
         self.producers.start_at(start)
         if self._machine is not None:

@@ -8,8 +8,10 @@ from typing import NamedTuple
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
+from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.tiers.partition import TieredPartition
 from nebula.broker.tiers.store import StoreFailure, TierStore
+from nebula.cluster.configs import is_tiered
 from nebula.model import GroupID
 from nebula.records.tier_objects import cluster_prefix
 
@@ -30,12 +32,14 @@ class TierHealth:
         store: TierStore | None,
         identity: Identity,
         view: ClusterView,
+        replicas: Replicas,
         links: Links,
         led: Mapping[GroupID, TieredPartition],
     ) -> None:
         self._store = store
         self._identity = identity
         self._view = view
+        self._replicas = replicas
         self._links = links
         self._led = led
         self.url = store.bucket.url if store is not None else ""
@@ -62,7 +66,8 @@ class TierHealth:
             return
         same = "Start every node with the same --tier."
         if self._store is None:
-            yield TierProblem(me, f"{me} has no bucket, so it cannot serve records in tiered storage.", same, True)
+            if self._needs_bucket():
+                yield TierProblem(me, f"{me} has no bucket, so it cannot serve records in tiered storage.", same, True)
             return
         if differing := self._differing():
             text = f"The bucket of {me}, {self.url}, is not that of {', '.join(differing)}, so nothing is uploaded."
@@ -75,6 +80,13 @@ class TierHealth:
             text = f"{self.url}/{cluster_prefix(self._identity.cluster)}/{folder} belongs to no topic of this cluster."
             yield TierProblem(folder, text, "Nebula never deletes it. Delete it yourself if you do not need it.")
 
+    def _needs_bucket(self) -> bool:
+        """False once every tiered topic is deleted or switched off."""
+        state = self._view.state
+        topics = (state.topics.by_id[each] for each in state.tiered & state.topics.by_id.keys())
+        replicas = self._replicas.by_name.values()
+        return any(is_tiered(topic.configs) for topic in topics) or any(each.has_cold_records for each in replicas)
+
     def _of_partition(self, partition: TieredPartition) -> Iterator[TierProblem]:
         name, place = partition.replica.name, partition.replica.place
         assert place is not None
@@ -82,7 +94,10 @@ class TierHealth:
         trim = f"`nebula topic trim {place.topic} {place.partition} {{}}`"
         if partition.foreign is not None:
             text = f"{folder}/{partition.foreign} is not from the log of {name}, so the partition uploads nothing."
-            action = "This follows a restore of data directories. Move the object out of the folder, and run `nebula tier check`."
+            action = (
+                "After a restore of data directories, move the object out of the folder; after `nebula topic recreate`, all"
+                " of its objects. Then run `nebula tier check`."
+            )
             yield TierProblem(name, text, action)
         if (gap := partition.gap) is not None:
             text = f"The offsets {gap[0]} to {gap[1] - 1} of {name} are missing in {folder}. Consumers wait there."

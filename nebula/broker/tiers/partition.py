@@ -154,11 +154,15 @@ class TieredPartition(ColdReader):
 
     def release_local(self, before: Offset) -> None:
         """Let all replicas delete their files before this offset, as far as the bucket has them (tier rule 3)."""
+        replica = self.replica
         uploaded = self.uploaded
-        if uploaded is not None and self._context.is_agreed():
-            self.replica.local_goal = max(self.replica.local_goal, min(before, uploaded))
-            if self.replica.local_goal > self.replica.log_start:
-                self._context.announce(self.replica)
+        if self.objects is None or uploaded is None or not self._context.is_agreed():
+            return
+        if self.objects.covered_until(max(replica.log.log_start, self._local_start)) < replica.local_start:
+            return  # uploads have skipped records for a log start that is not durable yet, and that the next leader may not know
+        replica.local_goal = max(replica.local_goal, min(before, uploaded))
+        if replica.local_goal > replica.log_start:
+            self._context.announce(replica)
 
     # ── listing ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -255,6 +259,10 @@ class TieredPartition(ColdReader):
     async def _step(self) -> bool:
         """Do the most urgent thing. Return False if there was none."""
         replica = self.replica
+        # This needs no bucket, so tiered storage can be switched off after the store is gone.
+        has_cold = max(self._local_start, replica.local_goal) > replica.log_start
+        if has_cold and replica.serving and self.config.discards and await self._discard():
+            return True
         if self.objects is None or self._clock.seconds() >= self._list_at:
             await self._list()
             return True
@@ -267,8 +275,6 @@ class TieredPartition(ColdReader):
             except StoreError:
                 if self._due_limit() is None:  # keys that may not delete must not stop the uploads
                     raise
-        if self.config.discards and max(self._local_start, replica.local_goal) > replica.log_start:
-            return await self._discard()
         return self._due_limit() is not None and bool(await self._context.uploads.run(self._upload))
 
     async def _delete(self, objects: ObjectList, expired: list[ObjectName]) -> None:
@@ -315,6 +321,8 @@ class TieredPartition(ColdReader):
 
     async def _upload(self) -> bool:
         """Upload one object. Return False if the state has changed so that there is none."""
+        # The semaphore starts the next waiter from within this one's end, so hundreds that end at once would overflow the stack.
+        await self._context.turns.next()
         limit = self._due_limit() if self._is_alive else None
         if limit is None or self.uploaded is None or self.objects is None:
             return False
@@ -348,6 +356,8 @@ class TieredPartition(ColdReader):
             found = self.replica.batches_at(offset, min(READ_BYTES, space), limit)
             if not found.chunks or (writer.size and found.size > space):
                 break
+            if writer.size and read_header(found.chunks[0]).base_offset < offset:
+                break  # a compaction from before the topic was tiered has just merged these batches
             writer.aborted.update(found.aborted.between(offset, found.end))
             for chunk in found.chunks:
                 for _ in writer.add(chunk):

@@ -73,7 +73,7 @@ class Tiers(ReplicaListener):
         self._clock = clock
         self._clean = clean
         self._led: dict[GroupID, TieredPartition] = {}
-        self.health = TierHealth(store, identity, view, links, self._led)
+        self.health = TierHealth(store, identity, view, replicas, links, self._led)
         self._context: TierContext | None = None
         if store is not None:
             cache = ObjectCache(store, cache_bytes, clock.seconds)
