@@ -91,7 +91,7 @@ def main() -> None:
     given = parser.parse_args()
     if given.one:
         return one(given.one[0], given.one[1], given.records, given.one[2])
-    print(f"{given.records:,} records, kernel in {native.LANGUAGE}")
+    print(f"{given.records:,} records, batches handled in {native.LANGUAGE}")
     with ProcessCluster(1) as cluster:
         fill(cluster.bootstrap, given.records)
         for values in ("bytes", "json"):

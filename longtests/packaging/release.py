@@ -85,8 +85,8 @@ def try_out(made: Path) -> None:
             [programs / "nebula", "--version"], check=True, cwd=folder, capture_output=True, text=True
         )
         print(said.stdout, end="")
-        if f"version {__version__}\nkernel in C" not in said.stdout:
-            raise SystemExit("the installed package is another version, or has no kernel in C")
+        if f"version {__version__}\nbatches are handled in C" not in said.stdout:
+            raise SystemExit("the installed package is another version, or has no C extension")
         subprocess.run([programs / "nebula", "demo", "--any-port", "--records", "5000"], check=True, cwd=folder)
 
 
