@@ -46,7 +46,14 @@ from nebula.storage.rewriting import CompactionPlan, RewrittenSegment
 from nebula.storage.scrub import ScrubResult, scrub
 from nebula.storage.sealed import Sealed
 from nebula.storage.segment import CorruptLog, OpenSegment, Segment, transaction_end, walk
-from nebula.storage.small_files import Cleaning, decode_start, encode_quarantine, encode_start, read_cleaning
+from nebula.storage.small_files import (
+    REPLICATED,
+    Cleaning,
+    decode_start,
+    encode_quarantine,
+    encode_start,
+    read_cleaning,
+)
 from nebula.storage.snapshots import Snapshots
 
 SEGMENT_BYTES = 8 << 20
@@ -265,7 +272,8 @@ class NebulaLog(Outlined):
         if not self.is_alone:
             places = [self._durability.persisted, self._checkpoints.claimed]
             place = max(places if self.quarantine is None else [*places, self.quarantine])
-            self._files.disk.replace_file(self._files.layout.quarantine, encode_quarantine(place))
+            note = REPLICATED if self.outline.is_replicated_since(self._durability.committed) else ""
+            self._files.disk.replace_file(self._files.layout.quarantine, encode_quarantine(place, note))
         raise CorruptLog(f"{self._files.layout.directory}: {what}")
 
     report_damage = report_corruption  # its name in earlier releases

@@ -65,6 +65,11 @@ class Outline:
         """
         return len(self.configs[-1][1]) == 1
 
+    def is_replicated_since(self, place: Position) -> bool:
+        """Whether the membership in force at `place`, and every later one, has several voters."""
+        first = max(0, bisect_right(self.configs, place, key=lambda config: config[0]) - 1)
+        return all(len(config[1]) > 1 for config in self.configs[first:])
+
     def contains(self, place: Position, end: Position) -> bool:
         """Whether `place` is in the closed offset range of its term in this log."""
         start = self.start.position

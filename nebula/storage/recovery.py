@@ -44,7 +44,14 @@ from nebula.storage.segment import (
     rebuild,
     walk,
 )
-from nebula.storage.small_files import RETURNED, SURVEYED, decode_quarantine, encode_quarantine, read_cleaning
+from nebula.storage.small_files import (
+    REPLICATED,
+    RETURNED,
+    SURVEYED,
+    decode_quarantine,
+    encode_quarantine,
+    read_cleaning,
+)
 
 RecoverySteps = Generator[None, None, None]
 STEP_BYTES = 1 << 20
@@ -79,6 +86,8 @@ class Recovery:
         """The log was read whole after corruption was found, and the checkpoint describes what is left (`survey.py`)."""
         self._was_replicated = False
         """The log was quarantined for corruption, which happens only while its group has other voters."""
+        self._has_other_voters = False
+        """The running log knew of other voters when it found the corruption, or a survey has already truncated it."""
         self.returned = False
         """Whether the replica was moved away and is being recreated (`creation.py`), rather than corrupt."""
         self._claimed: Checkpoint | None = None
@@ -170,6 +179,7 @@ class Recovery:
             place, note = decode_quarantine(self._disk.read_file(self._layout.quarantine))
             self._surveyed, self.returned = note == SURVEYED, note == RETURNED
             self._was_replicated = not self.returned
+            self._has_other_voters = note in (REPLICATED, SURVEYED)
             return place
         except DecodeError:  # torn, because a crash interrupted the creation of a new log in the place of an old one
             return max(self._bases[-1] if self._bases else self._start.position, self._had)
@@ -302,17 +312,22 @@ class Recovery:
                 self._drop_all()
                 raise CorruptLog(
                     f"{self._layout.directory} is corrupt after {self.end}. "
-                    f"The log had reached {self._known}, and there is no other replica to fetch the rest from. Nothing was truncated"
+                    f"The log had reached {self._known}, and its readable part names no other replica to fetch the rest from. "
+                    "If the partition has a leader on another node, reassign this replica away from this node and back. "
+                    "Nothing was truncated"
                 )
             self.quarantine = self._known
-            note = RETURNED if self.returned else ""
+            note = RETURNED if self.returned else REPLICATED if self._has_other_voters else ""
             self._disk.replace_file(self._layout.quarantine, encode_quarantine(self._known, note))
 
     def _is_alone(self) -> bool:
         """Return whether the group has only one voter (`Outline.is_alone`).
 
         A group of two has one voter while a disk is replaced. The chain may break off there, before the entry that adds the new voter.
+        The same holds for a partition that was created with one replica, but there only the quarantine's note shows the other voters.
         """
+        if self._has_other_voters:
+            return False
         later = [config for config in self.configs if config[0] > self._start.position]
         sizes = [len(self._start.voters), *(len(config[1]) for config in later)]
         return sizes[-1] == 1 and not (self._was_replicated and max(sizes) > 1)

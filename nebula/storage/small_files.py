@@ -41,12 +41,14 @@ def decode_start(data: bytes) -> tuple[int, StartRecord]:
 
 SURVEYED = "surveyed"
 """The log was read whole after bit rot was found, and the checkpoint describes what is left (`survey.py`)."""
+REPLICATED = "replicated"
+"""The group had other voters when the corruption was found. The readable part of the log may not show that."""
 RETURNED = "returned"
 """The note for a replica that was moved away and is being recreated (`creation.py`), rather than corrupt."""
 
 
 def encode_quarantine(place: Position, note: str = "") -> bytes:
-    """The file's content, as JSON. `note` is SURVEYED, RETURNED or empty."""
+    """The file's content, as JSON. `note` is SURVEYED, REPLICATED, RETURNED or empty."""
     return json.dumps([*place, note] if note else place).encode()
 
 

@@ -12,6 +12,7 @@ from nebula.records.batch import crc_ok
 from nebula.records.entries import Entry, StartRecord
 from nebula.storage import CorruptLog, NebulaLog
 from nebula.storage.segment import EVERY
+from nebula.storage.survey import survey
 from tests.storage.world import (
     PATH,
     PowerCut,
@@ -470,6 +471,34 @@ class RotTests(SynchronousTestCase):
         log.close()
         log = reopen(disk)
         self.assertEqual((log.quarantine, log.is_alone), (end, True))
+
+    def grown(self, is_committed: bool) -> StoppableDisk:
+        """A closed log that began with one voter, got a second one, and then found corruption before that change."""
+        disk = StoppableDisk()
+        log = create(disk, 600, StartRecord(START, (), start_at().voters[:1], (), b"", b""))
+        fill(log)
+        log.append([voters(log.end(), "n1", "n2")])
+        if is_committed:
+            fill(log)
+        disk.damage(disk.files()[1], 70)
+        self.assertRaises(CorruptLog, log.report_corruption, "a wrong checksum")
+        log.close()
+        return disk
+
+    def test_corruption_before_the_first_added_voter(self) -> None:
+        """If this failed, the first replica of a partition that has grown would not be repaired, or not after a second start."""
+        for surveys in False, True:
+            disk = self.grown(is_committed=True)
+            if surveys:
+                list(survey(disk, PATH, None))
+            for _start in range(3):
+                log = reopen(disk)
+                self.assertGreater(log.quarantine, log.end())
+                log.close()
+
+    def test_an_added_voter_that_is_not_committed(self) -> None:
+        """If this failed, a log would be cut although the only other voter may never learn that it votes, and so never repair it."""
+        self.assertRaises(CorruptLog, reopen, self.grown(is_committed=False))
 
     def test_quarantine_is_durable_before_the_cut(self) -> None:
         """If this failed, a crash during the first start after rot would leave a short log that knows nothing of it."""
