@@ -25,7 +25,7 @@ from nebula.broker.process.turns import Pace
 from nebula.broker.replicas.replica import Replica
 from nebula.client.core.building import AbortedBatches
 from nebula.client.core.committed_batches import kept, placed, without_producer
-from nebula.client.core.offsets import EARLIEST, LATEST, fetch_batches, list_offsets
+from nebula.client.core.offsets import EARLIEST, LATEST, fetch_batches
 from nebula.client.core.positions import whole
 from nebula.cluster.configs import effective
 from nebula.cluster.mirrors import MIRROR, MirrorLosses, ReportMirrorLoss
@@ -65,6 +65,12 @@ class TailComparison:
         """The local batch, until it is compared."""
         self._expected: dict[Offset, Record] = {}
         self._compacted = compacted
+        self.absent: dict[bytes | None, Offset] = {}
+        """The offsets of values that only the source has, and that no later record before `end` replaces, by key.
+
+        This log's own compaction would have kept them. But a mirror may have copied from a replica that had compacted them for records
+        after `end`, so they prove a divergence only in an ordinary topic.
+        """
         self.has_match = False
         self.has_mismatch = False
         """Whether only one side has some record, presumably because the other has compacted it."""
@@ -97,16 +103,22 @@ class TailComparison:
         self._decode()
         for record in _records(batch):
             expected = self._expected.pop(record.offset, None)
+            self.absent.pop(record.key, None)
             if expected == record:
                 self.has_match = True
             elif expected is None and self._compacted:
                 self.has_mismatch = True
+                if record.key is not None and record.value is not None:
+                    self.absent[record.key] = record.offset
             else:
                 raise Diverged(f"the source has another record at offset {record.offset}")
 
     def finish(self, source_start: Offset) -> None:
         """End the comparison. :raises Diverged: the source lacks a record that it has neither expired nor compacted."""
         self._decode()
+        for offset, record in self._expected.items():
+            if self.absent.get(record.key, offset) < offset:
+                del self.absent[record.key]
         missing = [offset for offset in self._expected if offset >= source_start]
         if missing and not self._compacted:
             raise Diverged(f"the source no longer has the record at offset {missing[0]}")
@@ -147,8 +159,8 @@ async def source_ranges(
     client: SourceClient, places: Sequence[TopicPartition]
 ) -> dict[TopicPartition, tuple[Offset, Offset]]:
     """The log start and the high watermark of partitions of the source."""
-    starts = await client.call(lambda deadline: list_offsets(client.cluster, dict.fromkeys(places, EARLIEST), deadline))
-    ends = await client.call(lambda deadline: list_offsets(client.cluster, dict.fromkeys(places, LATEST), deadline))
+    starts = await client.list_offsets(dict.fromkeys(places, EARLIEST))
+    ends = await client.list_offsets(dict.fromkeys(places, LATEST))
     return {place: (starts[place][0], ends[place][0]) for place in places}
 
 
@@ -173,6 +185,8 @@ async def check_adoptable(client: SourceClient, replica: Replica, topic: Topic) 
             tail.add(header, batch)
         position = max(position + 1, after)
     tail.finish(start)
+    if tail.absent:
+        raise Diverged(f"the source has another record at offset {min(tail.absent.values())}")
     if tail.has_mismatch and not tail.has_match:
         raise Diverged("the source has none of its last records")
 

@@ -258,7 +258,8 @@ class Mirrors:
         """Set the offsets of a group that this node coordinates. Return False if it has members.
 
         A row has topic, partition, offset, metadata, and whether the offset has just changed at the source. Consumers may move here before
-        the promotion. So a group that has had members here goes back only for such a change.
+        the promotion. So a group that has had members here goes back only for such a change, or from an offset that was committed before
+        the mirror was created.
         """
         shard = self._host.groups.shard(name, nameless=True)
         group = shard.any_group(name)
@@ -267,13 +268,14 @@ class Mirrors:
         offsets = {}
         for topic_name, number, offset, metadata, has_changed in rows:
             topic = self._cluster.topic(topic_name)
-            if topic is None or MIRROR not in topic.own:
+            mirror = self._cluster.state.mirrors.definitions.get(origin(topic.own)[0]) if topic is not None else None
+            if topic is None or mirror is None:
                 continue
             old = group.offsets.get((topic_name, number))
             if old is not None and self._cluster.is_current_topic(topic_name, old):
-                if (old.offset, old.metadata) == (offset, metadata) or (
-                    offset < old.offset and group.protocol_type and not has_changed
-                ):
+                has_moved_here = group.protocol_type and old.time_ms >= mirror.created_ms
+                is_copied = (old.offset, old.metadata) == (offset, metadata)
+                if is_copied or (offset < old.offset and has_moved_here and not has_changed):
                     continue
             offsets[topic_name, number] = Committed(
                 offset, -1, metadata, self._clock.wall_ms(), bytes.fromhex(topic.topic_id)

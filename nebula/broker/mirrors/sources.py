@@ -30,11 +30,12 @@ from nebula.broker.trust.watched_files import WatchedFiles
 from nebula.client.core.cluster import brief
 from nebula.client.core.connection import OPEN
 from nebula.client.core.network import Address, parse_brokers
+from nebula.client.core.offsets import OffsetAndTime, list_offsets
 from nebula.client.core.settings import Settings
 from nebula.client.deferred import ReactorHost, TLSCreator
 from nebula.client.host import CoreCall
 from nebula.errors.client import ClientError
-from nebula.model import StartRefused
+from nebula.model import StartRefused, TopicPartition
 from nebula.text_files import UnclearText, decoded, first_line, is_public
 
 T = TypeVar("T")
@@ -211,6 +212,12 @@ class SourceClient:
             await self.cluster.refresh(topics)
 
         await self.call(refresh)
+
+    def list_offsets(
+        self, wanted: Mapping[TopicPartition, int], isolation: int = 0
+    ) -> Awaitable[dict[TopicPartition, OffsetAndTime]]:
+        """Send ListOffsets requests. :raises ClientError: they failed; for a deleted topic, without waiting for the timeout."""
+        return self.call(lambda deadline: list_offsets(self.cluster, wanted, deadline, isolation, await_topics=False))
 
     def repeat(self, step: Callable[[], Awaitable[float | None]]) -> None:
         """Run `step` until it returns None or the client is closed. It returns the seconds until its next run."""

@@ -26,7 +26,7 @@ from nebula.client.core.admin import Config, quotas
 from nebula.client.core.cluster import KnownTopic
 from nebula.client.core.commits import NonMemberCoordinator, fetch_committed
 from nebula.client.core.groups import GroupRow
-from nebula.client.core.offsets import COMMITTED, LATEST, list_offsets
+from nebula.client.core.offsets import COMMITTED, LATEST
 from nebula.cluster.access.quotas import AlterQuotas, plain_entity
 from nebula.cluster.commands import AddPartitions, Command, EditConfigs
 from nebula.cluster.config_edits import INHERITED, validate_topic
@@ -413,8 +413,8 @@ class MirrorSynchronizer:
         cluster = self._client.cluster
         if leaderless := [place for place in wanted if cluster.metadata.leader(place) < 0]:
             return [f"without a leader at the source: {_some(leaderless)}"]
-        stable = await self._client.call(lambda deadline: list_offsets(cluster, wanted, deadline, COMMITTED))
-        latest = await self._client.call(lambda deadline: list_offsets(cluster, wanted, deadline))
+        stable = await self._client.list_offsets(wanted, COMMITTED)
+        latest = await self._client.list_offsets(wanted)
         source_ends = {place: offset for place, (offset, _time) in latest.items()}
         moved = source_ends != self._ends
         if moved:

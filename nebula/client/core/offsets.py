@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from nebula.client.core.apis import FETCH, LIST_OFFSETS, by_topic
 from nebula.client.core.building import read
-from nebula.client.core.cluster import Cluster
+from nebula.client.core.cluster import Cluster, NotRetried
 from nebula.client.core.connection import Connection
 from nebula.client.core.positions import whole
 from nebula.client.core.start_offsets import EARLIEST as EARLIEST
@@ -17,6 +17,7 @@ from nebula.client.core.starts import Start
 from nebula.errors.client import ClientError, OffsetOutOfRange, TimedOut, from_kafka
 from nebula.model import InvalidBatch, Offset, TopicPartition
 from nebula.records.batch import read_header
+from nebula.wire.errors import UNKNOWN_TOPIC_OR_PARTITION
 
 T = TypeVar("T")
 EXISTENCE_CHECK_S = 3.0
@@ -33,10 +34,12 @@ async def list_offsets(
     deadline: float,
     isolation: int = 0,
     found: dict[TopicPartition, OffsetAndTime] | None = None,
+    await_topics: bool = True,
 ) -> dict[TopicPartition, OffsetAndTime]:
     """For each partition, the first offset whose record is not older than a time in ms. `EARLIEST` and `LATEST` stand for the ends.
 
     Results are added to `found`, if given, so the caller has them even if other partitions fail.
+    :param await_topics: whether to wait for an unknown topic, which may be about to be created.
     :raises ClientError: a partition does not exist or may not be read, or its leader is not found before the deadline.
     """
     known: dict[TopicPartition, OffsetAndTime] = {} if found is None else found
@@ -55,13 +58,27 @@ async def list_offsets(
             )
         if failed is not None:
             raise failed
+        if lost and not await_topics:
+            await _require_topics(cluster, {place.topic for place in lost})
         for place in lost:  # last, so that the other partitions need not wait for these elections
             await cluster.leader(place, deadline)
         if lost:
             await once()
 
-    await cluster.retried("listing offsets", once, deadline)
+    try:
+        await cluster.retried("listing offsets", once, deadline)
+    except NotRetried as gone:
+        raise gone.error from None
     return known
+
+
+async def _require_topics(cluster: Cluster, names: set[str]) -> None:
+    """Refresh the metadata of topics. :raises NotRetried: one of them does not exist."""
+    await cluster.refresh(names)
+    for name in sorted(names):
+        known = cluster.metadata.topics.get(name)
+        if known is None or known.error == UNKNOWN_TOPIC_OR_PARTITION:
+            raise NotRetried(from_kafka(UNKNOWN_TOPIC_OR_PARTITION, f"topic {name!r} on {cluster.where()}"))
 
 
 async def offsets_at(

@@ -6,6 +6,8 @@ import contextlib
 import json
 import os
 import shutil
+from functools import partial
+from typing import Any
 from unittest import mock
 from urllib.error import HTTPError
 from urllib.request import urlopen
@@ -13,11 +15,12 @@ from urllib.request import urlopen
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.cluster_access import ClusterAccess
+from nebula.broker.mirrors.sources import SourceClient
 from nebula.client import NebulaClient
 from nebula.client.core.acls import Acl, AclFilter
 from nebula.client.core.commits import CommittedOffset
 from nebula.client.core.committed_batches import placed
-from nebula.errors.client import ClientError, InvalidConfig, InvalidPartitions, NotEnoughReplicas
+from nebula.errors.client import ClientError, InvalidConfig, InvalidPartitions, NoSuchTopic, NotEnoughReplicas
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from nebula.testing.processes import eventually
@@ -154,6 +157,59 @@ class FollowingTests(SynchronousTestCase):
         self.assertEqual(new.group_offsets("billing"), {place: 6})
         old.reset_group("billing", "orders", 0)
         eventually("a reset at the source follows", lambda: new.group_offsets("billing") == {place: 0})
+
+    def test_the_way_back_after_a_failover(self) -> None:
+        """If this failed, the former cluster would lack records of a compacted topic, or keep a group beyond its offset at the source."""
+        pair = self.enterContext(Pair()).start()
+        old, new = pair.old.client, pair.new.client
+        place = TopicPartition("orders", 0)
+        old.create_topic("orders", 1)
+        old.create_topic("table", 1, configs={"cleanup.policy": "compact"})
+        for topic in ("orders", "table"):
+            publish(old, topic, 3)
+        old.reset_group("billing", "orders", 0)
+        with old.consume("orders", group="billing") as member:
+            self.assertEqual([next(member).offset for _ in range(3)], [0, 1, 2])
+            member.commit()
+        pair.new.mirror("create", "old")
+        for topic in ("orders", "table"):
+            pair.wait_for_copy(topic)
+        pair.new.mirror("promote", "old", "--now")
+        writer = pair.old.broker.client(transactional_id="t")
+        with contextlib.suppress(KeyError), writer.transaction():
+            writer.publish("table", "t", "aborted")
+            raise KeyError
+        eventually("the transaction is aborted", lambda: old.offsets("table") == {0: (0, 5)})
+        for key in "abc":
+            new.publish("table", key, "after the failover")
+        new.reset_group("billing", "orders", 1)
+        pair.old.mirror("create", "new")
+        pair.wait_for_copy("orders")
+        eventually("the table is refused", lambda: "topic table is not mirrored: it exists" in pair.old.problems())
+        eventually("the group follows back", lambda: old.group_offsets("billing") == {place: 1})
+
+    def test_a_topic_is_deleted_during_a_round(self) -> None:
+        """If this failed, groups and the status would stand still while a round waits for a topic that no longer exists."""
+        pair = self.enterContext(Pair()).start()
+        pair.old.client.create_topic("orders", 1)
+        pair.new.mirror("create", "old")
+        pair.wait_for_copy("orders")
+        list_offsets = SourceClient.list_offsets
+        failures: list[ClientError] = []
+
+        async def delete_first(source: SourceClient, wanted: Any, isolation: int = 0) -> Any:
+            if wanted:
+                await source.call(partial(source.core.admin.delete, "orders"))
+            try:
+                return await list_offsets(source, wanted, isolation)
+            except ClientError as failed:
+                failures.append(failed)
+                raise
+
+        self.patch(SourceClient, "list_offsets", delete_first)
+        eventually("the round has ended", lambda: failures)
+        self.assertIsInstance(failures[0], NoSuchTopic)  # not TimedOut
+        eventually("nothing is in the way", lambda: "ready for promotion" in pair.new.mirror("status", "old"))
 
 
 class MoveTests(SynchronousTestCase):

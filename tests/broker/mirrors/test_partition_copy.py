@@ -10,8 +10,8 @@ from nebula.records.batch import MAGIC_AT, read_header, stamp
 from nebula.records.record import build_batch
 
 
-def batch(offset: int, *values: bytes, codec: int = 0) -> bytearray:
-    made = build_batch([(b"k", value, (), 1000) for value in values], codec=codec)
+def batch(offset: int, *values: bytes | None, codec: int = 0, key: bytes = b"k") -> bytearray:
+    made = build_batch([(key, value, (), 1000) for value in values], codec=codec)
     stamp(made, offset, offset + 1)
     return made
 
@@ -41,6 +41,17 @@ class ComparisonTests(SynchronousTestCase):
             self.assertRaises(Diverged, compare, *source)
         for source in ([batch(6, b"x")], [batch(5, b"a", b"b"), batch(8, b"across", b"the end")]):
             self.assertRaises(Diverged, compare, *source, compacted=True)
+
+    def test_records_that_compaction_would_have_kept(self) -> None:
+        """If this failed, a compacted topic would be adopted although it lacks records, or be refused for its own compaction."""
+        for source, absent in (
+            ([batch(5, b"a", b"b"), batch(8, b"the latest value")], {b"k": 8}),
+            ([batch(5, b"a", b"b"), batch(7, b"v", key=b"other"), batch(8, None)], {b"other": 7}),
+            ([batch(5, b"a", b"b"), batch(7, b"deleted", None)], {}),
+            ([batch(4, b"replaced", b"a", b"b")], {}),
+            ([batch(4, b"replaced by a record that the source has compacted")], {}),
+        ):
+            self.assertEqual(compare(*source, compacted=True).absent, absent)
 
 
 class ResponseTests(SynchronousTestCase):

@@ -1,4 +1,4 @@
-"""The sources file: what it refuses, and a secured source that is reached with a client certificate."""
+"""The sources file: what it refuses, and secured sources that are reached with a client certificate or a password."""
 
 from __future__ import annotations
 
@@ -100,3 +100,28 @@ class SourcesFileTests(SynchronousTestCase):
         eventually(
             "the record is copied", lambda: "orders" in client.topics() and client.offsets("orders") == {0: (0, 1)}
         )
+
+    def test_sasl_plain(self) -> None:
+        """If this failed, a source that offers only PLAIN could not be followed, or its refusal would show the password."""
+        self.enterContext(short_intervals())
+        secret = self.write("secret", b"0123456789abcdef" * 4)
+        trusted = self.write("ca.pem", client_authorities(read_secrets(secret)))
+        password = admin_password(read_secrets(secret)[0])
+        old = self.enterContext(Broker(secret_file=secret))
+        admin = old.client(user="admin", password=password, ssl_context=trusting(trusted))
+        admin.create_topic("orders", 1)
+        admin.publish("orders", "k", "v")
+        self.write("password", password.encode())
+        table = f'brokers = "{old.bootstrap}"\nca = "ca.pem"\nmechanism = "plain"\nuser = "admin"\n'
+        sources = f'[old]\n{table}password_file = "password"\n[wrong]\n{table}password = "{SECRET}"\n'
+        path = self.write("sources.toml", sources.encode())
+        self.assertEqual(SourcesFile(path).sources["old"].settings.mechanism, "PLAIN")
+        new = self.enterContext(Broker(sources_file=path))
+        self.assertEqual(nebula("mirror", "create", "old", "-b", new.bootstrap).code, 0)
+        client = new.client()
+        eventually(
+            "the record is copied", lambda: "orders" in client.topics() and client.offsets("orders") == {0: (0, 1)}
+        )
+        refused = nebula("mirror", "create", "wrong", "-b", new.bootstrap).err
+        self.assertIn("AuthenticationFailed", refused)
+        self.assertNotIn(SECRET, refused)
