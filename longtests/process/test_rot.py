@@ -31,7 +31,7 @@ class RotTests(SynchronousTestCase):
         self.acked: list[bytes] = []
         self.publish(130)
 
-    def publish(self, count: int) -> None:
+    def publish(self, count: int, size: int = 200_000) -> None:
         def delivered(error: Any, message: Any) -> None:
             self.assertIsNone(error)
             self.acked.append(message.value()[:8])
@@ -41,7 +41,7 @@ class RotTests(SynchronousTestCase):
         })  # fmt: skip
         first = len(self.acked)
         for number in range(first, first + count):
-            producer.produce("t", b"%08d" % number + os.urandom(200_000), partition=0, on_delivery=delivered)
+            producer.produce("t", b"%08d" % number + os.urandom(size), partition=0, on_delivery=delivered)
         self.assertEqual(producer.flush(60), 0)
 
     def read(self, topic: str = "t", count: int = 0) -> list[bytes]:
@@ -83,6 +83,7 @@ class RotTests(SynchronousTestCase):
 
     def test_the_last_batch_of_a_follower(self) -> None:
         """Broken: rot in what was synced last is cut as a torn tail, and the node helps to elect who lacks it."""
+        self.publish(1, 400_000)  # large enough to bypass the journal, whose replay would undo the corruption
         leader = self.cluster.leader_of("t", 0)
         victim = next(name for name in self.cluster.names if name != leader)
         marks, group = (
