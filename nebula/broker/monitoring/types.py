@@ -34,7 +34,7 @@ ProblemKind = Literal[
 class HealthProblem(TypedDict):
     """A problem that needs an operator's attention."""
 
-    kind: Annotated[ProblemKind, "as in the metric `nebula_trouble`"]
+    kind: Annotated[ProblemKind, "the health check that found the problem"]
     about: Annotated[str, "the node, topic, partition or group"]
     status: Annotated[VerdictStatus, "`bad` if the problem makes clients fail"]
     text: Annotated[str, "a description of the problem"]
