@@ -83,7 +83,8 @@ def validate_tiering(
         if local not in (AS_RETENTION, total) and not TierConfig.of(after).uploads:
             raise BadConfig(f"With remote.log.copy.disable=true, local.{name} has no effect. Set it to -2 or {total}.")
         if total >= 0 and (local == -1 or local > total):
-            raise BadConfig(f"local.{name} ({local}) exceeds {name} ({total}). Lower the first or raise the second.")
+            shown = "-1, no limit" if local == -1 else local
+            raise BadConfig(f"local.{name} ({shown}) exceeds {name} ({total}). Lower the first or raise the second.")
 
 
 class ListedObject(NamedTuple):
