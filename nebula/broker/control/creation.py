@@ -31,7 +31,7 @@ from nebula.cluster.configs import validated
 from nebula.cluster.placement import place
 from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import validate_tiering
-from nebula.cluster.topics import COORDINATED, validate_name
+from nebula.cluster.topics import COORDINATED, BadTopicName, validate_name
 from nebula.model import NebulaError, NodeName
 from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.worker_names import machine_of
@@ -92,6 +92,8 @@ class TopicCreation:
             raise ClusterChangeRefused(f"Creation of internal topic {name} is prohibited.")
         if name in state.topics.topics:
             raise TopicNameTaken(f"Topic '{name}' already exists.")
+        if (other := state.topics.colliding(name)) is not None:
+            raise BadTopicName(f"Topic '{name}' collides with existing topic: {other}")
         valid = validated(asked)
         validate_topic(valid, state.cluster_configs, state.level)
         validate_tiering(name, {}, {**state.topics.defaults, **valid}, state.level, bool(self._settings.tier))
