@@ -24,7 +24,7 @@ CREATE_TOKEN, DESCRIBE_TOKENS = 38, 41
 class TokenClient(WireClient):
     """Logs in with a delegation token's id and password."""
 
-    def _log_in(self, user: str, password: str) -> None:
+    def _authenticate(self, user: str, password: str) -> None:
         scram, signed = ScramClient(["SCRAM-SHA-256"], user, password), ",tokenauth=true"
         self.call(17, 1, {"mechanism": scram.mechanism_name})
         first = self.call(36, 2, {"auth_bytes": (scram.get_client_first() + signed).encode()})
