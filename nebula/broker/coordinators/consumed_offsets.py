@@ -20,7 +20,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
 from nebula.broker.coordinators.share_states import ShareStates, ShareStateShard
 from nebula.broker.process.clock import DatedClock, pause, within
-from nebula.broker.upkeep.retention import Question
+from nebula.broker.upkeep.retention import GroupNeedsQuery
 from nebula.cluster.cleaning import NeededOffsets
 from nebula.cluster.groups.offsets import ROWS_AT_ONCE, Floors, floors, group_chunks
 from nebula.cluster.groups.records import TOPIC
@@ -47,7 +47,7 @@ class ConsumedResponse(TypedDict):
 class ConsumedOffsets:
     """The merged responses of all nodes."""
 
-    def __init__(self, partitions: int, question: Question, states: int = 0) -> None:
+    def __init__(self, partitions: int, question: GroupNeedsQuery, states: int = 0) -> None:
         """`partitions` and `states` are the partition counts of the offsets topic and the share state topic. Each
         partition must be covered.
         """
@@ -82,7 +82,7 @@ class ConsumedRounds:
         self._links = links
         self._clock = clock
 
-    async def ask(self, question: Question) -> ConsumedOffsets:
+    async def ask(self, question: GroupNeedsQuery) -> ConsumedOffsets:
         """Query all nodes for the consumed offsets of the topics in `question`."""
         groups, states = (
             len(topic.partitions) if topic is not None else 0 for topic in map(self._cluster.topic, (TOPIC, STATES))
@@ -98,7 +98,7 @@ class ConsumedRounds:
                     consumed.add(response)
         return consumed
 
-    async def here(self, question: Question) -> ConsumedResponse:
+    async def here(self, question: GroupNeedsQuery) -> ConsumedResponse:
         """This node's response to a query."""
         shards, states = self._coordinators.shards(), self._states.shards()
         rows: list[FloorRow] = []
@@ -115,7 +115,7 @@ class ConsumedRounds:
         ]
         return {"covered": sorted(covered), "rows": rows}
 
-    async def _share_rows(self, question: Question, shard: ShareStateShard, doubt_ms: int = 0) -> list[FloorRow]:
+    async def _share_rows(self, question: GroupNeedsQuery, shard: ShareStateShard, doubt_ms: int = 0) -> list[FloorRow]:
         """The positions of share groups. An active group's state is written periodically, even without new records."""
         rows: list[FloorRow] = []
         asked = [(idle_ms, set(topics)) for idle_ms, topics in question]

@@ -1,7 +1,7 @@
-"""Cleaner: carries out what retention decides. It moves the starts of this node's logs, one job a log.
+"""Cleaner: deletes the segments that retention has chosen. Each log has at most one job at a time.
 
-First a `JobRunner` reads the records that will go, because the state of their producers must be kept. That takes long. Then the start
-record is made durable in the background. Then the files are deleted, a few at a time.
+First a `JobRunner` reads the batch headers of these segments, because their producers' state must be kept. That is slow. Then the start
+record is written and synced in the background. Then the files are deleted, a few at a time.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ R = TypeVar("R")
 
 
 class Cleaner(ReplicaListener):
-    """Moves the starts of logs. `move` may be called at any time, and again."""
+    """Advances the starts of logs. `move` is idempotent, and may be called at any time."""
 
     def __init__(self, jobs: JobRunner, call_replica: Guard, alive: Callable[[Replica], bool]) -> None:
         """`alive` returns whether a replica still belongs to this node."""
@@ -49,13 +49,13 @@ class Cleaner(ReplicaListener):
             withdraw()
 
     def move(self, replica: Replica) -> None:
-        """Move the log's start to its goal, and delete the files before that or the local goal, unless a job does so already."""
+        """Advance the log start to its goal, and delete the files before that or the local goal. Do nothing while a job is running."""
         log = replica.log
         if self.is_busy(replica):
             return
         goal = max(log.log_start, min(replica.start_goal, replica.commit.offset))
         place = log.base_below(max(goal, replica.local_goal), replica.commit)
-        if place == log.start():  # no file goes: nothing is to be read
+        if place == log.start():  # no file is deleted, so no headers need to be read
             if goal > log.log_start:
                 self._begin_at(replica, place, goal, log.start_producers())
             return
@@ -94,7 +94,7 @@ class Cleaner(ReplicaListener):
         if error is None:
             replica.log.beginning.begin(start)
             replica.began(start.position)
-            self.move(replica)  # more may have to go
+            self.move(replica)  # more segments may be due
         elif not is_full(error):
             raise error
         elif replica.report_disk_full():
@@ -111,9 +111,9 @@ def _failed(replica: Replica, error: BaseException) -> None:
 
 
 def fold_producers(replica: Replica, place: Position) -> Job[bytes]:
-    """The state at `place` of all producers that are not forgotten: their state at the log's start, and the records between.
+    """Compute the producers' state at `place` from their state at the log's start and the batches in between.
 
-    Transactions that were aborted before `place` have no records behind it.
+    Expired producers are left out, and so are transactions that were aborted before `place`.
     """
     before, known = replica.log.start_producers(), replica.producers.state.numbers()
     batches = replica.log.beginning.producers_before(place)

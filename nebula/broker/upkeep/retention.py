@@ -24,8 +24,8 @@ from nebula.storage.segment import Segment
 SLICE = 50
 """Partitions checked per reactor turn, which takes a millisecond or two."""
 
-Question = list[tuple[int, list[str]]]
-"""(for how long after its last commit a group is live, in ms; names of topics)"""
+GroupNeedsQuery = list[tuple[int, list[str]]]
+"""Rows of an idle time and topic names. A group counts as active for that many milliseconds after its last commit."""
 
 
 class GroupNeeds(Protocol):
@@ -46,7 +46,7 @@ class RetentionRounds:
         replicas: Replicas,
         cleaner: Cleaner,
         clock: NodeClock,
-        consumed: Callable[[Question], Awaitable[GroupNeeds]],
+        consumed: Callable[[GroupNeedsQuery], Awaitable[GroupNeeds]],
     ) -> None:
         """`consumed` asks the groups' coordinators."""
         self._every_s = every_s
@@ -59,7 +59,7 @@ class RetentionRounds:
         self._running = False
 
     def tick(self) -> None:
-        """Begin a round when it is time and the last is over."""
+        """Begin a retention check if one is due and the previous one has finished."""
         now = self._clock.seconds()
         if self._running or now < self._next:
             return
@@ -88,8 +88,8 @@ class RetentionRounds:
             if number % SLICE == SLICE - 1:
                 await pause(self._clock)
 
-    def _question(self, policies: dict[str, RetentionConfig]) -> Question:
-        """The topics led here that may have to be kept for groups."""
+    def _question(self, policies: dict[str, RetentionConfig]) -> GroupNeedsQuery:
+        """The topics with partitions led by this node whose retention depends on consumer groups."""
         led = {place.topic for place in self._replicas.leading.values()}
         by_idle: dict[int, list[str]] = {}
         for name, policy in policies.items():
@@ -100,7 +100,7 @@ class RetentionRounds:
     def _one(
         self, replica: Replica, policy: RetentionConfig, local: RetentionConfig | None, needs: NeededOffsets
     ) -> None:
-        """`local` is the retention of the segment files of a topic that uploads them."""
+        """Apply retention to one replica. `local` is the topic's local retention, if it uses tiered storage."""
         log, now_ms = replica.log, self._clock.wall_ms() - self._clock.doubt_ms()
         slow_ms = max(0, self._clock.wall_ms() - int(self._clock.wall_s() * 1000))
         pieces = pieces_of(replica, slow_ms=slow_ms)

@@ -15,7 +15,7 @@ from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.upkeep.cleaner import Cleaner, Guard
 from nebula.broker.upkeep.compaction import CompactionRounds
-from nebula.broker.upkeep.retention import GroupNeeds, Question, RetentionRounds
+from nebula.broker.upkeep.retention import GroupNeeds, GroupNeedsQuery, RetentionRounds
 from nebula.cluster.config_edits import PRODUCER_EXPIRATION, in_force
 from nebula.cluster.state import ClusterState
 from nebula.storage.scrub import ScrubResult
@@ -33,7 +33,7 @@ class Upkeep:
         *,
         every_s: float,
         state: Callable[[], ClusterState],
-        consumed: Callable[[Question], Awaitable[GroupNeeds]],
+        consumed: Callable[[GroupNeedsQuery], Awaitable[GroupNeeds]],
     ) -> None:
         """`every_s`: between two rounds of retention. `state`: what the controller has decided. `consumed` asks the coordinators of
         groups what these still need."""
