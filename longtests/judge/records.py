@@ -246,7 +246,8 @@ async def find_offset(
     seen = {**stage.plain(row), "timestamp": stage.time(row["timestamp"])}
     if seen["timestamp"] == "the broker's":
         found = (await read(stage, topic, partition, row["offset"], most=1))["records"]
-        seen["is an end"] = any(each[:2] in ([row["offset"], "commit"], [row["offset"], "abort"]) for each in found)
+        if any(each[:2] in ([row["offset"], "commit"], [row["offset"], "abort"]) for each in found):
+            seen["is an end"] = True
     return seen
 
 
