@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 from urllib.request import urlopen
 
 from longtests.process.world import ThreeNodes
+from longtests.s3_server import shared_server
 from longtests.tools import need, run
 from nebula.cli.generate import alert_rules, dashboard, scrape_config
 from nebula.cli.generate.prometheus import ALERTS
@@ -34,7 +35,12 @@ def queries() -> dict[str, str]:
 
 
 class MonitoringTests(ThreeNodes):
-    """Three nodes with a producer, a consumer group and a queue, and Prometheus."""
+    """Three nodes with a producer, a consumer group, a queue and a tiered topic, and Prometheus."""
+
+    def setUp(self) -> None:
+        server = shared_server()
+        self.settings = {"TIER": server.new_url(), "TIER_KEYS_FILE": server.keys_file}
+        super().setUp()
 
     def begin_prometheus(self) -> str:
         """Start Prometheus, and return its address."""
@@ -73,7 +79,12 @@ class MonitoringTests(ThreeNodes):
 
         eventually("Prometheus reads all nodes", answers)
         missing = queries()
+        # This series exists only while the object store fails and the disk fills up, which `tests.simulation.test_tiers` plays.
+        self.assertIn(
+            "nebula_tier_disk_full_seconds{", missing.pop("Upload delay: until the disk is full: {{instance}}")
+        )
         with NebulaClient(self.cluster.bootstrap) as client:
+            client.create_topic("orders", configs={"remote.storage.enable": "true", "nebula.tier.upload.ms": "1000"})
             client.publish("orders", "k", "v")
             queue = client.consume("orders", group="packing", protocol="share")
 
