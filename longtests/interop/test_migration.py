@@ -71,7 +71,9 @@ class MigrationTests(SynchronousTestCase):
         self.assertEqual(
             [line[-1] for line in said.splitlines() if line.startswith("status")], ["0", "1", "0", "1"], said
         )
-        self.assertRegex(said, r"open, except for unclean.leader.election.enable=true of topic unclean \([^;]*$")
+        self.assertRegex(
+            said, r"open to producers, except for unclean.leader.election.enable=true of topic unclean \([^;]*$"
+        )
         self.assertIn("create them with `nebula user add`: admin, alice", said)
         moved = new.client(user="admin", password=PASSWORD)
         for topic in TOPICS:
