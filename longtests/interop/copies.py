@@ -66,9 +66,12 @@ def copy(name: str, records: int) -> dict[str, Copied]:
             try:
                 eventually(f"{number} copies in each of {topics}", lambda: min(arrived()) >= number, PATIENCE_S)
             except ClusterFailed as late:
-                raise ClusterFailed(
-                    f"{late}: there are {arrived()}\n{log.read_text(errors='replace')[-4000:]}"
-                ) from None
+                lines = log.read_text(errors="replace").splitlines()
+                said = "\n".join(
+                    [line[:300] for line in lines if not line.startswith("\t") and "FirstTry" not in line][-80:]
+                )
+                groups = [client.describe_group(each.name) for each in client.groups()]
+                raise ClusterFailed(f"{late}: there are {arrived()}\n{groups}\n{cluster.surprises()}\n{said}") from None
 
         ends = [records * turn // len(cluster.names) for turn in range(len(cluster.names) + 1)]
         for node, first, end in zip(cluster.names, ends, ends[1:], strict=False):
