@@ -126,7 +126,7 @@ def rates(megabytes: int) -> None:
 
 
 def keep_reading(address: tuple[str, int], end: int, megabytes_per_s: float) -> None:
-    with WireClient(*address) as wire:
+    with WireClient(address) as wire:
         while True:
             read(wire, end, megabytes_per_s)
 
@@ -167,8 +167,10 @@ def latency(seconds: int) -> None:
                 results[phase].append(statistics.quantiles(produce_latencies(producer, seconds), n=100))
                 server.thaw()
                 if rate is not None:
+                    assert reader.is_alive(), "the reader has failed"
                     reader.kill()
                     reader.join()
+        del producer
         for phase, rounds in results.items():
             p50, p99 = (statistics.median(each[at] for each in rounds) * 1000 for at in (49, 98))
             print(f"{phase:26} produce p50 {p50:5.1f} ms, p99 {p99:5.1f} ms (medians of 3)")
