@@ -47,6 +47,13 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.beat("a", 0, ["t"])["error_code"], errors.UNSUPPORTED_VERSION)
         self.assertEqual(self.fetch("a", 0)["error_code"], errors.UNSUPPORTED_VERSION)
 
+    def test_a_starting_node_returns_no_fatal_error(self) -> None:
+        """Java's share consumers would exit when their coordinator restarts and does not know the cluster's level yet."""
+        self.node.cluster.state.level = SECOND
+        self.node.cluster.caught_up = False
+        self.assertEqual(self.beat("a", 0, ["t"])["error_code"], errors.COORDINATOR_LOAD_IN_PROGRESS)
+        self.assertEqual(self.fetch("a", 0)["error_code"], errors.SHARE_SESSION_NOT_FOUND)
+
     # ── records ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def test_queue(self) -> None:

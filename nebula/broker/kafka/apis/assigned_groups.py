@@ -20,7 +20,7 @@ from nebula.broker.kafka.auth.authorizer import NOT_ASKED, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.pattern_topics import PatternTopics, compile_pattern
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.refusals import CallRefused, code_of
+from nebula.broker.kafka.refusals import CallRefused, code_of, unsupported_code
 from nebula.broker.process.clock import Clock
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups import GroupError
@@ -101,7 +101,7 @@ class AssignedGroupApi:
     ) -> ConsumerHeartbeat:
         """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
         if not self.cluster.finalized(CONSUMER_PROTOCOL):
-            raise GroupError(errors.UNSUPPORTED_VERSION, NOT_YET.format("consumer"))
+            raise GroupError(unsupported_code(self.cluster.caught_up), NOT_YET.format("consumer"))
         names, owned = body["subscribed_topic_names"], body["topic_partitions"]
         self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         member_id = body["member_id"]
@@ -173,7 +173,7 @@ class AssignedGroupApi:
         """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
         if not self.cluster.finalized(SHARE_GROUPS):
             text = "Not all nodes of this cluster support share groups yet. Finish the upgrade first."
-            raise GroupError(errors.UNSUPPORTED_VERSION, text)
+            raise GroupError(unsupported_code(self.cluster.caught_up), text)
         names = body["subscribed_topic_names"]
         self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         topics = frozenset(names) if names is not None else None
@@ -215,7 +215,7 @@ class AssignedGroupApi:
     def _streams_asks(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsHeartbeat:
         """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
         if not self.cluster.finalized(CONSUMER_PROTOCOL):
-            raise GroupError(errors.UNSUPPORTED_VERSION, NOT_YET.format("streams"))
+            raise GroupError(unsupported_code(self.cluster.caught_up), NOT_YET.format("streams"))
         topology = self._topology(body, caller)
         for field, said in (("task_offsets", "TaskOffsets"), ("task_end_offsets", "TaskEndOffsets")):
             if body.get(field) is not None:  # no release of Kafka accepts them yet

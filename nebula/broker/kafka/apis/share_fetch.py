@@ -23,7 +23,7 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.long_poll import MAX_WAIT_MS, LongPoll
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.refusals import CallRefused, code_of
+from nebula.broker.kafka.refusals import CallRefused, code_of, unsupported_code
 from nebula.broker.process.clock import pause
 from nebula.broker.process.turns import Turns
 from nebula.cluster.access.acls import Operation, Resource
@@ -367,7 +367,7 @@ class ShareApi:
         """Identify the member. :raises CallRefused: the request lacks an ID, or some node does not support share groups yet."""
         if not self.cluster.finalized(SHARE_GROUPS):
             text = "Not all nodes of this cluster support share groups yet. Finish the upgrade first."
-            raise CallRefused(errors.UNSUPPORTED_VERSION, text)
+            raise CallRefused(unsupported_code(self.cluster.caught_up, errors.SHARE_SESSION_NOT_FOUND), text)
         if not body["group_id"]:
             raise CallRefused(errors.INVALID_REQUEST, "Invalid group id in the request.")
         if not body["member_id"]:
@@ -396,7 +396,7 @@ class ShareApi:
                     acknowledgements = _acknowledgements(row["acknowledgement_batches"], renews)
                     if any(each.delay_ms for each in acknowledgements) and not self.cluster.finalized(FOURTH):
                         raise CallRefused(
-                            errors.UNSUPPORTED_VERSION,
+                            unsupported_code(self.cluster.caught_up, errors.NOT_LEADER_OR_FOLLOWER),
                             "Not all nodes of this cluster support delays yet. Finish the upgrade first.",
                         )
                     led = self.led_partition(caller, member.group, place)

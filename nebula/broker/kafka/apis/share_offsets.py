@@ -16,7 +16,7 @@ from nebula.broker.kafka.apis.assigned_groups import known_group
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID
-from nebula.broker.kafka.refusals import code_of
+from nebula.broker.kafka.refusals import code_of, unsupported_code
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
@@ -45,7 +45,9 @@ class ShareOffsetApi:
     def _shard(self, name: str) -> GroupShard:
         """:raises GroupError: another node coordinates the group, or the cluster has no share groups yet."""
         if not self.cluster.finalized(SHARE_GROUPS):
-            raise GroupError(errors.UNSUPPORTED_VERSION, "Not all nodes of this cluster support share groups yet.")
+            raise GroupError(
+                unsupported_code(self.cluster.caught_up), "Not all nodes of this cluster support share groups yet."
+            )
         return self.groups.shard(name)
 
     async def describe_share_group_offsets(
