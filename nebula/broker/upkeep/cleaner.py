@@ -116,7 +116,7 @@ def fold_producers(replica: Replica, place: Position) -> Job[bytes]:
     Expired producers are left out, and so are transactions that were aborted before `place`.
     """
     before, known = replica.log.start_producers(), replica.producers.state.numbers()
-    batches = replica.log.beginning.producers_before(place)
+    batches, level = replica.log.beginning.producers_before(place), replica.producers.level.now
 
     def job() -> Job[bytes]:
         state = ProducerState.decode(before)
@@ -126,6 +126,6 @@ def fold_producers(replica: Replica, place: Position) -> Job[bytes]:
                 yield
         state.keep(known)
         state.transactions.aborted.forget(place.offset)
-        return state.encode(replica.producers.level.now)
+        return state.encode(level)
 
     return job()

@@ -104,6 +104,17 @@ class CleanerTests(SynchronousTestCase):
         self.assertLessEqual(set(files), set(world.disk.listdir("/d/partitions/00000001-t-1")))
         self.assertEqual(read_all(world.replica), [1, 2])
 
+    def test_a_job_does_not_take_the_progress_of_the_fast_path(self) -> None:
+        """If this failed, the job's thread would change Raft's state while the reactor is in the fast path, and the node would abort."""
+        world = Setting(40)
+        world.replica.delete_records(30)
+        world.node.run()
+        [(job, _done)] = world.steps.jobs
+        refreshed = []
+        world.replica.take_progress = refreshed.append
+        list(job)
+        self.assertEqual(refreshed, [])
+
     def test_files_go_in_slices(self) -> None:
         """Broken: a thousand files go in one turn of the reactor, or never."""
         world = Setting(80)
