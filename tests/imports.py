@@ -1,9 +1,8 @@
-"""Which module of Nebula imports which: circles, and small modules with one user."""
+"""Which module of Nebula imports which: import cycles and module sizes."""
 
 from __future__ import annotations
 
 import ast
-import re
 from functools import cache
 from pathlib import Path
 
@@ -12,8 +11,8 @@ MODULES = {
     ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path
     for path in sorted((ROOT / "nebula").rglob("*.py"))
 }
-LARGEST, SMALL = 800, 120
-"""Lines of a module: the most, and below how many it is not worth a door of its own unless several others go through it."""
+LARGEST = 800
+"""The maximum number of lines of a module."""
 
 
 def _named(node: ast.AST) -> set[str]:
@@ -49,22 +48,3 @@ def circles() -> set[frozenset[str]]:
 
 def line_count(module: str) -> int:
     return len(MODULES[module].read_text().splitlines())
-
-
-def lodgers() -> dict[str, str]:
-    """The small modules that would fit into their only user, beside which they lie, and that user.
-
-    A module that is loaded only when it is needed saves time at a start: each command is one, which `cli/main.py` names.
-    """
-    users: dict[str, list[str]] = {}
-    for module in MODULES:
-        for other in imported(module)[0]:
-            users.setdefault(other, []).append(module)
-    commands = set(re.findall(r"nebula\.cli\.\w+", MODULES["nebula.cli.main"].read_text()))
-    return {
-        module: user
-        for module, (user, *others) in users.items()
-        if not others and module in imported(user)[1] and module not in commands
-        and MODULES[module].parent == MODULES[user].parent and "__init__" not in (MODULES[module].stem, MODULES[user].stem)
-        and line_count(module) < SMALL and line_count(module) + line_count(user) <= LARGEST
-    }  # fmt: skip

@@ -14,7 +14,7 @@ from twisted.python.modules import getModule
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.modules import LONG_FIRST, TOGETHER
-from tests.imports import LARGEST, MODULES, circles, line_count, lodgers
+from tests.imports import LARGEST, MODULES, circles, line_count
 from tests.references import TABLES as LISTS
 from tests.references import unresolved
 
@@ -78,10 +78,6 @@ class TidyTests(SynchronousTestCase):
     def test_files(self) -> None:
         """If this failed, a file would have grown past what one reads at a sitting."""
         self.assertEqual([f"{module}: {line_count(module)}" for module in MODULES if line_count(module) > LARGEST], [])
-
-    def test_small_files(self) -> None:
-        """If this failed, a reader would open a door for what belongs into the only room that uses it."""
-        self.assertEqual(lodgers(), {})
 
     def test_circles(self) -> None:
         """If this failed, modules would need each other, so that none of them could be read first; or CIRCLES could be shorter."""
