@@ -30,7 +30,9 @@ FOURTH: Level = 4
 """Version 0.2.0; levels 1 to 3 are all version 0.1.0. Clock comparison between nodes, and more configs."""
 FIFTH: Level = 5
 """Version 0.3.0."""
-NEWEST: Level = FIFTH
+SIXTH: Level = 6
+"""Version 0.4.0."""
+NEWEST: Level = SIXTH
 """The highest level that this release supports."""
 CONSUMER_PROTOCOL: Level = THIRD
 """Groups with server-side assignment (KIP-848, KIP-1071), and per-group configs."""
