@@ -28,7 +28,8 @@ from nebula.records.entries import DATA, MARKER, Entry, StartRecord
 from nebula.records.record import build_batch
 from nebula.storage import NebulaLog
 from nebula.storage.rewriting import make_map, rewrite
-from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.processes import eventually
+from nebula.testing.watched import WatchedCluster
 from nebula.testing.wireclient import WireClient
 
 MIB = 1 << 20
@@ -165,7 +166,7 @@ def show(what: str, found: list[float]) -> None:
 
 def measure_node(mib: int, seconds: float) -> None:
     print(f"publishes on one node meanwhile ({mib} MiB in the other topic)")
-    with ProcessCluster(1, settings={"RETENTION_CHECK": "1"}) as cluster:
+    with WatchedCluster(1, settings={"RETENTION_CHECK": "1"}) as cluster:
         with WireClient(cluster.client_address("n1"), 30) as client:
             create(client, "probe")
             for turn in range(2):

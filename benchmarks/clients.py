@@ -24,7 +24,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from nebula.testing.processes import ProcessCluster
+from nebula.testing.watched import WatchedCluster
 
 BATCH, LINGER_MS, WARM_UP, SLICE = 256 << 10, 5, 3000, 10_000
 PARTITIONS = 3
@@ -272,7 +272,7 @@ def main() -> None:
 
         show(rounds(ask, names, "%s:%d" % server.address, fresh))
         return
-    with ProcessCluster(3) as cluster:
+    with WatchedCluster(3) as cluster:
         show(rounds(ask, names, cluster.bootstrap, lambda _topic: None))
 
 

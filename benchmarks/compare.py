@@ -61,6 +61,7 @@ from peers.systems import (
 )
 
 from nebula.model import NebulaError
+from nebula.testing.watched import NodeEnded
 
 SYSTEMS: dict[str, type[PeerSystem]] = {
     kind.name: kind
@@ -124,6 +125,8 @@ def start(kind: type[PeerSystem], folder: Path, fsync: bool, running: ExitStack)
         running.callback(stop, system)
         took = time.monotonic() - began
         note(f"{kind.name:8} ready after {took:.1f} s, memory of a node {memory_mb(system.pids):.0f} MB")
+    except NodeEnded:
+        raise
     except FAILURES as reason:
         note(f"{kind.name} is left out: {reason}")
         return None
@@ -136,12 +139,14 @@ def stop(system: PeerSystem) -> None:
     """End its nodes, and say what they complained about."""
     try:
         system.close()
+    except NodeEnded:
+        raise
     except NebulaError as complaint:
         note(f"{system.name}: {complaint}")
 
 
 def try_twice(system: PeerSystem, load: LoadShape, seconds: float) -> Figures | None:
-    """A leader may move once, on a busy machine."""
+    """A leader may move once, on a busy machine. :raises NodeEnded: a node has ended, which ends the benchmark."""
     for _ in range(2):
         try:
             figures = measure(system, load, seconds)
@@ -149,6 +154,8 @@ def try_twice(system: PeerSystem, load: LoadShape, seconds: float) -> Figures | 
             return figures
         except FAILURES as reason:
             note(f"{system.name:8} {load.name:12} no figure: {reason}")
+        finally:
+            system.check()
     return None
 
 

@@ -23,7 +23,8 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, Producer
 
-from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.processes import eventually
+from nebula.testing.watched import WatchedCluster
 
 TOPIC, GROUP, PARTITIONS = "flow", "readers", 3
 PAUSE_S = 0.005
@@ -35,7 +36,7 @@ RETURN_S = 14.0
 class Reader(threading.Thread):
     """One member."""
 
-    def __init__(self, cluster: ProcessCluster) -> None:
+    def __init__(self, cluster: WatchedCluster) -> None:
         super().__init__(daemon=True)
         self.cluster = cluster
         self.sent_at = self.committed_at = 0.0
@@ -170,7 +171,7 @@ class Writer(threading.Thread):
         self._producer.flush(10)
 
 
-def coordinator(cluster: ProcessCluster) -> str:
+def coordinator(cluster: WatchedCluster) -> str:
     """The node that coordinates the group."""
 
     def found() -> str | None:
@@ -181,7 +182,7 @@ def coordinator(cluster: ProcessCluster) -> str:
     return str(eventually("a coordinator", found))
 
 
-def one_run(cluster: ProcessCluster, readers: list[Reader]) -> tuple[float, float, float]:
+def one_run(cluster: WatchedCluster, readers: list[Reader]) -> tuple[float, float, float]:
     """Seconds until all have new records, until all have committed, and of the longest standstill after the node's return."""
     victim = coordinator(cluster)
     began = time.monotonic()
@@ -208,7 +209,7 @@ def main() -> None:
     options.add_argument("--client", choices=CLIENTS, default="confluent")
     given = options.parse_args()
     runs, kind = given.runs, CLIENTS[given.client]
-    with ProcessCluster(3, settings={"GROUP_INITIAL_DELAY": "0"}) as cluster:
+    with WatchedCluster(3, settings={"GROUP_INITIAL_DELAY": "0"}) as cluster:
         for index in range(PARTITIONS):
             cluster.leader_of(TOPIC, index)
         writer, readers = Writer(cluster.bootstrap), [kind(cluster) for _ in range(3)]

@@ -21,7 +21,7 @@ from many_partitions import cpu_s, descriptors
 
 from nebula import NebulaClient
 from nebula.errors import NebulaError
-from nebula.testing.processes import ProcessCluster
+from nebula.testing.watched import WatchedCluster
 
 SETTINGS = {
     "RETENTION_CHECK": "10",
@@ -89,7 +89,7 @@ def main() -> None:
                 done[f"{name} failed with {type(error).__name__}"] += 1
 
     with (
-        ProcessCluster(3, settings=SETTINGS) as cluster, NebulaClient(cluster.bootstrap) as client,
+        WatchedCluster(3, settings=SETTINGS) as cluster, NebulaClient(cluster.bootstrap) as client,
         NebulaClient(cluster.bootstrap, transactional_id="always") as always,
     ):  # fmt: skip
         client.create_topic(
@@ -107,6 +107,7 @@ def main() -> None:
             for line in range(1, round(given.minutes / given.every) + 1):
                 cpu, before = sum(map(cpu_s, pids)), done.copy()
                 time.sleep(max(0, began + line * given.every * 60 - time.monotonic()))
+                cluster.check()
                 files = sum(len(names) for _folder, _folders, names in os.walk(cluster.directory))
                 print(
                     f"{line * given.every:5.0f} min: {sum(map(cpu_s, pids)) - cpu:5.1f} s of processor,",

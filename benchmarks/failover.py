@@ -28,7 +28,7 @@ from functools import partial
 from itertools import pairwise
 from typing import Any, Protocol
 
-from nebula.testing.processes import ProcessCluster
+from nebula.testing.watched import WatchedCluster
 from nebula.testing.wireclient import WireClient
 
 PERIOD_S = 0.005
@@ -43,7 +43,7 @@ Acked = Callable[[int, int], None]
 class Client(Protocol):
     """Publishes RECORDS numbered records, one every PERIOD_S, and waits until all are acknowledged."""
 
-    def run(self, cluster: ProcessCluster, topic: str, acked: Acked) -> None: ...
+    def run(self, cluster: WatchedCluster, topic: str, acked: Acked) -> None: ...
 
 
 def paced(publish: Callable[[int], None], idle: Callable[[float], object] = time.sleep) -> None:
@@ -59,7 +59,7 @@ def paced(publish: Callable[[int], None], idle: Callable[[float], object] = time
 class Confluent:
     """librdkafka, idempotent."""
 
-    def run(self, cluster: ProcessCluster, topic: str, acked: Acked) -> None:
+    def run(self, cluster: WatchedCluster, topic: str, acked: Acked) -> None:
         from confluent_kafka import Producer
 
         producer = Producer({
@@ -84,7 +84,7 @@ class Confluent:
 class KafkaPython:
     """kafka-python."""
 
-    def run(self, cluster: ProcessCluster, topic: str, acked: Acked) -> None:
+    def run(self, cluster: WatchedCluster, topic: str, acked: Acked) -> None:
         from kafka import KafkaProducer
 
         producer = KafkaProducer(
@@ -104,10 +104,10 @@ class KafkaPython:
 class AioKafka:
     """aiokafka, idempotent."""
 
-    def run(self, cluster: ProcessCluster, topic: str, acked: Acked) -> None:
+    def run(self, cluster: WatchedCluster, topic: str, acked: Acked) -> None:
         asyncio.run(self._run(cluster, topic, acked))
 
-    async def _run(self, cluster: ProcessCluster, topic: str, acked: Acked) -> None:
+    async def _run(self, cluster: WatchedCluster, topic: str, acked: Acked) -> None:
         from aiokafka import AIOKafkaProducer
 
         producer = AIOKafkaProducer(
@@ -133,7 +133,7 @@ class AioKafka:
 class Java:
     """kafka-verifiable-producer of Apache Kafka; when its line is read counts as the acknowledgement."""
 
-    def run(self, cluster: ProcessCluster, topic: str, acked: Acked) -> None:
+    def run(self, cluster: WatchedCluster, topic: str, acked: Acked) -> None:
         from longtests.interop.java_tools import command
 
         with open(f"{cluster.directory}/producer.properties", "w") as file:
@@ -155,7 +155,7 @@ class Java:
 class Nebula:
     """Nebula's own, with nothing changed."""
 
-    def run(self, cluster: ProcessCluster, topic: str, acked: Acked) -> None:
+    def run(self, cluster: WatchedCluster, topic: str, acked: Acked) -> None:
         from nebula.client import NebulaClient
 
         with NebulaClient.at(cluster.bootstrap) as client:
@@ -175,7 +175,7 @@ class Nebula:
 class Raw:
     """Connections to all nodes; one record in flight, under one producer id, again until it is acknowledged."""
 
-    def run(self, cluster: ProcessCluster, topic: str, acked: Acked) -> None:
+    def run(self, cluster: WatchedCluster, topic: str, acked: Acked) -> None:
         self._cluster = cluster
         self._clients = {name: WireClient(cluster.client_address(name), 0.3) for name in cluster.names}
         body = {"transactional_id": None, "transaction_timeout_ms": 0}
@@ -218,7 +218,7 @@ CLIENTS: dict[str, type[Client]] = {
 class Run:
     """One loss."""
 
-    def __init__(self, cluster: ProcessCluster, topic: str, how: str) -> None:
+    def __init__(self, cluster: WatchedCluster, topic: str, how: str) -> None:
         self.cluster = cluster
         self.topic = topic
         self.how = how
@@ -235,7 +235,7 @@ class Run:
             first.wait(30)
             time.sleep(BEFORE_S)
             self._hurt_at = time.monotonic()
-            self.cluster.processes[victim].send_signal(SIGNALS[self.how])
+            self.cluster.send_signal(victim, SIGNALS[self.how])
 
         def acked(offset: int, number: int) -> None:
             self.acked.append((time.monotonic(), offset, number))
@@ -254,7 +254,7 @@ class Run:
 
     def _mend(self, victim: str) -> None:
         if self.how == "pause":
-            self.cluster.processes[victim].send_signal(signal.SIGCONT)
+            self.cluster.send_signal(victim, signal.SIGCONT)
         else:
             self.cluster.processes[victim].wait(20)
             self.cluster.restart(victim)
@@ -284,7 +284,7 @@ def main() -> None:
     options.add_argument("--client", choices=sorted(CLIENTS), default="confluent")
     chosen = options.parse_args()
     silences = []
-    with ProcessCluster(3) as cluster:
+    with WatchedCluster(3) as cluster:
         for number in range(chosen.runs):
             topic = f"failover{number}"
             with WireClient(cluster.client_address(cluster.names[number % 3])) as client:

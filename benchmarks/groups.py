@@ -18,7 +18,7 @@ from itertools import count
 from typing import Any
 
 from nebula import wire
-from nebula.testing.processes import ProcessCluster
+from nebula.testing.watched import WatchedCluster
 from nebula.testing.wireclient import WireClient
 
 HEARTBEAT_S = 0.25
@@ -51,7 +51,7 @@ class Link:
 class Member:
     """A consumer of one group that reads nothing: what is measured is the group."""
 
-    def __init__(self, cluster: ProcessCluster, group: str) -> None:
+    def __init__(self, cluster: WatchedCluster, group: str) -> None:
         self.cluster, self.group = cluster, group
         self.member_id, self.generation = "", -1
         self.assigned_at = self.committed_at = 0.0
@@ -141,7 +141,7 @@ class Member:
             self.link.close()
 
 
-async def formed(cluster: ProcessCluster, group: str, size: int, **how: Any) -> list[Member]:
+async def formed(cluster: WatchedCluster, group: str, size: int, **how: Any) -> list[Member]:
     """A group of so many, all in one generation."""
     members = [Member(cluster, group) for _ in range(size)]
     await asyncio.gather(*(member.start(**how) for member in members))
@@ -150,7 +150,7 @@ async def formed(cluster: ProcessCluster, group: str, size: int, **how: Any) -> 
     return members
 
 
-async def rebalance(cluster: ProcessCluster, size: int, runs: int) -> None:
+async def rebalance(cluster: WatchedCluster, size: int, runs: int) -> None:
     """The last of `size` members joins and leaves again, several times."""
     group = f"rebalance{size}"
     began = time.monotonic()
@@ -176,12 +176,12 @@ async def rebalance(cluster: ProcessCluster, size: int, runs: int) -> None:
     await asyncio.gather(*(member.stop() for member in members))
 
 
-def resident_mb(cluster: ProcessCluster) -> list[float]:
+def resident_mb(cluster: WatchedCluster) -> list[float]:
     """Memory of each node."""
     return [cluster.rss_bytes(name) / (1 << 20) for name in cluster.names]
 
 
-def busy_s(cluster: ProcessCluster) -> float:
+def busy_s(cluster: WatchedCluster) -> float:
     """Processor time of all nodes so far."""
     total = 0
     for process in cluster.processes.values():
@@ -191,7 +191,7 @@ def busy_s(cluster: ProcessCluster) -> float:
     return total / 100
 
 
-async def thousand(cluster: ProcessCluster, number: int = 1000) -> None:
+async def thousand(cluster: WatchedCluster, number: int = 1000) -> None:
     """So many groups of one member each, which commit twelve partitions and then only send heartbeats."""
     before, began = resident_mb(cluster), time.monotonic()
     members = [Member(cluster, f"many{index}") for index in range(number)]
@@ -215,7 +215,7 @@ async def thousand(cluster: ProcessCluster, number: int = 1000) -> None:
     await asyncio.gather(*(member.stop() for member in members))
 
 
-async def death(cluster: ProcessCluster, runs: int) -> None:
+async def death(cluster: WatchedCluster, runs: int) -> None:
     """The coordinator of a group of three is killed, again and again."""
     members = await formed(cluster, "death", 3, commits=True, every=0.02)
     seconds = []
@@ -242,7 +242,7 @@ def main() -> None:
     options.add_argument("--runs", type=int, default=20)
     options.add_argument("--only", choices=("rebalance", "thousand", "death"))
     given = options.parse_args()
-    with ProcessCluster(3, settings={"GROUP_INITIAL_DELAY": "0", "PARTITIONS": str(PARTITIONS)}) as cluster:
+    with WatchedCluster(3, settings={"GROUP_INITIAL_DELAY": "0", "PARTITIONS": str(PARTITIONS)}) as cluster:
         with WireClient(cluster.client_address("n1"), 30) as client:
             client.metadata([TOPIC])
 

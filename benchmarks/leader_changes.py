@@ -28,7 +28,8 @@ from typing import Any
 from nebula.records.batch import walk
 from nebula.testing.history.evidence import KnownRecord, PartitionHistory, Writer
 from nebula.testing.history.judge import judge
-from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.processes import eventually
+from nebula.testing.watched import WatchedCluster
 from nebula.testing.wireclient import WireClient
 
 BURST = 5
@@ -148,7 +149,7 @@ CLIENTS: dict[str, Callable[[str, str, int, float], Any]] = {
 class Client:
     """One client's process, its topic, and what it said."""
 
-    def __init__(self, name: str, cluster: ProcessCluster, partitions: int, pause: float) -> None:
+    def __init__(self, name: str, cluster: WatchedCluster, partitions: int, pause: float) -> None:
         self.name, self.topic, self._partitions = name, f"by-{name}", partitions
         self.acknowledged: list[tuple[int, int, int]] = []
         self.failed: list[str] = []
@@ -188,7 +189,7 @@ class Client:
         self._process.wait()
         self._reader.join()
 
-    def report(self, cluster: ProcessCluster) -> bool:
+    def report(self, cluster: WatchedCluster) -> bool:
         """Read everything back and print a line; True if all is well."""
         histories, identities = [], set()
         for partition in range(self._partitions):
@@ -220,7 +221,7 @@ class Client:
 HEAD = ("planned", "unplanned", "sent", "acknowledged", "failed", "lost", "doubled", "reordered", "epochs")
 
 
-def led(cluster: ProcessCluster, clients: list[Client]) -> dict[str, dict[str, int]]:
+def led(cluster: WatchedCluster, clients: list[Client]) -> dict[str, dict[str, int]]:
     """How many partitions of each client's topic each node leads. :raises LookupError: one is led by nobody."""
     with cluster.any_client() as asked:
         answer = asked.metadata([client.topic for client in clients])
@@ -232,7 +233,7 @@ def led(cluster: ProcessCluster, clients: list[Client]) -> dict[str, dict[str, i
     return counts
 
 
-def change(cluster: ProcessCluster, clients: list[Client], name: str, how: int) -> None:
+def change(cluster: WatchedCluster, clients: list[Client], name: str, how: int) -> None:
     """End a node, start it again, and wait until it leads what it led."""
     before = led(cluster, clients)
     cluster.kill(name, how)
@@ -259,7 +260,7 @@ def main() -> int:
     options.add_argument("--pause", type=float, default=0.1, help="seconds between two bursts of five records")
     options.add_argument("--clients", default=",".join(CLIENTS))
     chosen = options.parse_args()
-    with ProcessCluster(3, settings={"LEADER_RETURN": "1"}) as cluster, ExitStack() as started:
+    with WatchedCluster(3, settings={"LEADER_RETURN": "1"}) as cluster, ExitStack() as started:
         names = chosen.clients.split(",")
         rows = [
             {"name": f"by-{name}", "num_partitions": chosen.partitions, "replication_factor": 3, "assignments": [], "configs": []}

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import signal
 import time
 from collections.abc import Callable, Iterable
 from threading import Thread
@@ -17,7 +18,8 @@ from typing import Any
 from urllib.request import urlopen
 
 from nebula.ports import Ports
-from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.processes import eventually
+from nebula.testing.watched import WatchedCluster
 from nebula.testing.wireclient import WireClient
 
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -44,7 +46,7 @@ class Watch:
     So what is settled is asked about once, and the nodes have little to do for it. Asked twenty times a second.
     """
 
-    def __init__(self, cluster: ProcessCluster, wanted: int, names: Iterable[str], gone: str = "") -> None:
+    def __init__(self, cluster: WatchedCluster, wanted: int, names: Iterable[str], gone: str = "") -> None:
         self._cluster = cluster
         self._gone = cluster.client_address(gone)[1] if gone else 0
         self._left = {name: topics(wanted) for name in names}
@@ -66,7 +68,7 @@ def topics(partitions: int) -> list[str]:
     return [f"many-{first}" for first in range(0, partitions, A_TOPIC)]
 
 
-def create(cluster: ProcessCluster, partitions: int) -> None:
+def create(cluster: WatchedCluster, partitions: int) -> None:
     """One request for each topic, one after the other."""
     for first in range(0, partitions, A_TOPIC):
         row: dict[str, Any] = {"name": f"many-{first}", "num_partitions": min(A_TOPIC, partitions - first)}
@@ -74,7 +76,7 @@ def create(cluster: ProcessCluster, partitions: int) -> None:
         eventually(f"{row['name']} is created", lambda: created(cluster, row), 120)
 
 
-def created(cluster: ProcessCluster, row: dict[str, Any]) -> bool:
+def created(cluster: WatchedCluster, row: dict[str, Any]) -> bool:
     """Ask for it, as clients do: again while there is no controller; it may have been made the time before."""
     with WireClient(cluster.client_address("n1"), 120) as client:
         answer = client.call(19, 5, {"topics": [row], "timeout_ms": 60_000, "validate_only": False})
@@ -87,7 +89,7 @@ def timed(what: str, call: Callable[[], Any]) -> None:
     print(f"{what:46} {time.monotonic() - began:8.2f} s", flush=True)
 
 
-def cost(cluster: ProcessCluster, what: str, seconds: float) -> None:
+def cost(cluster: WatchedCluster, what: str, seconds: float) -> None:
     """CPU, memory and open files of each node, over a while in which nobody asks for anything."""
     there = [name for name in cluster.names if cluster.processes[name].poll() is None]
     before = {name: cpu_s(cluster.processes[name].pid) for name in there}
@@ -99,7 +101,7 @@ def cost(cluster: ProcessCluster, what: str, seconds: float) -> None:
         print(f"{what} {name}: {used:6.1f} % of a core, {rss:6.0f} MB, {descriptors(pid)} open files", flush=True)
 
 
-def all_led(cluster: ProcessCluster, wanted: int, gone: str = "") -> None:
+def all_led(cluster: WatchedCluster, wanted: int, gone: str = "") -> None:
     watch = Watch(cluster, wanted, [name for name in cluster.names if name != gone], gone)
     eventually("all have leaders that are there", watch.over, PATIENCE_S)
 
@@ -107,7 +109,7 @@ def all_led(cluster: ProcessCluster, wanted: int, gone: str = "") -> None:
 class Writer(Thread):
     """Publishes to one partition, a record every few milliseconds, wherever it is led: how long was it not to be had?"""
 
-    def __init__(self, cluster: ProcessCluster, leader: str) -> None:
+    def __init__(self, cluster: WatchedCluster, leader: str) -> None:
         """The partition is one that `leader` leads."""
         super().__init__()
         with WireClient(cluster.client_address(leader), 60) as client:
@@ -133,7 +135,7 @@ class Writer(Thread):
             self._addresses.append(self._addresses.pop(0))
 
 
-def killed(cluster: ProcessCluster, wanted: int) -> None:
+def killed(cluster: WatchedCluster, wanted: int) -> None:
     """Kill n3; the partitions with traffic should not have to wait for the others."""
     writer = Writer(cluster, "n3")
     writer.start()
@@ -154,7 +156,7 @@ def main() -> None:
     parser.add_argument("--only", choices=("idle", "stop", "kill", "restart"), action="append")
     given = parser.parse_args()
     wanted, only = given.partitions, given.only or ["idle", "stop", "kill", "restart"]
-    with ProcessCluster(3) as cluster:
+    with WatchedCluster(3) as cluster:
         cost(cluster, "empty  ", 3)
         timed(f"{wanted} partitions x 3 created, answered", lambda: create(cluster, wanted))
         timed("... and led, as every node says, after", lambda: all_led(cluster, wanted))
@@ -174,7 +176,7 @@ def main() -> None:
             time.sleep(5)
         if "restart" in only:
             for name in cluster.names:
-                cluster.processes[name].kill()
+                cluster.send_signal(name, signal.SIGKILL)
             for name in cluster.names:
                 cluster.processes[name].wait()
                 cluster.spawn(name)
@@ -183,12 +185,12 @@ def main() -> None:
             timed("... and ready, as /readyz of each says, after", lambda: ready(cluster))
 
 
-def answer(cluster: ProcessCluster) -> None:
+def answer(cluster: WatchedCluster) -> None:
     for name in cluster.names:
         cluster.wait_ready(name, PATIENCE_S)
 
 
-def ready(cluster: ProcessCluster) -> None:
+def ready(cluster: WatchedCluster) -> None:
     """Ask each node as a supervisor does."""
     for name in cluster.names:
         pages = f"http://{cluster.address(name)}:{Ports.of(cluster.port(name)).http}"

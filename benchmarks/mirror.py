@@ -19,14 +19,15 @@ from collections import deque
 from pathlib import Path
 
 from nebula.client import NebulaClient
-from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.processes import eventually
+from nebula.testing.watched import WatchedCluster
 
 TOPIC = "traffic"
 RECORD_BYTES = 1000
 SAMPLE_S = 0.05
 
 
-def cpu_seconds(cluster: ProcessCluster) -> float:
+def cpu_seconds(cluster: WatchedCluster) -> float:
     fields = Path(f"/proc/{cluster.processes['n1'].pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
@@ -41,7 +42,7 @@ def publish(client: NebulaClient, count: int) -> None:
     client.publish_many(TOPIC, [(b"%d" % number, value) for number in range(count)])
 
 
-def copy_backlog(source: NebulaClient, target: NebulaClient, mirror: ProcessCluster, megabytes: int) -> None:
+def copy_backlog(source: NebulaClient, target: NebulaClient, mirror: WatchedCluster, megabytes: int) -> None:
     for _ in range(0, megabytes, 10):
         publish(source, 10_000_000 // RECORD_BYTES)
     count = total(source)
@@ -59,7 +60,7 @@ def copy_backlog(source: NebulaClient, target: NebulaClient, mirror: ProcessClus
     )
 
 
-def follow(source: NebulaClient, target: NebulaClient, mirror: ProcessCluster, rate: float, seconds: float) -> None:
+def follow(source: NebulaClient, target: NebulaClient, mirror: WatchedCluster, rate: float, seconds: float) -> None:
     acknowledged: deque[tuple[float, int]] = deque()
     first = total(source)
 
@@ -99,11 +100,11 @@ def main() -> None:
     parser.add_argument("--partitions", type=int, default=4)
     parser.add_argument("--batch", type=int, default=16_000, help="bytes at which the producer ends a batch")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, ProcessCluster(1) as old:
+    with tempfile.TemporaryDirectory() as folder, WatchedCluster(1) as old:
         sources = Path(folder, "sources.toml")
         sources.write_text(f'[old]\nbrokers = "{old.bootstrap}"\n')
         with (
-            ProcessCluster(1, settings={"SOURCES_FILE": str(sources)}) as new,
+            WatchedCluster(1, settings={"SOURCES_FILE": str(sources)}) as new,
             NebulaClient(old.bootstrap, batch_bytes=options.batch) as source,
             NebulaClient(new.bootstrap) as target,
         ):

@@ -32,7 +32,8 @@ from nebula import NebulaClient
 from nebula.model import TopicPartition
 from nebula.ports import Ports
 from nebula.records.record import build_batch
-from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.processes import eventually
+from nebula.testing.watched import WatchedCluster
 from nebula.testing.wireclient import WireClient
 
 PASSWORD = "a password for benchmarks"
@@ -40,7 +41,7 @@ RECORDS, RECORD_BYTES = 100, 10_000
 """A batch of the long topic: 1 MB."""
 
 
-def page(cluster: ProcessCluster, name: str, path: str) -> bytes:
+def page(cluster: WatchedCluster, name: str, path: str) -> bytes:
     login = (
         {"Authorization": f"Basic {base64.b64encode(':'.join(cluster.login).encode()).decode()}"}
         if cluster.login
@@ -53,7 +54,7 @@ def page(cluster: ProcessCluster, name: str, path: str) -> bytes:
 
 
 @contextmanager
-def step(cluster: ProcessCluster, what: str) -> Iterator[None]:
+def step(cluster: WatchedCluster, what: str) -> Iterator[None]:
     def used() -> dict[int, float]:
         return {each.pid: cpu_s(each.pid) for each in cluster.processes.values() if each.poll() is None}
 
@@ -78,7 +79,7 @@ def step(cluster: ProcessCluster, what: str) -> Iterator[None]:
     print(f"{what:44} {took:8.2f} s {cpu:8.2f} s of processor, longest wait {max(waits) * 1000:5.0f} ms", flush=True)
 
 
-def long_turns(cluster: ProcessCluster) -> None:
+def long_turns(cluster: WatchedCluster) -> None:
     """Print the nodes' memory, and the longest turn of each kind that they have logged."""
     print(
         "memory:",
@@ -91,7 +92,7 @@ def long_turns(cluster: ProcessCluster) -> None:
         print(f"    a long turn of {ms} ms: {doing}")
 
 
-def fill(cluster: ProcessCluster, batches: int, first_ms: int) -> None:
+def fill(cluster: WatchedCluster, batches: int, first_ms: int) -> None:
     """Each batch is a millisecond younger than the one before. All have the same keys."""
     values = [os.urandom(RECORD_BYTES) for _ in range(RECORDS)]
     with cluster.client(cluster.leader_of("long", 0)) as wire:
@@ -102,7 +103,7 @@ def fill(cluster: ProcessCluster, batches: int, first_ms: int) -> None:
             assert not answer["responses"][0]["partition_responses"][0]["error_code"], answer
 
 
-def stored(cluster: ProcessCluster) -> int:
+def stored(cluster: WatchedCluster) -> int:
     """Bytes of the long topic's files, on all nodes."""
     total = 0
     for folder, _folders, names in os.walk(cluster.directory):
@@ -116,7 +117,7 @@ def stored(cluster: ProcessCluster) -> int:
 def topic(gigabytes: int) -> None:
     batches, first_ms, place = gigabytes * 1000, int(time.time() * 1000) - 600_000, TopicPartition("long", 0)
     middle = batches // 2
-    with ProcessCluster(3, settings={"RETENTION_CHECK": "5"}) as cluster, NebulaClient(cluster.bootstrap) as client:
+    with WatchedCluster(3, settings={"RETENTION_CHECK": "5"}) as cluster, NebulaClient(cluster.bootstrap) as client:
         client.create_topic("long", 1, 1)
         with step(cluster, f"{gigabytes} GB are published"):
             fill(cluster, batches, first_ms)
@@ -155,7 +156,7 @@ def in_parts(count: int, make: Callable[[range], list[dict[str, int]]]) -> None:
 
 
 def everywhere(
-    cluster: ProcessCluster,
+    cluster: WatchedCluster,
     count: int,
     call: int,
     version: int,
@@ -190,7 +191,7 @@ def commit(number: int) -> dict:
     return {"group_id": f"g{number}", "generation_id_or_member_epoch": -1, "member_id": "", "topics": rows}
 
 
-def command(cluster: ProcessCluster, *words: str) -> None:
+def command(cluster: WatchedCluster, *words: str) -> None:
     login = {"NEBULA_USER": "admin", "NEBULA_PASSWORD_FILE": os.path.join(cluster.directory, "password")}
     environ, program = (
         os.environ | login | {"NEBULA_BROKERS": cluster.bootstrap},
@@ -212,7 +213,7 @@ def names(count: int) -> None:
     }
     shape = {"num_partitions": 1, "replication_factor": 1, "assignments": [], "configs": []}
     with ExitStack() as stack:
-        cluster = stack.enter_context(ProcessCluster(3, password=PASSWORD))
+        cluster = stack.enter_context(WatchedCluster(3, password=PASSWORD))
         with cluster.client("n1") as wire, step(cluster, f"{count} topics and users are created"):
             in_parts(count, lambda part: wire.call(19, 5, {
                 "topics": [{"name": f"t{i}", **shape} for i in part], "timeout_ms": 60_000, "validate_only": False,
@@ -244,7 +245,7 @@ def names(count: int) -> None:
         long_turns(cluster)
         for name in cluster.names:
             cluster.stop(name)
-        other = stack.enter_context(ProcessCluster(3, password=PASSWORD))
+        other = stack.enter_context(WatchedCluster(3, password=PASSWORD))
         command(other, "backup", "restore", kept)
         with NebulaClient(other.bootstrap, user="admin", password=PASSWORD) as client:
             found = len(client.topics()), len(client.groups()), len(client.users()) - 1, client.offsets(f"t{count - 1}")
@@ -262,7 +263,7 @@ def partitions(count: int) -> None:
     fetch = {"replica_id": -1, "max_wait_ms": 500, "min_bytes": 1, "topics": [{"topic": "t", "partitions": wanted}]}
     offsets = [{"partition_index": index, "committed_offset": 1} for index in everything]
     committing = commit(0) | {"topics": [{"name": "t", "partitions": offsets}]}
-    with ProcessCluster(1, settings={"RETENTION_CHECK": "5"}) as cluster, NebulaClient(cluster.bootstrap) as client:
+    with WatchedCluster(1, settings={"RETENTION_CHECK": "5"}) as cluster, NebulaClient(cluster.bootstrap) as client:
         with step(cluster, f"{count} partitions are created"):
             client.create_topic("t", count, 1, timeout=PATIENCE_S)
             eventually("all are led", lambda: time.sleep(1) or {*client.offsets("t").values()} == {(0, 0)}, PATIENCE_S)
@@ -288,7 +289,7 @@ def partitions(count: int) -> None:
         long_turns(cluster)
 
 
-def beat(cluster: ProcessCluster, group: list[dict]) -> bool:
+def beat(cluster: WatchedCluster, group: list[dict]) -> bool:
     """Each member sends a heartbeat, and takes what it is given. True if all agree, and each has its own partition."""
     with cluster.any_client() as wire:
         found = wire.call(10, 1, {"key": "g", "key_type": 0})
@@ -312,7 +313,7 @@ def beat(cluster: ProcessCluster, group: list[dict]) -> bool:
 def members(count: int) -> None:
     joins = {"group_id": "g", "member_epoch": 0, "rebalance_timeout_ms": 300_000, "subscribed_topic_names": ["t"]}
     group = [{**joins, "member_id": f"m{number}", "topic_partitions": []} for number in range(count)]
-    with ProcessCluster(3) as cluster, NebulaClient(cluster.bootstrap) as client:
+    with WatchedCluster(3) as cluster, NebulaClient(cluster.bootstrap) as client:
         client.create_topic("t", count, 1, timeout=PATIENCE_S)
         with step(cluster, f"{count} members join, and have a partition each"):
             eventually("the group is stable", lambda: beat(cluster, group), PATIENCE_S)
@@ -329,7 +330,7 @@ def connections(count: int) -> None:
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     settings = {"CONNECTIONS": str(count + 100), "CONNECTIONS_EACH": str(count + 100)}
-    with ProcessCluster(3, settings=settings) as cluster, ExitStack() as stack:
+    with WatchedCluster(3, settings=settings) as cluster, ExitStack() as stack:
         leader, wires = cluster.leader_of("t0", 0), []
         with step(cluster, f"{count} connect, and publish once"):
             for _ in range(count):

@@ -22,7 +22,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from nebula import NebulaClient, native
-from nebula.testing.processes import ProcessCluster
+from nebula.testing.watched import WatchedCluster
 
 TOPIC, PARTITIONS, SIZE = "orders", 3, 100
 
@@ -92,7 +92,7 @@ def main() -> None:
     if given.one:
         return one(given.one[0], given.one[1], given.records, given.one[2])
     print(f"{given.records:,} records, batches handled in {native.LANGUAGE}")
-    with ProcessCluster(1) as cluster:
+    with WatchedCluster(1) as cluster:
         fill(cluster.bootstrap, given.records)
         for values in ("bytes", "json"):
             found: dict[str, list[list[float]]] = {"table": [], "loop": []}

@@ -26,7 +26,8 @@ from sizes import long_turns, page, step
 from nebula import NebulaClient
 from nebula.model import TopicPartition
 from nebula.records.batch import walk
-from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.processes import eventually
+from nebula.testing.watched import WatchedCluster
 from nebula.testing.wireclient import WireClient
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -38,15 +39,15 @@ RECORDS_PER_S = 500
 
 
 @contextmanager
-def running(nodes: int) -> Iterator[tuple[ProcessCluster, NebulaClient, S3Server]]:
+def running(nodes: int) -> Iterator[tuple[WatchedCluster, NebulaClient, S3Server]]:
     with S3Server() as server:
         settings = {"RETENTION_CHECK": "2", "TIER": server.url, "TIER_KEYS_FILE": server.keys_file}
-        with ProcessCluster(nodes, settings=settings) as cluster, NebulaClient(cluster.bootstrap) as client:
+        with WatchedCluster(nodes, settings=settings) as cluster, NebulaClient(cluster.bootstrap) as client:
             yield cluster, client, server
             long_turns(cluster)
 
 
-def fill(cluster: ProcessCluster, megabytes: int, partitions: int = 1, batch_bytes: int = 16384) -> None:
+def fill(cluster: WatchedCluster, megabytes: int, partitions: int = 1, batch_bytes: int = 16384) -> None:
     """Produce to the topic `cold`, in batches of four records."""
     producer = Producer(
         {"bootstrap.servers": cluster.bootstrap, "batch.num.messages": 4, "queue.buffering.max.kbytes": 1 << 16}
@@ -63,19 +64,19 @@ def fill(cluster: ProcessCluster, megabytes: int, partitions: int = 1, batch_byt
     assert not producer.flush(PATIENCE_S)
 
 
-def metric(cluster: ProcessCluster, name: str) -> float:
+def metric(cluster: WatchedCluster, name: str) -> float:
     lines = [line for node in cluster.names for line in page(cluster, node, "/metrics").decode().splitlines()]
     return sum(float(line.split()[-1]) for line in lines if line.startswith(name))
 
 
-def offset_of(cluster: ProcessCluster, kind: int) -> int:
+def offset_of(cluster: WatchedCluster, kind: int) -> int:
     time.sleep(0.2)
     with cluster.client(cluster.leader_of("cold", 0)) as wire:
         topics = [{"name": "cold", "partitions": [{"partition_index": 0, "timestamp": kind}]}]
         return wire.call(2, 11, {"replica_id": -1, "topics": topics})["topics"][0]["partitions"][0]["offset"]
 
 
-def offload(cluster: ProcessCluster, client: NebulaClient) -> int:
+def offload(cluster: WatchedCluster, client: NebulaClient) -> int:
     """Wait until all of `cold` is only in the bucket, and return its end."""
     client.alter_topic_configs("cold", TIERED | {"local.retention.ms": "1"})
     end = client.offsets("cold")[0][1]

@@ -7,7 +7,7 @@ A load is PARTITIONS:RATE[:GROUPS]: four producers send RATE records per second 
 has four members, or two if there are several groups, and commits its offsets every second.
 
 Each measurement has a new cluster. The systems take turns within a round, and the table has the medians of the rounds. A measurement
-counts only if every record was acknowledged and consumed. "cores" is the CPU time of the three nodes together.
+counts only if every record was acknowledged and consumed, and no node has ended. "cores" is the CPU time of the three nodes together.
 
 Systems: `limit` is a C program that does only what a durable, replicated log cannot leave out; `kafka` has flush.messages=1, and
 `kafka-nosync` Kafka's default; `tls` is Nebula with TLS, SCRAM and ACLs; `python` is Nebula without the fast path.
@@ -34,6 +34,8 @@ from peers.network import on_equal_terms, tcp
 from peers.systems import MissingProgram
 from peers.traffic.clusters import SYSTEMS, TOPIC, start_cluster
 from peers.traffic.generators import CLIENTS, Plan, Result, command_of, generate
+
+from nebula.testing.watched import NodeEnded
 
 LOADS = "16:2000,100:2000,1000:2000,16:2000:8,100:20000,100:0"
 PRODUCERS = 4
@@ -62,7 +64,10 @@ class Load(NamedTuple):
 
 
 def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -> Result:
-    """Put a load on a new cluster. :raises NoFigure: the generator has failed, or records are missing."""
+    """Put a load on a new cluster. :raises NoFigure: the generator has failed, or records are missing.
+
+    :raises NodeEnded: a node has ended.
+    """
     folder = Path(tempfile.mkdtemp(dir=build))
     try:
         with closing(start_cluster(system, folder, load.partitions, load.members, options.sync_delay_ms)) as cluster:
@@ -78,7 +83,10 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
                 seconds=options.seconds,
                 **getattr(cluster, "credentials", {}),
             )
-            return generate(command_of(options.client, build), plan, cluster.pids, folder / "generator.log")
+            try:
+                return generate(command_of(options.client, build), plan, cluster.pids, folder / "generator.log")
+            finally:
+                cluster.check()
     finally:
         shutil.rmtree(folder)
         os.sync()  # the next measurement is not to pay for this one's writeback
@@ -131,7 +139,7 @@ def main() -> int:
         for _round, load, system in product(range(options.rounds), options.loads, options.systems):
             try:
                 result = measure(system, load, options, build)
-            except NoFigure as reason:
+            except (NoFigure, NodeEnded) as reason:
                 failures += 1
                 print(f"{load} {system}: no result: {reason}", file=sys.stderr)
             else:

@@ -17,7 +17,8 @@ from typing import Any
 
 from nebula.native.builder import compilers
 from nebula.ports import HostPort
-from nebula.testing.processes import ClusterFailed, ProcessCluster, eventually, free_base
+from nebula.testing.processes import ClusterFailed, eventually, free_base
+from nebula.testing.watched import NodeEnded, WatchedCluster
 from nebula.testing.wireclient import WireClient
 
 TOPIC, MANY, FULL, BUSY = "bench", "many", "full", "busy"
@@ -94,14 +95,18 @@ class PeerSystem:
     def _log(self, number: int) -> Path:
         return self.folder / f"{number}.log"
 
+    def check(self) -> None:
+        """:raises NodeEnded: a process has ended, so no figure of this system counts."""
+        for number, process in enumerate(self._processes):
+            if process.poll() is not None:
+                said = self._log(number).read_text(errors="replace")
+                raise NodeEnded(f"a node of {self.name} ended with {process.returncode}:\n{said[-2000:]}")
+
     def wait(self, what: str, check: Callable[[], Any]) -> Any:
         """Wait until `check` returns something true, and return that. :raises ClusterFailed: not in time, or a process has ended."""
 
         def still() -> Any:
-            for number, process in enumerate(self._processes):
-                if process.poll() is not None:
-                    said = self._log(number).read_text(errors="replace")
-                    raise ClusterFailed(f"a node of {self.name} ended with {process.returncode}:\n{said[-2000:]}")
+            self.check()
             return check()
 
         return eventually(f"{self.name}: {what}", still, START_S)
@@ -286,6 +291,7 @@ class NebulaServers(KafkaSpeaking):
         self._cluster.workers = self.workers
         self._cluster.wrapper = list(self.wrapper)
         self._cluster.start()
+        self._first_pids = set(self.pids)
         self.brokers = list(map(self._cluster.client_address, self._cluster.names))
         self.make_topics()
 
@@ -296,11 +302,16 @@ class NebulaServers(KafkaSpeaking):
         children = [Path(f"/proc/{pid}/task/{pid}/children").read_text().split() for pid in pids]
         return pids + [int(pid) for each in children for pid in each]
 
+    def check(self) -> None:
+        self._cluster.check()
+        if ended := self._first_pids - set(self.pids):  # a machine restarts its workers
+            raise NodeEnded(f"{len(ended)} of the workers of {self.name} ended unexpectedly")
+
     def close(self) -> None:
-        """End the nodes. :raises ClusterFailed: one of them has logged a traceback."""
+        """End the nodes. :raises ClusterFailed: one of them has ended, or has logged a traceback."""
         if self.workers > 1:  # they would outlive a process that is killed, and write on for a moment
-            for process in self._cluster.processes.values():
-                process.send_signal(signal.SIGTERM)
+            for name in self._cluster.processes:
+                self._cluster.send_signal(name, signal.SIGTERM)
             for process in self._cluster.processes.values():
                 process.wait(START_S)
         self._cluster.close()
@@ -343,7 +354,7 @@ class SecuredWithoutFastPath(SecuredServers):
     settings = WithoutFastPath.settings
 
 
-class NodesElsewhere(ProcessCluster):
+class NodesElsewhere(WatchedCluster):
     """Nodes that run in an environment of their own, or machines with some workers each."""
 
     python: str
