@@ -29,9 +29,9 @@ class RecoveryCase(RunbookCase):
             self.publish()
             client.reset_group("billing", "orders", COMMITTED)
 
-    def assert_recovered(self, rounds: int, verdict: str = HEALTHY) -> None:
+    def assert_recovered(self, rounds: int) -> None:
         """Check `doctor`, and that the cluster has what `fill` and so many calls of `publish` wrote."""
-        self.assert_doctor(verdict)
+        self.assert_doctor(HEALTHY)
         self.assert_records(rounds)
         with self.client() as client:
             self.assertEqual(list(client.group_offsets("billing").values()), [COMMITTED] * PARTITIONS)
@@ -158,7 +158,7 @@ class UpgradeTests(RecoveryCase):
         self.observe(after_first)
         self.publish()
         self.change(cluster, "n1", previous)
-        self.assert_recovered(2, "Everything works. Any one node may fail.")  # in the words of the previous release
+        self.assert_recovered(2)
         for name in cluster.names:
             self.change(cluster, name, None)
         self.assert_doctor(*unfinished)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import atexit
+import fcntl
 import os
 import shutil
 import subprocess
@@ -14,7 +14,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import NamedTuple
 
-from nebula.levels import FIRST, FOURTH, SECOND, THIRD, Level
+from nebula.levels import FIFTH, FIRST, FOURTH, SECOND, THIRD, Level
 from nebula.testing.processes import ClusterFailed, ProcessCluster
 
 ROOT = Path(__file__).resolve().parent.parent.parent
@@ -41,11 +41,28 @@ RELEASES = (
     Release("7701cec", SECOND),
     Release("ba3bc095", THIRD),
     Release("0c14fc6f", FOURTH),
+    Release("31015ad4", FIFTH),
 )
 
 
 @cache
 def _unpacked(commit: str) -> str:
+    """The folder of a release, which is filled once for this machine and this Python."""
+    parent = Path(tempfile.gettempdir(), f"nebula-releases-{os.getuid()}-{sys.implementation.cache_tag}")
+    parent.mkdir(exist_ok=True)
+    folder, mark = parent / commit, parent / f"{commit}.complete"
+    with open(parent / f"{commit}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not mark.exists():
+            shutil.rmtree(folder, ignore_errors=True)
+            with tarfile.open(fileobj=BytesIO(_archive(commit))) as source:
+                source.extractall(folder, filter="data")
+            _compile_extension(folder)
+            mark.touch()
+    return str(folder)
+
+
+def _archive(commit: str) -> bytes:
     git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]
     done = subprocess.run([*git, "archive", commit], capture_output=True, check=False)
     if done.returncode:  # a clone without its history
@@ -53,11 +70,17 @@ def _unpacked(commit: str) -> str:
         done = subprocess.run([*git, "archive", commit], capture_output=True, check=False)
     if done.returncode:
         raise ClusterFailed(f"the repository's history lacks the release {commit}: {done.stderr.decode().strip()}")
-    folder = tempfile.mkdtemp(prefix=f"nebula-{commit}-")
-    atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    with tarfile.open(fileobj=BytesIO(done.stdout)) as source:
-        source.extractall(folder, filter="data")
-    return folder
+    return done.stdout
+
+
+def _compile_extension(folder: Path) -> None:
+    """Compile the C extension of 0.3.0 and later, as an installation does. Their fast path exchanges frames with today's nodes."""
+    builder = folder / "nebula/native/builder.py"
+    if builder.exists():
+        environ = {**os.environ, "NEBULA_NATIVE": "c", "CFLAGS": ""}
+        done = subprocess.run([sys.executable, builder], env=environ, capture_output=True, text=True, check=False)
+        if done.returncode:
+            raise ClusterFailed(f"the C extension of the release {folder.name} could not be compiled: {done.stderr}")
 
 
 class MixedCluster(ProcessCluster):

@@ -29,7 +29,7 @@ class RollingTests(UpgradeCase):
         self.change("n1", release)  # the way back, with what the new release has written meanwhile
         self.change("n1", None)
         self.assertEqual(run(None, READ, cluster.bootstrap), before, "as today's client reads it")
-        self.finish()  # the journal and steady groups begin under load
+        self.finish()  # the features of the new levels begin under load
         self.change("n2", None)
         self.judge(load.stop())
         self.too_late(release)
@@ -71,3 +71,7 @@ class RollingTests(UpgradeCase):
     def test_from_the_fourth_release(self) -> None:
         """If this failed, a cluster of 0.2.0 could not be upgraded one node at a time."""
         self.upgrade(RELEASES[3])
+
+    def test_from_the_fifth_release(self) -> None:
+        """If this failed, a cluster of 0.3.0 could not be upgraded one node at a time."""
+        self.upgrade(RELEASES[4])
