@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -49,6 +50,16 @@ class FastPathTests(SynchronousTestCase):
         """If this failed, a fast path that meets a fault, or is taken back at some moment, would lose or double a record."""
         for seed in range(2):
             BusyWorld(seed, 1.0).run()
+
+    def test_another_thread_is_refused(self) -> None:
+        """If this failed, a job that reads a replica would change Raft's state and C's during the reactor's wait."""
+        with self.steady() as (scene, topic, leader, _followers):
+            replica = scene.replica(leader.name, topic)
+            scene.writer.publish(topic)
+            scene.wait("the replica is stale", lambda: replica.take_progress, 1.0)
+            with ThreadPoolExecutor(1) as pool, self.assertRaisesRegex(RuntimeError, "from another thread"):
+                pool.submit(lambda: replica.producers).result()
+            self.assertEqual(replica.end.offset, 11)
 
     def test_slow_disks(self) -> None:
         """If this failed, the fast path would acknowledge what is not on a majority's disks yet, or go on syncing a slow disk by itself."""

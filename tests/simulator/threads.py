@@ -3,15 +3,48 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import fields, is_dataclass
+from functools import partial
+from types import FunctionType, GeneratorType, MethodType
 from typing import Any
 
 from nebula.broker.process.jobs import Job, JobCallback, R
+from nebula.broker.replicas.appends import ReplicaProducers
+from nebula.broker.replicas.members import Members
+from nebula.broker.replicas.replica_state import ReplicaState
+from nebula.raft import RaftNode
+from nebula.storage import NebulaLog
+from nebula.storage.chain import Chain
+
+REACTOR_ONLY = ReplicaState, RaftNode, NebulaLog, Chain, ReplicaProducers, Members
+
+
+def _held_by(value: object) -> Iterable[object]:
+    if isinstance(value, GeneratorType):
+        return value.gi_frame.f_locals.values() if value.gi_frame is not None else ()
+    if isinstance(value, FunctionType):
+        return [cell.cell_contents for cell in value.__closure__ or ()]
+    if isinstance(value, MethodType):
+        return [value.__self__]
+    if isinstance(value, partial):
+        return [value.func, *value.args, *value.keywords.values()]
+    if is_dataclass(value):
+        return [getattr(value, field.name) for field in fields(value)]
+    return value[:8] if isinstance(value, list | tuple) else ()
+
+
+def check_job(job: object, depth: int = 5) -> None:
+    """Fail if a job was given a replica or a part of one (rule 4 of `nebula.broker.process.jobs`)."""
+    assert not isinstance(job, REACTOR_ONLY), f"a job holds a {type(job).__name__}"
+    for value in _held_by(job) if depth else ():
+        check_job(value, depth - 1)
 
 
 class JobsAtOnce:
     """A `nebula.broker.process.jobs.JobRunner`: each job is over when `run` returns."""
 
     def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+        check_job(job)
         try:
             while True:
                 next(job)

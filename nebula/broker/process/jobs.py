@@ -6,6 +6,8 @@ A job is a generator. Every `yield` ends a step, and what it returns is its resu
 2. After a step the thread rests as long as the step took, and at least `REST_S`. Python runs one thread at a time, and the reactor
    must get its turn between any two steps.
 3. A job touches only files that nobody else changes, and values of its own. `done` uses its result, on the reactor's thread.
+4. A job never gets a replica or a part of one, because even reading a replica takes the fast path's progress. The simulators check the
+   variables of every job, and the C extension refuses calls from other threads.
 """
 
 from __future__ import annotations

@@ -382,10 +382,12 @@ class AttachedReplicas:
 
     def _refresh(self, replica: Replica) -> None:
         """Bring a stale replica up to date. Runs no callbacks, because it is called wherever the replica is used."""
+        taken = self._extension.take_progress(self._handle, replica.group)  # first, because it refuses other threads
+        replica.take_progress = None
         del self._stale[replica]
         self.refreshes += 1
         try:
-            progress = PartitionProgress._make(self._extension.take_progress(self._handle, replica.group))
+            progress = PartitionProgress._make(taken)
             if progress.fetches:
                 replica.fetched.add(progress.fetched_records, progress.fetched_bytes, progress.fetches)
             attached = self.attached.get(replica.group)

@@ -65,7 +65,7 @@ class ReplicaState:
         self._produced = Traffic()
         self._fetched = Traffic()
         self.take_progress: Callable[[Any], None] | None = None
-        """Set while the fast path has progress that this state lacks: the call that brings a replica up to date."""
+        """Set while the fast path has progress that this state lacks: the call that brings a replica up to date, and clears this."""
         self.stopped = False
         """The replica is broken, deleted, or closed with its node, and takes part in nothing any more."""
         self.short = False
@@ -77,10 +77,8 @@ class ReplicaState:
 
     def refresh(self) -> None:
         """Take the progress of the fast path, if there is any."""
-        take_progress = self.take_progress
-        if take_progress is not None:
-            self.take_progress = None
-            take_progress(self)
+        if self.take_progress is not None:
+            self.take_progress(self)
 
     @property
     def raft(self) -> RaftNode:

@@ -25,7 +25,8 @@
       a request that is not handled here, the connection returns to Python with all pending responses.
    6. A descriptor is forgotten before Python waits again after closing it.
    7. A fetch returns only committed batches, from a leader that Python has declared readable. The request stays in the
-      buffer until its response is sent, so Python can take it over at any time. */
+      buffer until its response is sent, so Python can take it over at any time.
+   8. Only the thread that waits may call the fast path. A wait releases the GIL, so that is no protection. */
 #pragma once
 #include "batch.h"
 #include "boundary.h"
@@ -244,6 +245,7 @@ struct FastPath {
     Partition *slots[PARTITION_SLOTS];
     Connections connections; /* by descriptor; NULL where there is none */
     size_t client_memory;
+    unsigned long thread; /* of the first wait; 0 before it */
     int fatal_errno; /* once it is set, the fast path does nothing any more */
     Connections with_pending_acks;
     bool acks_may_be_due;
@@ -365,7 +367,8 @@ void turn_end(FastPath *fp);
 /* Returns a WaitReport. After an exception nobody knows what was done, and the fast path has failed. */
 PyObject *wait_end(FastPath *fp);
 
-/* bindings.c. Checks the number of arguments, and returns the fast path in the first; NULL with an exception. */
+/* bindings.c. Checks the number of arguments and the calling thread, and returns the fast path in the first argument;
+   NULL with an exception. */
 FastPath *fast_path_argument(const char *function, PyObject *const *args, Py_ssize_t nargs, Py_ssize_t expected);
 
 PYTHON_FUNCTION(new_fast_path);

@@ -87,6 +87,7 @@ _Static_assert(offsetof(PyModuleDef, m_slots) == WORDS(9) && sizeof(PyModuleDef)
 
 extern PyObject _Py_NoneStruct;
 extern PyObject *PyExc_OSError;
+extern PyObject *PyExc_RuntimeError;
 extern PyObject *PyExc_TypeError;
 extern PyObject *PyExc_ValueError;
 
@@ -122,6 +123,7 @@ extern int PyDict_DelItem(PyObject *, PyObject *);
 extern int PyDict_Next(PyObject *, Py_ssize_t *, PyObject **, PyObject **);
 extern PyObject *PyCapsule_New(void *, const char *, void (*)(PyObject *));
 extern void *PyCapsule_GetPointer(PyObject *, const char *);
+extern unsigned long PyThread_get_thread_ident(void);
 extern PyThreadState *PyEval_SaveThread(void);
 extern void PyEval_RestoreThread(PyThreadState *);
 extern PyObject *PyErr_Occurred(void);

@@ -121,6 +121,7 @@ bool wait_begin(FastPath *fp, const IoOps *io, PyObject *limits) {
     if (!unpack_WaitLimits(limits, &fp->limits) || !sync_begin_wait(fp) || !(fp->leftovers = PyList_New(0))) {
         return false;
     }
+    fp->thread = PyThread_get_thread_ident();
     fp->io = io;
     fp->wait_number++;
     fp->needs_python = false;

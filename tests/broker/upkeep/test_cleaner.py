@@ -115,6 +115,12 @@ class CleanerTests(SynchronousTestCase):
         list(job)
         self.assertEqual(refreshed, [])
 
+    def test_a_job_that_holds_a_replica_is_refused(self) -> None:
+        """If this failed, the simulators would accept a job that can reach a replica from its thread."""
+        replica = Setting(0).replica
+        with self.assertRaisesRegex(AssertionError, "a job holds a Replica"):
+            JobsAtOnce().run((replica.log.end() for _ in range(1)), lambda _result, _error: None)
+
     def test_files_go_in_slices(self) -> None:
         """Broken: a thousand files go in one turn of the reactor, or never."""
         world = Setting(80)

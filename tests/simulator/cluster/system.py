@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from nebula.broker.process.jobs import Job, JobCallback, R
+from tests.simulator.threads import check_job
 
 if TYPE_CHECKING:
     from tests.simulator.cluster.machine import Process
@@ -91,6 +92,7 @@ class SimulatedJobs:
         self._stopped = False
 
     def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+        check_job(job)
         given = GivenJob(job, done)
         if not self._stopped:
             self._queue.append(given)

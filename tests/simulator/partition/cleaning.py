@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 from nebula.broker.process.jobs import Job, JobCallback
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.model import NebulaError, Offset
+from tests.simulator.threads import check_job
 
 if TYPE_CHECKING:
     from nebula.broker.replicas.replica import Replica
@@ -33,6 +34,7 @@ class SteppedJobs:
 
     def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
         """Begin with the first step in a moment."""
+        check_job(job)
         self._soon(job, done)
         return lambda: None
 
