@@ -2,15 +2,15 @@
 
 Every partition of every topic is a Raft group, and so is the controller (group 0). This package is the protocol and
 nothing else: it knows no topic, no file, no socket, no clock. The code around it, which does know them, is called the
-*shell* here. Inputs are `step` (a peer's message), `tick` (the time), `propose`, `change` and `transfer` (requests), and
-`persisted`, `ballot_persisted`, `installed` and `applied` (what the shell has done). Outputs are collected in a `Ready`,
+*shell* here. The main inputs are `step` (a peer's message), `tick` (the time), `propose`, `change` and `transfer` (requests),
+and `persisted`, `ballot_persisted`, `installed` and `applied` (what the shell has done). Outputs are collected in a `Ready`,
 which the broker's drain asks for once per reactor turn. So a whole cluster runs in one process, from one seed, without
-waiting for anything (`tests.simulator.partition.world`). Acknowledgements, and appends that just continue a log, need no
-`Ready` (`broker/replicas/replica.py`).
+waiting for anything (`tests.simulator.partition.world`). Only this package changes Raft's state. Within a term the shell's
+fast path may append, replicate and commit in C; `offload.py` checks that work and applies it.
 
 The paper is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014, extended version), cited
 as §; what it leaves out is in Ongaro's dissertation (2014), cited by that word. Read `node.py` after this, then
-`follower.py`, `leader.py` and `election.py`; the scripts in `tests/raft/scripts` show all of it as stories.
+`follower.py`, `leader.py`, `progress.py` and `election.py`; the scripts in `tests/raft/scripts` show all of it as stories.
 
 The log
 =======
@@ -50,7 +50,7 @@ Durability
 
 A promise leaves only after what it promises is on disk. There are three promises:
 
-- A vote, and anything said in a new term: the ballot (term and vote) must be durable first. `say` holds messages back
+- A vote, and anything said in a new term: the ballot (term and vote) must be durable first. `promise` holds messages back
   until it is; `send` is for messages that promise nothing.
 - An acknowledgement: a follower reports `min(on disk, verified)`, where *verified* is how far its log is known to be this
   leader's. Heartbeats, repeated appends and empty appends are answered by the same rule (durability rule 1). Entries that a
@@ -72,8 +72,9 @@ once that ballot is on disk. So a node that was cut off for an hour comes back w
 
 A leader that hears no majority for an election timeout steps down (*check quorum*, dissertation §6.2), even if its own
 messages still arrive. If a leader's process did not run for longer than an election timeout (stopped, paused, overloaded),
-the first `tick` notices it. The shell calls that `tick` before it handles any waiting message, so the leader steps down
-before it answers anything.
+the shell notices that before it handles any waiting message. After a pause of less than two timeouts it calls `resume`, and
+serves no reads until a majority has confirmed the leader (durability rule 6). After a longer one it calls `tick`, and the
+leader steps down. A write needs a majority anyway.
 
 *Evidence* is what the shell knows of a leader's process: its connections broke and new ones are refused, or gossip says
 that it is dead. Evidence shortens the wait before a pre-vote to a fraction of a heartbeat, staggered between the voters,

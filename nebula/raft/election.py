@@ -175,7 +175,7 @@ class LeaderElector:
         self._try_again_later()
         for voter in raft.members.voters:
             if voter != raft.me:
-                raft.say(voter, m.Vote(raft.term, raft.end()))
+                raft.promise(voter, m.Vote(raft.term, raft.end()))
 
     def stand_to_change(self, voters: tuple[Voter, ...], learners: tuple[Voter, ...]) -> None:
         """Step down and stand for the next term, whose marker is to name these members (rule 5)."""
@@ -234,7 +234,7 @@ class LeaderElector:
         )
         if self._evident and self.campaign is None and message.last < self._reached:
             self.pre_vote_soon()  # the leader is gone, and the sender's log is too short to replace it
-        raft.say(sender, m.PreVoteReply(message.term if granted else raft.term, granted))
+        raft.promise(sender, m.PreVoteReply(message.term if granted else raft.term, granted))
 
     def pre_vote_reply(self, sender: Voter, message: m.PreVoteReply) -> None:
         raft = self._raft
@@ -256,7 +256,7 @@ class LeaderElector:
             if raft.ballot.voted_for != sender:
                 raft.ballot = Ballot(raft.term, sender)
             self.wait()
-        raft.say(sender, m.VoteReply(raft.term, granted))
+        raft.promise(sender, m.VoteReply(raft.term, granted))
 
     def vote_reply(self, sender: Voter, message: m.VoteReply) -> None:
         campaign = self.campaign

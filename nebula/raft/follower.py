@@ -72,7 +72,7 @@ class Follower:
 
     def _reject(self, common: Position, message: m.Append) -> None:
         assert self.leader is not None
-        self._raft.say(self.leader, m.AppendReject(self._raft.term, common, message.round, message.prev))
+        self._raft.promise(self.leader, m.AppendReject(self._raft.term, common, message.round, message.prev))
 
     def _take(self, place: Position, entries: list[Entry]) -> None:
         """Append the new entries. First cut off what an earlier leader left here and this leader contradicts."""
@@ -112,7 +112,7 @@ class Follower:
         raft.settled = message.settled
         match, log = min(raft.persisted_end, self.verified), raft.tail.log
         assert self.leader is not None
-        raft.say(self.leader, m.HeartbeatReply(raft.term, match, message.round, log.log_start, log.compacted))
+        raft.promise(self.leader, m.HeartbeatReply(raft.term, match, message.round, log.log_start, log.compacted))
 
     def learn(self, commit: Position, start: Offset) -> None:
         """The leader has committed up to `commit`, and the log shall begin at `start` for consumers."""
@@ -141,7 +141,7 @@ class Follower:
         """Acknowledge everything received in this reactor turn with one message."""
         if self.reply_due is not None and self.leader is not None:
             raft = self._raft
-            raft.say(
+            raft.promise(
                 self.leader, m.AppendReply(raft.ballot.term, min(raft.persisted_end, self.verified), self.reply_due)
             )
         self.reply_due = None

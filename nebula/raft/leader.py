@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from nebula.model import InvariantBroken, Offset, Position, Voter
 from nebula.raft import messages as m
+from nebula.raft.progress import EMPTY_PROBE_DUE, Progress
 from nebula.records.entries import Entry, Run
 
 if TYPE_CHECKING:
@@ -139,7 +140,7 @@ class Leader:
 
     def replied(self, sender: Voter, message: m.AppendReply | m.HeartbeatReply) -> None:
         raft, progress = self.raft, self.peers.get(sender)
-        if progress is None:
+        if progress is None or message.match > raft.tail.end():  # no correct peer acknowledges what it was never sent
             return
         progress.heard = raft.now
         if message.round > progress.round:
@@ -248,7 +249,7 @@ class Leader:
         if self.target is not None and self.target in self.peers:
             end = self.raft.end()
             if self.peers[self.target].match >= end and self.raft.commit >= end:
-                self.raft.say(self.target, m.TimeoutNow(self.raft.term))
+                self.raft.promise(self.target, m.TimeoutNow(self.raft.term))
 
     # ── sending ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -259,141 +260,32 @@ class Leader:
             raft, start, settled = self.raft, self.raft.tail.log.log_start, self.settled
             for voter, progress in self.peers.items():
                 commit = min(raft.commit, progress.match)
-                raft.say(voter, m.Heartbeat(raft.term, commit, self.round, start, settled))
+                raft.promise(voter, m.Heartbeat(raft.term, commit, self.round, start, settled))
         self.feed_now = False
         end, latest = self.raft.tail.end(), None
         for voter, progress in self.peers.items():
-            if progress.next < end or (progress.probing and not progress.waiting):
+            if progress.next < end or progress.is_probe_due:
                 latest = self._feed(voter, progress, end, latest)
 
     def _feed(self, voter: Voter, progress: Progress, end: Position, latest: m.Append | None) -> m.Append | None:
         """Send as much as the window allows. `latest` was sent to another peer just now. Most peers are equally far, and get the same."""
         raft = self.raft
-        while progress.next < end or (progress.probing and not progress.waiting):
+        while progress.next < end or progress.is_probe_due:
             room = progress.room()
             if room <= 0:
                 return latest
             if progress.next < raft.tail.start():
-                progress.probing = progress.installing = progress.waiting = True
-                progress.moved = raft.now
-                raft.say(voter, m.Install(raft.term, raft.tail.log.start_record()))
+                progress.sent_start_record(raft.now)
+                raft.promise(voter, m.Install(raft.term, raft.tail.log.start_record()))
                 return latest
-            if latest is None or latest.prev != progress.next or progress.asking or not 0 < latest.run.size <= room:
+            is_empty = progress.state is EMPTY_PROBE_DUE
+            if latest is None or latest.prev != progress.next or is_empty or not 0 < latest.run.size <= room:
                 limit = min(room, raft.settings.run_bytes)
-                run = Run((), progress.next, 0) if progress.asking else raft.tail.run(progress.next, limit)
+                run = Run((), progress.next, 0) if is_empty else raft.tail.run(progress.next, limit)
                 latest = m.Append(raft.term, progress.next, run, raft.commit, self.round)
-            raft.say(voter, latest)
+            raft.promise(voter, latest)
             progress.sent(latest.run.end, latest.run.size, raft.now)
         return latest
-
-
-WINDOW = 4 << 20
-"""Bytes in flight to one follower; a follower further behind is fed from disk at the pace of its acknowledgements."""
-PROBE_BEATS = 3
-"""Heartbeats between a probe and the next."""
-MAX_BACKOFF_DOUBLINGS = 5
-"""How often that pause doubles at most: then it is 10 s with the usual heartbeat."""
-
-
-class Progress:
-    """A leader's view of one peer's log. As in etcd's tracker, it probes until the peer responds, and then streams."""
-
-    __slots__ = (
-        "asking", "compacted", "heard", "in_flight", "installing", "match", "moved", "next", "probing", "round", "stalled", "start",
-        "unacked", "vain", "waiting",
-    )  # fmt: skip
-
-    def __init__(self, next_: Position, now: float) -> None:
-        self.match = Position(0, 0)
-        """How much of the log is known to be on its disk."""
-        self.next = next_
-        """Where the next run begins."""
-        self.probing = True
-        """One message at a time until it agrees on a place."""
-        self.waiting = False
-        """Whether a probe is in flight."""
-        self.asking = False
-        """Whether the next probe is empty. The last run got no response, so nothing is read from disk until one arrives."""
-        self.vain = 0
-        """The number of consecutive rejected appends and unacknowledged installs. Each doubles the backoff."""
-        self.installing = False
-        self.unacked: deque[tuple[Position, int]] = deque()
-        self.in_flight = 0
-        self.heard = now
-        """The time of the peer's last response."""
-        self.moved = now
-        """When `match` last grew or a probe was sent. If this stands still, an append was lost on the way."""
-        self.stalled: tuple[Position, float] | None = None
-        """The `match` that `is_stalled` saw last, and when it first saw it."""
-        self.round = 0
-        self.start = 0
-        """Where its log begins for consumers, as far as that is known to be durable."""
-        self.compacted = 0
-        """The offset up to which the peer last reported its log compacted."""
-
-    def room(self) -> int:
-        """Bytes that may be sent now."""
-        if self.installing or (self.probing and self.waiting):
-            return 0
-        return WINDOW - self.in_flight
-
-    def sent(self, end: Position, size: int, now: float) -> None:
-        if self.probing:
-            self.waiting, self.moved = True, now
-            return
-        if not self.unacked:
-            self.moved = now
-        self.unacked.append((end, size))
-        self.in_flight += size
-        self.next = end
-
-    def acknowledged(self, match: Position, now: float) -> None:
-        if match > self.match:
-            self.match, self.moved, self.vain = match, now, 0
-        while self.unacked and self.unacked[0][0] <= match:
-            self.in_flight -= self.unacked.popleft()[1]
-        if self.probing and (self.installing or match >= self.next):  # otherwise it responds to an older message
-            self.probing = self.waiting = self.asking = False
-            self.next = self.match
-        self.installing = False
-        self.next = max(self.next, self.match)
-
-    def probe(self, place: Position) -> None:
-        """Start over at `place`."""
-        self.next, self.probing, self.waiting, self.installing = max(place, self.match), True, False, False
-        self.asking = False
-        self.unacked.clear()
-        self.in_flight = 0
-        self.stalled = None
-
-    def probe_empty(self, start: Position) -> None:
-        """Give up the appends in flight, and ask with an empty one how far the peer is. `start` is where the leader's log begins."""
-        self.probe(start)
-        self.asking = True
-
-    def is_stalled(self, now: float, timeout: float) -> bool:
-        """Return whether `match` is the same as in a call at least `timeout` ago. A leader without ticks calls this for a lagging peer."""
-        if self.stalled is None or self.stalled[0] != self.match:
-            self.stalled = self.match, now
-        return now - self.stalled[1] >= timeout
-
-    def refused(self, place: Position, now: float) -> None:
-        """The peer has `place`, and the run behind it arrived corrupt: try again after a pause."""
-        self.probe(place)
-        self.waiting, self.moved, self.vain = True, now, self.vain + 1
-
-    def tick(self, now: float, heartbeat: float, timeout: float, start: Position) -> None:
-        """Probe again if what was sent last has gone unanswered for too long.
-
-        A silent peer gets nothing but heartbeats, which cost nothing, until it has answered one.
-        """
-        stuck = now - self.moved
-        if self.probing and self.waiting:
-            if self.heard > self.moved and stuck > PROBE_BEATS * heartbeat * 2 ** min(self.vain, MAX_BACKOFF_DOUBLINGS):
-                self.asking, self.vain = not self.vain, self.vain + self.installing
-                self.waiting = self.installing = False
-        elif self.unacked and stuck > timeout:
-            self.probe_empty(start)
 
 
 def majority(size: int) -> int:

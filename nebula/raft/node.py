@@ -1,7 +1,7 @@
 """RaftNode: the sans-I/O core of one group.
 
-Rules that must not be broken: raft/ reads no clock, draws no randomness it was not given, calls nothing. Inputs are
-`step`, `tick`, `propose`, `change`, `transfer`, `persisted`, `ballot_persisted`, `installed`, `applied`; every effect is
+Rules that must not be broken: raft/ reads no clock, draws no randomness it was not given, calls nothing. Other packages read
+its state, but change it only through the methods under "inputs" and through `offload.py`; a test checks that. Every effect is
 in the `Ready` that the drain asks for once per reactor turn. No promise leaves before it is on disk.
 
 Each role is an object that exists only while the node has it: `Follower`, `Campaign` (in the elector) while the node
@@ -11,14 +11,12 @@ stands for election, `Leader`. This module has what the roles share: log, ballot
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, NoReturn, Protocol
+from typing import Any
 
 from nebula.model import (
     GroupID,
-    GroupMembers,
-    InvalidBatch,
     InvariantBroken,
     NebulaError,
     NotLeading,
@@ -31,12 +29,12 @@ from nebula.raft import messages as m
 from nebula.raft.election import LeaderElector
 from nebula.raft.follower import Follower
 from nebula.raft.leader import Leader
+from nebula.raft.membership import Membership
 from nebula.raft.messages import Ballot, RaftMessage
-from nebula.raft.runs import entries_of
+from nebula.raft.tail import LogView, Tail
 from nebula.records import control
-from nebula.records.batch import read_header, stamp
-from nebula.records.compaction import is_filler, rest
-from nebula.records.entries import DATA, MARKER, VOTERS, Entry, Run, StartRecord
+from nebula.records.batch import stamp
+from nebula.records.entries import DATA, MARKER, VOTERS, Entry, StartRecord
 
 MAX_TERM_JUMP = 1 << 24
 """The maximum number of terms by which a peer may be ahead: half a year of one election per second. A faulty peer might
@@ -196,6 +194,16 @@ class RaftNode:
 
     # ── inputs ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
+    def step(self, sender: Voter, message: RaftMessage) -> None:
+        """Handle a peer's message. A newer term is taken up first; messages of older terms are answered or ignored (§5.1)."""
+        if message.term > self.term:
+            if message.term - self.term > MAX_TERM_JUMP:
+                return
+            if not isinstance(message, (m.PreVote, m.PreVoteReply)):
+                led_by = sender if isinstance(message, (m.Append, m.Heartbeat, m.Install)) else None
+                self.become_follower(message.term, led_by)
+        STEPS[type(message)](self, sender, message)
+
     def propose(self, buf: bytearray | memoryview, width: int, kind: int = DATA) -> Position:
         """Append a batch: stamp it and return where it ends.
 
@@ -263,6 +271,14 @@ class RaftNode:
         if self.lead is not None:
             self.lead.transfer(target)
 
+    def cancel_transfer(self) -> None:
+        if self.lead is not None:
+            self.lead.target = None
+
+    def step_down(self) -> None:
+        """Give up leadership, or forget the leader, in the current term."""
+        self.become_follower(self.term, None)
+
     def resign(self) -> list[tuple[Voter, RaftMessage]]:
         """This replica takes part in nothing from now on. Returns what must still be sent, so that another one leads at once."""
         successor = self.lead.successor() if self.lead is not None else None
@@ -281,7 +297,7 @@ class RaftNode:
             self.elector.suspect()
 
     def call_leader(self) -> None:
-        """Say a word to the leader, which may sleep: its heartbeats keep this follower from standing."""
+        """Send the leader a reply, which wakes it if it is dormant. Its heartbeats then keep this follower from campaigning."""
         if self.following is not None:
             self.following.reply_due = self.following.reply_due or 0
 
@@ -299,6 +315,11 @@ class RaftNode:
             self.become_follower(self.term, None)
         else:
             self.lead.tick(now)
+
+    def allow_for_delay(self, seconds: float) -> None:
+        """This node itself was late by `seconds`, which is no evidence against its leader."""
+        if self.lead is None:
+            self.elector.allow_for_delay(seconds)
 
     def resume(self, now: float, heard: bool) -> None:
         """Resume after dormancy. The silence since the last tick was agreed, and does not indicate a failure.
@@ -323,6 +344,24 @@ class RaftNode:
         if term > self.term:
             self.become_follower(term, leader)
         self._hear(leader).learn(commit, start)
+
+    def compacted_everywhere(self, offset: Offset) -> None:
+        """The leader reports, without a heartbeat, that every replica has compacted its log up to `offset`."""
+        self.settled = offset
+
+    def peer_compacted(self, voter: Voter, offset: Offset) -> None:
+        """A peer reports, without a heartbeat, how far its log is compacted."""
+        if self.lead is not None and voter in self.lead.peers:
+            self.lead.peers[voter].compacted = offset
+
+    def probe(self, voter: Voter) -> None:
+        """A leader without ticks has found that `voter` acknowledges nothing: ask it how far it is."""
+        if self.lead is not None:
+            self.lead.peers[voter].probe_empty(self.tail.start())
+
+    def not_written(self, entries: list[Entry]) -> None:
+        """The disk is full, and the entries of the last `Ready` are not all in the log: the missing ones are pending again."""
+        self.tail.put_back(entries)
 
     def persisted(self, end: Position) -> None:
         """Everything up to `end` is on disk. Ignored if that part was overwritten since (scenario 25)."""
@@ -369,17 +408,43 @@ class RaftNode:
         self.start_goal = max(self.start_goal, start)
 
     def log_starts(self, start: Position) -> None:
-        """The shell has deleted everything before `start`, which is committed."""
+        """The shell has deleted everything before `start`, which is committed. A leader tells its followers now."""
         self.members.forget(start)
+        self.beat_soon()
+
+    def beat_soon(self) -> None:
+        """As the leader, send heartbeats with the next `Ready`."""
+        if self.lead is not None:
+            self.lead.beat_now = True
+
+    def reserve(self, reserved: bool) -> None:
+        """As the leader, refuse new batches while `reserved`, because earlier ones are queued under back-pressure."""
+        if self.lead is not None:
+            self.lead.reserve(reserved)
+
+    def use_settings(self, settings: RaftSettings) -> None:
+        self.settings = settings
+
+    def allow_loss(self) -> None:
+        """Tolerate a leader that lacks committed entries, from now on (see `may_lose`)."""
+        self.may_lose = True
+
+    def announce(self, commits: bool) -> None:
+        """Set `announce_commits`."""
+        self.announce_commits = commits
+
+    def announce_to_all(self) -> None:
+        """Announce each commit at once, also to stragglers, because every replica serves requests from its state machine."""
+        self.announce_commits = self.announce_to_stragglers = True
+
+    # ── outputs ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def is_settled(self, term: Term) -> bool:
         """Whether this node is in `term`, has its ballot on disk, and is not about to replace its log."""
         return term == self.ballot.term and self._durable is self.ballot and self._reset is None
 
     def has_ready(self) -> bool:
-        return self.busy or (
-            self.lead is not None and any(p.probing and not p.waiting for p in self.lead.peers.values())
-        )
+        return self.busy or (self.lead is not None and any(p.is_probe_due for p in self.lead.peers.values()))
 
     @property
     def busy(self) -> bool:
@@ -413,16 +478,6 @@ class RaftNode:
         cut, entries = (None, []) if reset is not None else self.tail.take(write)
         lost, self.regressed = self.regressed, None
         return Ready(out, ballot, reset, cut, entries, self.commit, lost)
-
-    def step(self, sender: Voter, message: RaftMessage) -> None:
-        """Handle a peer's message. A newer term is taken up first; messages of older terms are answered or ignored (§5.1)."""
-        if message.term > self.term:
-            if message.term - self.term > MAX_TERM_JUMP:
-                return
-            if not isinstance(message, (m.PreVote, m.PreVoteReply)):
-                led_by = sender if isinstance(message, (m.Append, m.Heartbeat, m.Install)) else None
-                self.become_follower(message.term, led_by)
-        STEPS[type(message)](self, sender, message)
 
     # ── for the roles ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -478,14 +533,14 @@ class RaftNode:
 
     def _retire(self) -> None:
         """The change that removed this leader is committed: the voter with the most complete log succeeds it (dissertation §4.2.2)."""
-        self.say(max(self.members.voters, key=self.progress), m.TimeoutNow(self.term))
+        self.promise(max(self.members.voters, key=self.progress), m.TimeoutNow(self.term))
         self.become_follower(self.term, None)
 
     def send(self, to: Voter, message: RaftMessage) -> None:
         """Send a message that promises nothing."""
         self._out.append((to, message))
 
-    def say(self, to: Voter, message: RaftMessage) -> None:
+    def promise(self, to: Voter, message: RaftMessage) -> None:
         """Send a message once the current ballot is on disk."""
         (self._out if self._durable is self.ballot else self._held).append((to, message))
 
@@ -503,14 +558,14 @@ class RaftNode:
 
     def _on_append(self, sender: Voter, message: m.Append) -> None:
         if message.term < self.term:
-            return self.say(sender, m.AppendReject(self.term, self.commit, message.round))
+            return self.promise(sender, m.AppendReject(self.term, self.commit, message.round))
         following = self._hear(sender)
         if self._reset is None:
             following.append(message)
 
     def _on_heartbeat(self, sender: Voter, message: m.Heartbeat) -> None:
         if message.term < self.term:
-            return self.say(sender, m.AppendReject(self.term, self.commit, message.round))
+            return self.promise(sender, m.AppendReject(self.term, self.commit, message.round))
         self._hear(sender).heartbeat(message)
 
     def _on_install(self, sender: Voter, message: m.Install) -> None:
@@ -545,235 +600,3 @@ STEPS: dict[type, Callable[[RaftNode, Voter, Any], None]] = {
     m.HeartbeatReply: RaftNode._on_reply,
     m.Install: RaftNode._on_install,
 }
-
-
-class Membership:
-    """The group's voters and learners. A change takes effect when it is appended, and is undone when it is truncated.
-
-    Dissertation §4.1: "each server adopts C_new as soon as it is added to its log". So nobody waits for a commit, and a
-    truncation must find the configuration before.
-
-    The configurations of one log, oldest first; the newest is in force.
-    """
-
-    __slots__ = ("_configs", "learners", "since", "voters")
-
-    def __init__(self, configs: Sequence[GroupMembers]) -> None:
-        self.replace(configs)
-
-    def replace(self, configs: Sequence[GroupMembers]) -> None:
-        """Start over with the configurations in a log. There is at least one, in its start record."""
-        self._configs = list(configs)
-        self._adopt()
-
-    def _adopt(self) -> None:
-        since, voters, learners = self._configs[-1]
-        self.since: Position = since
-        """Where the configuration in force was appended."""
-        self.voters: tuple[Voter, ...] = voters
-        self.learners: tuple[Voter, ...] = learners
-
-    def add(self, end: Position, voters: tuple[Voter, ...], learners: tuple[Voter, ...]) -> None:
-        self._configs.append((end, voters, learners))
-        self._adopt()
-
-    @property
-    def before(self) -> tuple[Voter, ...]:
-        """The voters before the present ones; empty if the log does not say it any more."""
-        return next((voters for _, voters, _ in reversed(self._configs) if set(voters) != set(self.voters)), ())
-
-    def continue_alone(self, me: Voter) -> None:
-        """Make `me` the only voter, before the log says so."""
-        self.voters = (me,)
-
-    @property
-    def outlived(self) -> bool:
-        """Whether `continue_without` was called, and the log does not record that yet."""
-        return self.voters != self._configs[-1][1]
-
-    def cut(self, place: Position) -> None:
-        """The log was cut back to `place`: changes behind it are undone."""
-        self._configs = [config for config in self._configs if config[0] <= place] or self._configs[:1]
-        self._adopt()
-
-    def at(self, place: Position) -> GroupMembers:
-        """The configuration in force at `place`."""
-        return next((config for config in reversed(self._configs) if config[0] <= place), self._configs[0])
-
-    def forget(self, start: Position) -> None:
-        """The log begins at `start` now: configurations that were replaced before it can never come back."""
-        in_force = self.at(start)
-        self._configs = [in_force, *(config for config in self._configs if config[0] > max(start, in_force[0]))]
-
-
-# The log as Raft sees it: what is written, overlaid with what Raft has decided and not yet handed to the drain.
-
-
-class LogView(Protocol):
-    """The log interface that Raft needs, implemented by `storage.NebulaLog`."""
-
-    def start(self) -> Position: ...
-    def end(self) -> Position: ...
-    def contains(self, place: Position) -> bool:
-        """Whether `place` is in the closed offset range of its term in this log. This is the consistency check of §5.3."""
-
-    def last_in_term(self, term: Term) -> Position:
-        """Where the entries of `term`, or of the nearest earlier term, end. With it one round trip repairs a follower."""
-
-    def read(self, place: Position, max_bytes: int) -> Run:
-        """Whole batches from `place` on; at least one if there is any."""
-
-    def report_corruption(self, what: str) -> NoReturn:
-        """Report that durable bytes of this log are corrupt. Always raises, and that exception stops the replica."""
-
-    def configs(self) -> list[GroupMembers]:
-        """The start record's membership, then every change in the log, oldest first."""
-
-    def start_record(self) -> StartRecord: ...
-
-    @property
-    def log_start(self) -> Offset:
-        """First offset that consumers may read; durable, and never moves back."""
-
-    @property
-    def compacted(self) -> Offset:
-        """Everything before this offset is compacted: only the newest record of each key is left."""
-
-
-class Tail:
-    """Pending truncation and entries over a LogView."""
-
-    def __init__(self, log: LogView) -> None:
-        self.log = log
-        self._base = log.end()
-        """Where the written part that is still valid ends."""
-        self._cut = False
-        self.entries: list[Entry] = []
-        self._terms: list[list[int]] = []
-        """[term, first offset, end offset] of the pending entries."""
-        self.pending_bytes = 0
-
-    @property
-    def base(self) -> Position:
-        return self._base
-
-    def end(self) -> Position:
-        return self.entries[-1].end if self.entries else self._base
-
-    def start(self) -> Position:
-        return self.log.start()
-
-    def contains(self, place: Position) -> bool:
-        for term, low, high in self._terms:
-            if term == place.term and low <= place.offset <= high:
-                return True
-        return place <= self._base and (place == self._base or self.log.contains(place))
-
-    def last_in_term(self, term: Term) -> Position:
-        for have, _low, high in reversed(self._terms):
-            if have <= term:
-                return Position(have, high)
-        return min(self.log.last_in_term(term), self._base)
-
-    def append(self, entry: Entry) -> None:
-        before, end = self.end(), entry.end
-        if self._terms and self._terms[-1][0] == end.term:
-            self._terms[-1][2] = end.offset
-        else:
-            self._terms.append([end.term, before.offset, end.offset])
-        self.entries.append(entry)
-        self.pending_bytes += len(entry.data)
-
-    @property
-    def idle(self) -> bool:
-        """Whether the drain has nothing to truncate or write."""
-        return not (self.entries or self._cut)
-
-    def wrote(self, end: Position) -> None:
-        """An entry is in the log already, and ends there. Nothing was pending before it."""
-        self._base = end
-
-    def meet(self, place: Position, entry: Entry) -> tuple[Position, Entry]:
-        """How far this log agrees with `entry`, and the part of `entry` behind that place.
-
-        `entry` begins at `place`, and this log lacks the place where it ends. Only a filler can agree in part: compaction made
-        it of entries of one term, some of which are still here. Both logs have that term in common up to where this one leaves
-        it (log matching), so the rest of the filler continues there.
-        """
-        common, header = self.last_in_term(entry.end.term), read_header(entry.data)
-        if is_filler(header) and common.term == entry.end.term and place < common < entry.end:
-            return common, Entry(entry.end, rest(header, common.offset), entry.kind)
-        return place, entry
-
-    def truncate(self, place: Position) -> None:
-        """Cut off everything behind `place`, which this log contains."""
-        if place <= self._base:
-            self._cut = self._cut or place < self._base
-            self._base, kept = place, []
-        else:
-            self._part(place)
-            kept = [entry for entry in self.entries if entry.end <= place]
-        self.entries, self._terms, self.pending_bytes = [], [], 0
-        for entry in kept:
-            self.append(entry)
-
-    def _part(self, place: Position) -> None:
-        """Take the entry apart in which `place` is a boundary between two batches, if there is one."""
-        before = self._base
-        for number, entry in enumerate(self.entries):
-            if entry.end >= place:
-                if before < place < entry.end:
-                    run = Run((entry.data,), entry.end, len(entry.data))
-                    self.entries[number : number + 1] = entries_of(run, before)
-                return
-            before = entry.end
-
-    def reset(self, place: Position) -> None:
-        """The log starts over at `place`."""
-        self.entries, self._terms, self.pending_bytes = [], [], 0
-        self._base, self._cut = place, False
-
-    def take(self, write: bool = True) -> tuple[Position | None, list[Entry]]:
-        """Where the drain must cut the log, and which entries it must write. From here on both count as done.
-
-        Without `write` there is only the cut, and the entries stay pending.
-        """
-        cut = self._base if self._cut else None
-        if not write:
-            self._cut = False
-            return cut, []
-        entries, end = self.entries, self.end()
-        self.entries, self._terms, self.pending_bytes = [], [], 0
-        self._base, self._cut = end, False
-        return cut, entries
-
-    def put_back(self, entries: list[Entry]) -> None:
-        """The disk is full, and the entries that were taken last are not all in the log: the missing ones are pending again."""
-        self._base = self.log.end()
-        later, self.entries, self._terms, self.pending_bytes = self.entries, [], [], 0
-        for entry in (*entries, *later):
-            if entry.end > self._base:
-                self.append(entry)
-
-    def run(self, place: Position, max_bytes: int) -> Run:
-        """Batches from `place` on, either from the log or from what is pending."""
-        if place < self._base:
-            return self.log.read(place, max_bytes)
-        self._part(place)
-        chunks, size, end = [], 0, place
-        for entry in self.entries:
-            if entry.end <= place:
-                continue
-            if size and size + len(entry.data) > max_bytes:
-                break
-            chunks.append(entry.data)
-            size += len(entry.data)
-            end = entry.end
-        return Run(tuple(chunks), end, size)
-
-    def check(self, place: Position, max_bytes: int) -> None:
-        """Check the bytes that a peer refused as corrupt, from `place` on. If they are corrupt here too, `report_corruption` raises."""
-        try:
-            entries_of(self.run(place, max_bytes), place)
-        except InvalidBatch as bad:
-            self.log.report_corruption(str(bad))

@@ -29,7 +29,7 @@ STEADY = (
            Replica.step, " and type(message) in REPLICATION", "",
            _by("FollowerFaultTests.test_a_rejection")),
     Mutant("a steady leader never repeats a lost append",
-           SteadyGroups._chase, "progress.probe_empty(raft.tail.start())", "pass",
+           SteadyGroups._chase, "raft.probe(voter)", "pass",
            _by("FollowerFaultTests.test_a_dead_follower")),
     Mutant("a steady leader probes without timers",
            SteadyGroups._chase, "if expected:", "if False:",

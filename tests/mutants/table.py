@@ -44,7 +44,8 @@ from nebula.raft import runs
 from nebula.raft.election import LeaderElector
 from nebula.raft.follower import Follower
 from nebula.raft.leader import Leader
-from nebula.raft.node import RaftNode, Tail
+from nebula.raft.node import RaftNode
+from nebula.raft.tail import Tail
 from nebula.records import compaction
 from nebula.storage import rewriting
 from nebula.storage.ballots import BallotJournal
@@ -75,7 +76,7 @@ ELECTIONS = (
            RaftNode.ballot_persisted, "if ballot != self.ballot:", "if False:",
            (Test(f"{PAPER}.ElectionTests.test_an_older_ballot_on_disk_releases_nothing"),)),
     Mutant("a vote leaves before it is on disk",
-           RaftNode.say, "self._durable is self.ballot", "True",
+           RaftNode.promise, "self._durable is self.ballot", "True",
            (Test(f"{PAPER}.ElectionTests"), Seeds("a forgotten vote"))),
     Mutant("a node gives two votes in a term",
            LeaderElector.vote, "raft.ballot.voted_for in (None, sender)", "True",

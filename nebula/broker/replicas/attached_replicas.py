@@ -35,8 +35,8 @@ from nebula.native.boundary import (
     PeerState,
     ReadableLog,
 )
-from nebula.raft.leader import Leader, Progress
-from nebula.raft.runs import entries_of
+from nebula.raft.leader import Leader
+from nebula.raft.offload import OffloadedProgress, apply_progress
 from nebula.records.batch import walk
 from nebula.records.entries import Run
 from nebula.storage.disk import is_full
@@ -88,7 +88,7 @@ class FastPathTopic(NamedTuple):
 class AttachedReplica(NamedTuple):
     replica: Replica
     file: RealFile
-    followers: dict[int, Progress]
+    followers: dict[int, Voter]
     """The followers that the fast path sends to, by their sender numbers."""
 
 
@@ -276,7 +276,7 @@ class AttachedReplicas:
             return  # a sync of this one file would not cover all that is written
         lead = raft.lead
         capacity = chain.segment_bytes - chain.rows[-1].size
-        followers: dict[int, Progress] = {}
+        followers: dict[int, Voter] = {}
         limits = None
         if lead is None:
             peers = self._leader_of(replica)
@@ -321,7 +321,7 @@ class AttachedReplicas:
         admission = replica.admission if replica.admission.configs is topic.configs else replica.admit(topic.configs)
         return BatchLimits(admission.max_bytes, admission.before_ms, admission.after_ms, admission.compacted)
 
-    def _followers_of(self, replica: Replica, lead: Leader, followers: dict[int, Progress]) -> list[PeerState] | None:
+    def _followers_of(self, replica: Replica, lead: Leader, followers: dict[int, Voter]) -> list[PeerState] | None:
         """Return a leader's peers. Those that were sent everything are added to `followers`; Python sends to the others."""
         raft = replica.raft
         peers = []
@@ -330,7 +330,7 @@ class AttachedReplicas:
             sender = self._peers.sender_number(voter)
             outbound = self._peers.outbound(voter, True) if keeps_up else -1
             if outbound >= 0:
-                followers[sender] = progress
+                followers[sender] = voter
             elif keeps_up and self._peers.is_unusable(voter):
                 return None  # it would get its batches only with Python's next check
             match = _offset(progress.match, raft.term)
@@ -398,45 +398,39 @@ class AttachedReplicas:
             self._drain.disk_failed(error)
 
     def _apply(self, attached: AttachedReplica, progress: PartitionProgress) -> None:
-        replica = attached.replica
+        replica, _file, followers = attached
         raft = replica.raft
-        term = raft.term
-        lead = raft.lead
+        start, persisted = raft.tail.base, raft.persisted_end
+        unwritten = _as_run(progress.unwritten, raft.term) if progress.unwritten else None
+        replies = [(followers[sender], match, heartbeat_round) for sender, match, heartbeat_round in progress.replies]
+        offsets = progress.end_offset, progress.nbytes, progress.persisted, progress.commit
+        apply_progress(raft, OffloadedProgress(*offsets, followers.values(), replies, unwritten))
         if progress.producers_grown:
             replica.producers.state.grow(progress.producers_grown)
         if progress.unrecorded:
             replica.producers.followed(progress.unrecorded)
         if progress.nbytes:
-            self._apply_appends(attached, progress)
-        for sender, match, heartbeat_round in progress.replies:
-            follower = attached.followers[sender]
-            follower.heard = raft.now
-            follower.round = max(follower.round, heartbeat_round)
-            follower.acknowledged(Position(term, match), raft.now)
-        has_synced = progress.persisted > _offset(raft.persisted_end, term)
-        if has_synced:
-            raft.persisted_end = Position(term, progress.persisted)
-        if lead is not None:
-            lead.count()
-        elif progress.commit > max(0, _offset(raft.commit, term)):
-            raft.set_commit(Position(term, progress.commit))
-        if progress.commit > raft.commit.offset:
-            raise InvariantBroken(f"the fast path has committed {progress.commit}, and Raft only {raft.commit}")
-        if has_synced and not replica.caching:
+            self._record_appends(attached, progress, start)
+        if raft.persisted_end > persisted and not replica.caching:
             replica.log.synced(raft.persisted_end, raft.commit)
         if progress.write_errno:
-            self._take_back_failed_write(attached, progress.unwritten)
+            self._take_back_failed_write(attached)
         if self._needs_follow_up(attached, progress):
             self._follow_ups.append((attached, progress))
         else:
-            raft.applied_end = raft.commit
+            raft.applied(raft.commit)
 
-    def _apply_appends(self, attached: AttachedReplica, progress: PartitionProgress) -> None:
+    def _record_appends(self, attached: AttachedReplica, progress: PartitionProgress, start: Position) -> None:
+        """Tell the log, the drain and the counters of the batches that the fast path has written after `start`."""
         replica = attached.replica
-        raft = replica.raft
         chain = replica.log.chain
-        end = Position(raft.term, progress.end_offset)
-        records = end.offset - raft.tail.base.offset
+        end = Position(start.term, progress.end_offset)
+        size = chain.rows[-1].size
+        if (
+            not size <= progress.last_position < size + progress.nbytes
+            or progress.journaled_size > size + progress.nbytes
+        ):
+            raise InvariantBroken(f"the fast path's writes do not continue a segment of {size} bytes: {progress}")
         is_durable = progress.persisted == end.offset and not replica.caching
         attached.file.clean = False
         last = LastBatch(progress.last_position, progress.last_crc)
@@ -444,33 +438,20 @@ class AttachedReplicas:
         if progress.journaled_size:
             chain.journaled(progress.journaled_size)
         replica.producers.end = end
-        raft.tail.wrote(end)
         replica.appended()
         if not (is_durable or replica.caching):
             self._drain.written(replica, end, progress.nbytes)
             self._drain.soon()
-        if raft.lead is not None:
-            raft.lead.placed(end, progress.nbytes)
-            replica.produced.add(records, progress.nbytes, progress.batches)
-            for follower in attached.followers.values():
-                follower.sent(end, progress.nbytes, raft.now)
-        elif raft.following is not None:
-            raft.following.verified = end
-            raft.elector.heard()
+        if replica.leads:
+            replica.produced.add(end.offset - start.offset, progress.nbytes, progress.batches)
 
-    def _take_back_failed_write(self, attached: AttachedReplica, unwritten: bytearray | None) -> None:
+    def _take_back_failed_write(self, attached: AttachedReplica) -> None:
         """Leave nothing behind the log's end. A leader's batches wait in memory, like Raft's entries that find no disk space."""
         replica = attached.replica
-        raft = replica.raft
         with suppress(OSError):
             attached.file.truncate(replica.log.chain.rows[-1].size)
-        if unwritten and raft.lead is not None:
-            end = Position(raft.term, max(header.end_offset for _at, header in walk(unwritten)))
-            replica.producers.end = end
-            for entry in entries_of(Run((unwritten,), end, len(unwritten)), raft.end()):
-                raft.lead.append_run(raft.end(), entry)
-            for follower in attached.followers.values():
-                follower.sent(end, len(unwritten), raft.now)
+        if replica.raft.tail.entries:
+            replica.producers.end = replica.end
             replica.short = True
         self._drain.mark(replica)
 
@@ -511,7 +492,13 @@ class AttachedReplicas:
 
 
 def _has_full_window(attached: AttachedReplica) -> bool:
-    return any(follower.room() <= 0 for follower in attached.followers.values())
+    lead = attached.replica.raft.lead
+    peers = lead.peers if lead is not None else {}
+    return any(voter in peers and peers[voter].room() <= 0 for voter in attached.followers.values())
+
+
+def _as_run(batches: bytearray, term: Term) -> Run:
+    return Run((batches,), Position(term, max(header.end_offset for _at, header in walk(batches))), len(batches))
 
 
 def _offset(position: Position, term: Term) -> Offset:

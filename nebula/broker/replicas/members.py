@@ -115,8 +115,7 @@ class Members:
 
     def keep_leadership(self) -> None:
         """Give up a transfer that was begun."""
-        if self._raft.lead is not None:
-            self._raft.lead.target = None
+        self._raft.cancel_transfer()
 
     def continue_without(self, lost: Voter, in_marker: bool = False) -> None:
         """Continue without the only other voter, whose disk is permanently lost (see `RaftNode.continue_without`)."""

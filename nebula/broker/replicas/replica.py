@@ -31,6 +31,7 @@ from nebula.levels import STEADY_GROUPS
 from nebula.model import (
     DiskFull,
     GroupID,
+    InvariantBroken,
     NebulaError,
     NotLeading,
     Offset,
@@ -212,7 +213,8 @@ class Replica(ReplicaState):
         """Apply the topic's configs. Once write.caching was on, its possible losses are tolerated until the next start."""
         changed = (self.log.segment_bytes, self.min_durable, self.caching) != (segment_bytes, min_durable, caching)
         self.log.segment_bytes, self.min_durable, self.caching = segment_bytes, min_durable, caching
-        self.raft.may_lose = self.raft.may_lose or caching
+        if caching:
+            self.raft.allow_loss()
         if changed and (self.steady or not self.dormant):
             self._drain.mark(self)
 
@@ -220,9 +222,9 @@ class Replica(ReplicaState):
         """Set whether followers learn of each commit at once, because clients read from them, or with the next append or heartbeat."""
         raft = self.raft
         if wanted and not raft.announce_commits and raft.lead is not None and self.steady:
-            raft.lead.beat_now = True  # the present commit may be seconds late
+            raft.beat_soon()  # the present commit may be seconds late
             self.recheck()
-        raft.announce_commits = wanted
+        raft.announce(wanted)
         self._reads_changed()
 
     def prefer(self, first: bool) -> None:
@@ -240,8 +242,7 @@ class Replica(ReplicaState):
         """Apply committed records to `machine`. Followers learn of each commit at once, because they serve requests from their state."""
         self._machine, self.unusual = machine, True
         self._drain.detach(self)
-        self.raft.announce_commits = True
-        self.raft.announce_to_stragglers = True
+        self.raft.announce_to_all()
 
     @property
     def applied(self) -> Position:
@@ -338,7 +339,7 @@ class Replica(ReplicaState):
 
     def step_down(self) -> None:
         """Give up leadership. A dormant replica stays dormant."""
-        self.raft.become_follower(self.raft.term, None)
+        self.raft.step_down()
         self.recheck()
 
     def touch(self) -> None:
@@ -384,7 +385,6 @@ class Replica(ReplicaState):
         self.raft.log_starts(place)
         if self.raft.lead is not None:
             self.wake()
-            self.raft.lead.beat_now = True  # notify the followers now
         self._drain.mark(self)
 
     def report_disk_full(self) -> bool:
@@ -448,7 +448,7 @@ class Replica(ReplicaState):
             if not is_full(error):
                 raise
             drain.space.ran_out(error)
-            self.raft.tail.put_back(entries)
+            self.raft.not_written(entries)
             entries = [entry for entry in entries if entry.end <= self.log.end()]
             if not entries:
                 return
@@ -504,7 +504,7 @@ class Replica(ReplicaState):
         if self._machine is not None:
             self._machine.committed(commit)
         elif commit != self.raft.applied_end:
-            self.raft.applied_end = commit  # the log is all the state there is
+            self.raft.applied(commit)  # the log is all the state there is
         self.appends.advance(commit)
         if self._drain.fast_path is not None:
             self._drain.fast_path.commit_changed(self)
@@ -743,7 +743,7 @@ class Appends:
     def reserve(self, reserved: bool) -> None:
         """Reserve the space that the next commit frees for batches under back-pressure, or open it to all."""
         if self._replica.raft.lead is not None:
-            self._replica.raft.lead.reserve(reserved)
+            self._replica.raft.reserve(reserved)
             self._drain.detach(self._replica)
 
     def wait(self, end: Position, done: CommitCallback) -> None:
@@ -763,6 +763,9 @@ class Appends:
     def advance(self, commit: Position) -> None:
         """Acknowledge the writes before `commit`."""
         if self._waiters.row:
+            raft = self._replica.raft
+            if raft.lead is None or commit > raft.commit:  # acknowledgement rule 1
+                raise InvariantBroken(f"a {raft.role} with the commit {raft.commit} would acknowledge up to {commit}")
             self._waiters.advance(commit)
         if self.strict.row and self._replica.raft.lead is not None:
             self.strict.advance_durable(self._replica.raft.lead, self._replica.min_durable, commit)

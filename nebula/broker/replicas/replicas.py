@@ -343,8 +343,7 @@ class Replicas(ReplicaListener):
             self._drain.afterwards(self._removal.tick)
         if late > LATE_S:
             for replica in self.active.values():
-                if replica.raft.lead is None:
-                    replica.raft.elector.allow_for_delay(DELAY_CREDIT * late)
+                replica.raft.allow_for_delay(DELAY_CREDIT * late)
         now = self._ticked = self._clock()
         self._removal.free_memory(now)
         if self._visits:
@@ -373,7 +372,7 @@ class Replicas(ReplicaListener):
             self._settings = wanted
             for group, replica in self.active.items():
                 if group != CONTROLLER:
-                    replica.raft.settings = wanted
+                    replica.raft.use_settings(wanted)
 
     def visit(self, call: Callable[[list[Replica]], None], then: Callable[[], None] = lambda: None) -> None:
         """Call `call` with all replicas, lot by lot: with the first one now, and with the others in the next ticks. `then` follows."""
@@ -447,7 +446,7 @@ class Replicas(ReplicaListener):
     def woken(self, replica: Replica) -> None:
         if self.groups.get(replica.group) is replica:
             leader = replica.raft.leader
-            replica.raft.settings = self._settings
+            replica.raft.use_settings(self._settings)
             replica.raft.resume(self._clock(), leader is not None and self._presence.lives(leader))
             self.active[replica.group] = replica
             self._stirred()

@@ -184,7 +184,7 @@ class SteadyGroups(ReplicaListener):
             waits = True
             if progress.is_stalled(now, self._timeout):
                 if not progress.probing:
-                    progress.probe_empty(raft.tail.start())
+                    raft.probe(voter)
                     replica.recheck()
                 if expected:
                     replica.wake()
@@ -225,17 +225,16 @@ class SteadyGroups(ReplicaListener):
         def replied(reply: Any) -> list[GroupID]:
             refused, compacted = reply
             for group, term, offset in compacted:
-                lead = self._lead_in(group, term)
-                if lead is not None and voter in lead.peers:
-                    lead.peers[voter].compacted = offset
+                if self._leads_in(group, term):
+                    self._replicas.groups[group].raft.peer_compacted(voter, offset)
             return list(refused)
 
         return self._links.call(voter.node, "steady", [list(self._replicas.me), rows]).addCallback(replied)
 
-    def _lead_in(self, group: GroupID, term: Term) -> Leader | None:
-        """Return the leader's state if this node leads `group` in `term`."""
+    def _leads_in(self, group: GroupID, term: Term) -> bool:
+        """Return whether this node leads `group` in `term`."""
         replica = self._replicas.groups.get(group)
-        return replica.raft.lead if replica is not None and replica.term == term else None
+        return replica is not None and replica.term == term and replica.leads
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
         term, leader = before
@@ -265,7 +264,7 @@ class SteadyGroups(ReplicaListener):
         """Reply with the groups that this node does not lead in the given terms (rule 6). `awake`: the caller's replicas are."""
         not_led = []
         for group, term in rows:
-            if self._lead_in(group, term) is None:
+            if not self._leads_in(group, term):
                 not_led.append((group, term))
             elif awake:
                 # A call of its own stays in order with a later `resigned`. The reply travels on another connection.
@@ -285,7 +284,7 @@ class SteadyGroups(ReplicaListener):
             if replica is None or not lives or not self._accept(replica, leader, term, commit, start):
                 refused.append(group)
                 continue
-            replica.raft.settled = settled
+            replica.raft.compacted_everywhere(settled)
             if replica.log.compacted:
                 compacted.append((group, term, replica.log.compacted))
         return [refused, compacted]

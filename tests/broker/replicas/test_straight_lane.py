@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, NotLeading, Position
-from nebula.raft import RaftNode, leader
+from nebula.raft import RaftNode, progress
 from nebula.raft import messages as m
 from nebula.records import control
 from nebula.records.batch import read_header
@@ -99,7 +99,7 @@ class LeadTests(SynchronousTestCase):
 
     def test_a_full_window_goes_on(self) -> None:
         """If this failed, a follower that was sent as much as it may get at once would get the rest with the next tick."""
-        self.patch(leader, "WINDOW", 100)
+        self.patch(progress, "WINDOW", 100)
         for _ in range(2):
             self.publish(b"x" * 100)
         sent = [message for to, _, message in self.node.said if to == N2 and isinstance(message, m.Append)]
