@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from nebula.model import InvalidBatch, InvariantBroken, Offset, Position, Voter
 from nebula.raft import messages as m
 from nebula.raft.runs import entries_of
-from nebula.records.entries import Entry, follow_entry
+from nebula.records.entries import Entry
 
 if TYPE_CHECKING:
     from nebula.raft.node import RaftNode
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 class Follower:
     """Follower or learner in one term."""
 
-    __slots__ = ("_raft", "leader", "reply_due", "verified")
+    __slots__ = ("_raft", "_round", "leader", "reply_due", "verified")
 
     def __init__(self, raft: RaftNode, leader: Voter | None) -> None:
         self._raft = raft
@@ -28,8 +28,9 @@ class Follower:
         """The leader of the current term, once it was heard."""
         self.verified = raft.tail.start()
         """Up to here this log is known to equal the leader's."""
-        self.reply_due: int | None = None
-        """The heartbeat round to acknowledge; None if no acknowledgement is due."""
+        self.reply_due = False
+        self._round = 0
+        """The latest heartbeat round in an append of this leader."""
 
     def append(self, message: m.Append) -> None:
         """AppendEntries, receiver's steps 2 to 5 (§5.3, figure 2)."""
@@ -46,29 +47,9 @@ class Follower:
         self._take(prev, entries)
         self.verified = max(self.verified, message.run.end)
         self._commit(message.commit)
-        self.reply_due = max(self.reply_due or 0, message.round)
-
-    def next_entry(self, message: m.Append) -> Entry | None:
-        """Return the entry of a common-case append, to be written immediately: batches of this term that simply
-        continue the log.
-
-        Return None in any other case. `append` must then handle the message; only it rejects.
-        """
-        raft, tail, run = self._raft, self._raft.tail, message.run
-        if message.prev != tail.base or not tail.idle or len(run.chunks) != 1 or not raft.is_settled(message.term):
-            return None
-        entry, size = follow_entry(run.chunks[0], message.prev)
-        return entry if entry is not None and size == run.size and entry.end == run.end else None
-
-    def took(self, message: m.Append) -> None:
-        """The log has the `next_entry` of `message`."""
-        raft, end = self._raft, message.run.end
-        raft.tail.wrote(end)
-        self.verified = end
-        if message.commit > raft.commit:
-            self._commit(message.commit)
-        self.reply_due = max(self.reply_due or 0, message.round)
-        raft.elector.heard()
+        self._round = max(self._round, message.round)
+        if not message.run.size or message.run.end <= raft.persisted_end:
+            self.reply_due = True  # otherwise a reply would report nothing new before the entries are on disk
 
     def _reject(self, common: Position, message: m.Append) -> None:
         assert self.leader is not None
@@ -134,14 +115,12 @@ class Follower:
             return False
         self.verified = max(self.verified, place)
         self._commit(place)
-        self.reply_due = self.reply_due or 0
+        self.reply_due = True
         return True
 
     def answer(self) -> None:
         """Acknowledge everything received in this reactor turn with one message."""
-        if self.reply_due is not None and self.leader is not None:
+        if self.reply_due and self.leader is not None:
             raft = self._raft
-            raft.promise(
-                self.leader, m.AppendReply(raft.ballot.term, min(raft.persisted_end, self.verified), self.reply_due)
-            )
-        self.reply_due = None
+            raft.promise(self.leader, m.AppendReply(raft.term, min(raft.persisted_end, self.verified), self._round))
+        self.reply_due = False

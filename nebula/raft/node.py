@@ -299,7 +299,7 @@ class RaftNode:
     def call_leader(self) -> None:
         """Send the leader a reply, which wakes it if it is dormant. Its heartbeats then keep this follower from campaigning."""
         if self.following is not None:
-            self.following.reply_due = self.following.reply_due or 0
+            self.following.reply_due = True
 
     def campaign(self) -> None:
         """Ask for pre-votes now. The first leader of a new group does."""
@@ -372,8 +372,8 @@ class RaftNode:
         if self.lead is not None:
             self.lead.count()
             self.lead.hand_over()
-        elif self.following is not None and self.following.reply_due is None:
-            self.following.reply_due = 0
+        elif self.following is not None:
+            self.following.reply_due = True
 
     def ballot_persisted(self, ballot: Ballot) -> None:
         """`ballot` is on disk: the messages that waited for it may leave, and a candidate's own vote counts."""
@@ -392,7 +392,7 @@ class RaftNode:
         self.commit = max(self.commit, start.position)
         self.follow_start(start.log_start)
         if self.following is not None:
-            self.following.verified, self.following.reply_due = start.position, 0
+            self.following.verified, self.following.reply_due = start.position, True
 
     def _repaired(self) -> None:
         """End the quarantine once everything that bit rot destroyed is on disk again."""
@@ -452,7 +452,7 @@ class RaftNode:
         lead, following = self.lead, self.following
         return bool(
             self._out or self._held or self.tail.entries or self._durable is not self.ballot or self._reset
-            or (following is not None and following.reply_due is not None)
+            or (following is not None and following.reply_due)
             or (lead is not None and (lead.beat_now or lead.feed_now))
         )  # fmt: skip
 

@@ -29,7 +29,7 @@ from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.host import UnconfirmedLeaders
 from nebula.broker.replicas.presence import Presence
-from nebula.broker.replicas.replica import Appends, Replica, SteadyState
+from nebula.broker.replicas.replica import Appends, Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster import cleaning
 from nebula.cluster.access import acls
@@ -143,9 +143,9 @@ REPLICATION = (
     Mutant("batches are taken from a leader although one is missing before them",
            runs._take_apart, "if base != offset or ", "if ",
            (Test(f"{PAPER}.CommitTests.test_a_run_that_breaks_off_in_between_has_no_effect"),)),
-    Mutant("everyday batches are taken from an earlier term's leader",
-           Follower.next_entry, " or not raft.is_settled(message.term)", "",
-           (Test("broker.replicas.test_straight_lane.FollowTests"),)),
+    Mutant("batches are taken from an earlier term's leader",
+           RaftNode._on_append, "message.term < self.term", "False",
+           (Test("broker.replicas.test_replication.FollowTests"),)),
     Mutant("a term's batches are taken without its marker",
            runs._take_apart, " or (epoch > term) != marker", "",
            (Test(f"{PAPER}.CommitTests.test_a_run_that_breaks_off_in_between_has_no_effect"),)),
@@ -231,9 +231,6 @@ MEMBERS = (
 DISK = (
     Mutant("records count as durable when they are written",
            Drain.written, "replica.raft.cuts", "replica.raft.cuts; replica.raft.persisted(end); self.mark(replica)",
-           (Seeds("plain"), Test(f"{SCENES}.DurabilityTests.test_slow_disks"))),
-    Mutant("an everyday append counts as durable when it is written",
-           SteadyState.follow, "drain.check_later(replica)", "replica.raft.persisted(entry.end); self.counted()",
            (Seeds("plain"), Test(f"{SCENES}.DurabilityTests.test_slow_disks"))),
     Mutant("a sync round leaves the segments out",
            Drain._request_sync, "in chain.hand_out()]", "in ()]",
@@ -337,7 +334,7 @@ PRODUCERS = (
            (Test(f"{SOCKETS}.test_requests_for_two_partitions"),)),
     Mutant("what comes behind a lost batch hears of a gap",
            PendingProduceResponse.settled, "self.connection.refused.note(", "(",
-           (Test("broker.replicas.test_short_way.ShortWayTests.test_what_comes_behind_a_lost_batch"),)),
+           (Test("broker.replicas.test_produce_shortcut.ShortWayTests.test_what_comes_behind_a_lost_batch"),)),
     Mutant("an answer on the fast path goes to the next client with its descriptor",
            FramedProtocol.connectionLost, "self.detach()", "pass",
            (Test(f"{SOCKETS}.test_the_next_client_with_its_descriptor"),)),

@@ -3,7 +3,7 @@
 Begin with `replica`, then read the contract at the top of `drain`: once per reactor turn the drain carries out what Raft asks
 of all replicas, in an order that must not change.
 
-- `replica`: one replica of one Raft group, and its common-case events. `appends` and `members` are its parts.
+- `replica`: one replica of one Raft group. `appends` and `members` are its parts.
   `replica_state`: the part of it that the fast path advances.
 - `replicas`: all replicas of this node. `replica_files`: their files. `activity`: which of them have traffic.
 - `drain`: the writes and sends of one reactor turn. `fast_path`: the C extension serves partitions in steady state while Python waits.

@@ -13,7 +13,7 @@ For a topic with write.caching, `persisted` is called at once, and the sync foll
 acknowledged in between are lost, which is reported (acknowledgement rule 4). Its sync rounds share the queue of all others, so the config
 may change at any time.
 
-Under load, nearly all events of a partition take a shorter path in the same order (`SteadyState`).
+The fast path keeps the same order for the partitions that it serves (`fast_path.py`).
 
 A stopped partition (deleted, corrupt or closed) gets no further calls, neither for its `Ready` nor at the end of a sync round. Closing a
 partition, deleting its files and creating a new one wait until the drain has finished (`afterwards`), because committed commands are
@@ -128,7 +128,7 @@ class Drain:
         self.check_later(replica)
 
     def check_later(self, replica: Replica) -> None:
-        """Check `replica` for new client batches and commits at the end of this turn (`SteadyState`)."""
+        """Check `replica` for new client batches and commits at the end of this turn."""
         self.dirty[replica.group] = replica
         self.detach(replica)
         self.soon()

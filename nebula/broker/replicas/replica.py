@@ -42,7 +42,7 @@ from nebula.model import (
 )
 from nebula.raft import RaftNode
 from nebula.raft.leader import majority
-from nebula.raft.messages import REPLICATION, Append, AppendReply, HeartbeatReply
+from nebula.raft.messages import REPLICATION, Append, HeartbeatReply
 from nebula.records.batch import Header, read_header
 from nebula.records.control import read_end
 from nebula.records.entries import MARKER, TRANSACTION_END, Entry
@@ -104,10 +104,7 @@ class Replica(ReplicaState):
         self._listener = listener or ReplicaListener()
         self._machine: StateMachine | None = None
         self.unusual = True
-        """Whether something other than the events of `SteadyState` has happened or is pending, so that the drain must
-        do a full pass.
-        """
-        self.steady_state = SteadyState(self, drain)
+        """Whether more is pending than appends and commits, so that the end of a sync round needs a pass of the drain."""
         self.members = Members(raft, self.refresh, self.wake, self.touch)
         self.appends = Appends(self, drain)
         self.append, self.append_then = self.appends.append, self.appends.append_then
@@ -315,15 +312,8 @@ class Replica(ReplicaState):
             if type(message) is HeartbeatReply:  # a reply to the last heartbeat before the group became dormant
                 return self.raft.step(sender, message)
             self.wake()
-        if type(message) is AppendReply:
-            return self.steady_state.acknowledged(sender, message)
-        if type(message) is Append and message.run.size:
-            if self._drain.shut(self):
-                # Waiting in memory for disk space would cost some MiB for each of thousands of partitions; the leader
-                # resends it.
-                return
-            if self.steady_state.follow(sender, message):
-                return
+        if type(message) is Append and message.run.size and self._drain.shut(self):
+            return  # waiting for disk space would cost some MiB for each of thousands of partitions; the leader resends it
         self.raft.step(sender, message)
         self._drain.mark(self)
 
@@ -363,9 +353,19 @@ class Replica(ReplicaState):
 
     def cached(self, end: Position) -> None:
         """Record that the log is in the page cache up to `end`, which is enough for a topic with write.caching."""
-        self.raft.persisted(end)
-        fast_path = self._drain.fast_path
-        self.steady_state.counted(at_once=fast_path is not None and fast_path.persisted(self))
+        raft, drain = self.raft, self._drain
+        raft.persisted(end)
+        is_attached = drain.fast_path is not None and drain.fast_path.persisted(self)
+        # A pass of the drain would detach the replica, so the common cases are handled here.
+        if self.unusual or self.deposed or (raft.lead is not None and raft.busy):
+            drain.mark(self)
+        elif raft.lead is None:
+            for to, message in raft.answer():
+                drain.send(to, self.group, message)
+        elif raft.commit is not raft.applied_end and is_attached:
+            self.advance(raft.commit)
+        elif raft.commit is not raft.applied_end:
+            drain.check_later(self)
 
     def ballot_persisted(self, ballot: Any) -> None:
         self.raft.ballot_persisted(ballot)
@@ -413,13 +413,12 @@ class Replica(ReplicaState):
 
     def carry_out(self, drain: Drain) -> None:
         """Carry out what Raft asks for, in the order of its contract (see `drain.py`)."""
-        if not self.unusual and self.steady_state.carry_out():
-            return
         self.unusual = False
+        raft = self.raft
         # A batch counts in the producer state as soon as the leader accepts it. A leader that is deposed in the same
         # reactor turn may drop it unwritten, and then no truncation of the log signals the loss.
-        lost = self.raft.lead is None and not self.raft.tail.contains(self.producers.end)
-        ready = self.raft.ready(write=not drain.shut(self))
+        lost = raft.lead is None and not raft.tail.contains(self.producers.end)
+        ready = raft.ready(write=not drain.shut(self))
         for to, message in ready.messages:
             drain.send(to, self.group, message)
         if ready.ballot is not None:
@@ -434,7 +433,7 @@ class Replica(ReplicaState):
             self.producers.rebuild()
         if ready.entries:
             self.write(ready.entries, drain)
-        self.short = bool(self.raft.tail.entries)
+        self.short = bool(raft.tail.entries)
         self._leadership()
         self.advance(ready.commit if not self.short else min(ready.commit, self.log.end()))
         waits = self._rounds or self.appends.strict or self.start_agreement.waited_for
@@ -501,18 +500,19 @@ class Replica(ReplicaState):
             done.errback(NotLeading(f"{self.name} has a new leader"))
 
     def advance(self, commit: Position) -> None:
+        raft = self.raft
         if self._machine is not None:
             self._machine.committed(commit)
-        elif commit != self.raft.applied_end:
-            self.raft.applied(commit)  # the log is all the state there is
+        elif commit != raft.applied_end:
+            raft.applied(commit)  # the log is all the state there is
         self.appends.advance(commit)
         if self._drain.fast_path is not None:
             self._drain.fast_path.commit_changed(self)
-        if self.raft.start_goal and self.log.log_start < self.raft.start_goal <= self.raft.commit.offset:
+        if raft.start_goal and self.log.log_start < raft.start_goal <= raft.commit.offset:
             self._listener.start_lags(self)
         if self.start_agreement.waited_for:
-            self.start_agreement.advance(self.raft)
-        while self._rounds and self._rounds[0][0] <= self.raft.confirmed_round:
+            self.start_agreement.advance(raft)
+        while self._rounds and self._rounds[0][0] <= raft.confirmed_round:
             self._rounds.pop(0)[1].callback(None)
         if self._watchers:
             self.wake_readers()
@@ -554,102 +554,9 @@ class Replica(ReplicaState):
 
     def free_memory(self) -> None:
         """Allow the memory of a closed replica to be freed with its last reference."""
-        loosen(self, self.steady_state, self.members, self.appends, self._corruption)
+        loosen(self, self.members, self.appends, self._corruption)
         loosen(self.raft, self.raft.following, self.raft.lead, self.raft.elector)
         loosen(self.log, self.log.chain)
-
-
-class SteadyState:
-    """A replica's common-case events, handled without a `Ready` and a full pass of the drain.
-
-    Under load nearly everything that happens to a partition is one of these:
-
-    1. A follower gets batches that continue its log. They are written at once, and synced with the other writes of this reactor turn.
-    2. A sync round is over: a follower acknowledges, and a leader counts itself.
-    3. A leader learns that a follower has batches on disk, and responds to clients.
-    4. At the end of a turn a leader sends and writes what was appended.
-
-    Each method first checks that nothing else is pending. Anything else goes through `Drain.mark` and `Replica.carry_out`,
-    which alone refuse, truncate, wait for disk space, and report changes. The guarantees are the same: no batch is acknowledged
-    before it is on disk (durability rule 1).
-    """
-
-    __slots__ = ("_drain", "_replica")
-
-    def __init__(self, replica: Replica, drain: Drain) -> None:
-        self._replica = replica
-        self._drain = drain
-
-    def follow(self, sender: Voter, message: Append) -> bool:
-        """Write an append that simply continues the log. Return False if it needs the general path."""
-        replica, drain = self._replica, self._drain
-        following = replica.raft.following
-        if replica.unusual or following is None or following.leader != sender or drain.stopped:
-            return False
-        entry = following.next_entry(message)
-        if entry is None:
-            return False
-        entries = (entry,)
-        try:
-            replica.log.append(entries)
-        except OSError as error:
-            if not is_full(error):
-                raise
-            return False  # the drain retries it and waits for disk space
-        following.took(message)
-        replica.producers.wrote(entries)
-        replica.appended()
-        drain.written(replica, entry.end, len(entry.data))
-        drain.check_later(replica)
-        return True
-
-    def acknowledged(self, sender: Voter, message: AppendReply) -> None:
-        """Handle a follower's acknowledgement of what it has on disk."""
-        raft = self._replica.raft
-        lead = raft.lead
-        if lead is not None and message.term == raft.ballot.term:
-            lead.replied(sender, message)
-            self.counted()
-        elif message.term > raft.ballot.term:
-            raft.step(sender, message)
-            self._drain.mark(self._replica)
-
-    def counted(self, at_once: bool = False) -> None:
-        """Act on what Raft has counted as durable: acknowledge it as a follower, or respond to clients at the end of the turn.
-
-        With `at_once` a leader responds now, which keeps it on the fast path.
-        """
-        replica, drain = self._replica, self._drain
-        raft = replica.raft
-        if replica.unusual or replica.deposed:
-            drain.mark(replica)
-        elif raft.lead is None:
-            for to, message in raft.answer():
-                drain.send(to, replica.group, message)
-        elif raft.busy:
-            drain.mark(replica)
-        elif raft.commit is not raft.applied_end and at_once:
-            replica.advance(raft.commit)
-        elif raft.commit is not raft.applied_end:
-            drain.check_later(replica)
-
-    def carry_out(self) -> bool:
-        """Send and write the pending appends, and acknowledge committed ones. Return False if there is more to do."""
-        replica, drain = self._replica, self._drain
-        raft = replica.raft
-        lead, tail = raft.lead, raft.tail
-        if tail.entries:
-            if lead is None or drain.space.full:
-                return False
-            lead.send()
-            for to, message in raft.answer():
-                drain.send(to, replica.group, message)
-            replica.write(tail.take()[1], drain)
-            if tail.entries:
-                return False  # the disk is full
-        if raft.commit is not raft.applied_end:
-            replica.advance(raft.commit)
-        return True
 
 
 class Appends:

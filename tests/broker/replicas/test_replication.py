@@ -1,4 +1,4 @@
-"""Everyday events of a replica, which the drain does not look at as a whole."""
+"""Appends and acknowledgements of one replica in a healthy group."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, NotLeading, Position
-from nebula.raft import RaftNode, progress
 from nebula.raft import messages as m
+from nebula.raft import progress
 from nebula.records import control
 from nebula.records.batch import read_header
 from nebula.records.entries import Run
@@ -44,8 +44,8 @@ class FollowTests(SynchronousTestCase):
         """If this failed, a follower would acknowledge what a power cut can take, or answer each append by itself."""
         for offset in range(3):
             self.append(1, Position(1, offset), [data(1, offset)], Position(1, offset + 1))
-        self.assertEqual(self.node.replica.log.end(), Position(1, 3))
         self.node.run()
+        self.assertEqual(self.node.replica.log.end(), Position(1, 3))
         self.assertEqual((self.answers, len(self.rounds.under_way)), ([], 1))
         self.rounds.end()
         self.assertEqual(self.answers, [m.AppendReply(1, Position(1, 3), 1)])
@@ -87,9 +87,8 @@ class LeadTests(SynchronousTestCase):
         return done
 
     def test_a_majority_answers(self) -> None:
-        """If this failed, a client would wait for the next tick, or each acknowledgement would cost a look at everything."""
+        """If this failed, a client would wait for the next tick."""
         done = self.publish()
-        self.patch(RaftNode, "ready", lambda *_args, **_more: self.fail("it was looked at as a whole"))
         self.assertNoResult(done)
         self.node.hear(N2, m.AppendReply(1, Position(1, 1), 0))
         self.node.run()
