@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from nebula.broker.control.replica_mover import ReplicaMover
-from nebula.broker.replicas.dormancy import Dormancy, ElectionQueue
+from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
+from nebula.broker.replicas.election_queue import ElectionQueue
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.replicas.steady import SteadyGroups

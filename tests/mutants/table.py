@@ -24,10 +24,10 @@ from nebula.broker.network.peers import Peers
 from nebula.broker.network.transport import FramedProtocol
 from nebula.broker.replicas.appends import ReplicaProducers, StrictWaiters
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
+from nebula.broker.replicas.confirmation import UnconfirmedLeaders
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.fast_path import FastPath
-from nebula.broker.replicas.host import UnconfirmedLeaders
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Appends, Replica
 from nebula.broker.replicas.replicas import Replicas

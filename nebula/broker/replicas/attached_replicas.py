@@ -109,7 +109,7 @@ class AttachedReplicas:
         self.attached: dict[GroupID, AttachedReplica] = {}
         self.led: dict[GroupID, Replica] = {}
         """Leaders for which responses may wait in the fast path, attached or not."""
-        self._readable: set[GroupID] = set()
+        self.readable: set[GroupID] = set()
         self._detached: dict[GroupID, Replica] = {}
         """Replicas that Python has changed, the latest last. One that cannot be attached is tried again after its next change."""
         self._commit_changed: dict[GroupID, Replica] = {}
@@ -148,11 +148,11 @@ class AttachedReplicas:
         group = replica.group
         self._detached.pop(group, None)
         self._detached[group] = replica
-        if group in self.attached or group in self._readable:
+        if group in self.attached or group in self.readable:
             replica.refresh()
             self.attached.pop(group, None)
             self._extension.detach(self._handle, group)
-            if group in self._readable:
+            if group in self.readable:
                 self._commit_changed[group] = replica
 
     def detach_all(self) -> None:
@@ -180,7 +180,7 @@ class AttachedReplicas:
 
     def make_readable(self, replica: Replica) -> None:
         """Let the fast path serve fetches of a leader."""
-        self._readable.add(replica.group)
+        self.readable.add(replica.group)
         self.led[replica.group] = replica
         self._report_commit(replica)
 
@@ -188,7 +188,7 @@ class AttachedReplicas:
         """Forget a detached replica that leads no more. No client may be attached."""
         del self.led[replica.group]
         self._commit_changed.pop(replica.group, None)
-        self._readable.discard(replica.group)
+        self.readable.discard(replica.group)
         self._extension.set_unreadable(self._handle, replica.group)
 
     # ── before a wait ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -218,7 +218,7 @@ class AttachedReplicas:
 
     def _report_commit(self, replica: Replica) -> None:
         raft = replica.raft
-        if replica.group in self._readable:
+        if replica.group in self.readable:
             self._report_readable(replica)
         term, commit = raft.applied_end
         persisted = _offset(raft.persisted_end, raft.term)

@@ -147,7 +147,7 @@ class Replica(ReplicaState):
 
     @property
     def doubted(self) -> bool:
-        """Whether this replica led, and the group may have another leader by now (`host.py`)."""
+        """Whether this replica led, and the group may have another leader by now (`confirmation.py`)."""
         return self._doubted
 
     @doubted.setter

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.replicas import dormancy, replicas
 from nebula.broker.replicas.appends import ReplicasLost
-from nebula.broker.replicas.host import CONFIRM_TIMEOUT_S
+from nebula.broker.replicas.confirmation import CONFIRM_TIMEOUT_S
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import MANY_GROUPS, MANY_GROUPS_HEARTBEAT_FACTOR
 from nebula.levels import FOURTH, NEWEST, STEADY_GROUPS, Level

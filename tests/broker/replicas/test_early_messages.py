@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas.replicas import BYTES, GROUPS, MESSAGES, EarlyMessages
+from nebula.broker.replicas.early_messages import BYTES, GROUPS, MESSAGES, EarlyMessages
 from nebula.model import START, Position, Voter
 from nebula.raft.messages import Append, Heartbeat, Install, RaftMessage
 from nebula.records.entries import Run, StartRecord

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control import replica_mover
 from nebula.broker.control.replica_mover import BACK_FOR_S, ReplicaMover
-from nebula.broker.replicas import dormancy
+from nebula.broker.replicas import election_queue
 from nebula.broker.replicas.replica import Replica
 from nebula.raft import messages as m
 from tests.broker.replicas.test_dormancy import VOTERS, World
@@ -18,7 +18,7 @@ class ElectionQueueTests(SynchronousTestCase):
     """Three nodes; every third group is led by each of them."""
 
     def setUp(self) -> None:
-        self.patch(dormancy, "MAX_ELECTIONS", 15)
+        self.patch(election_queue, "MAX_ELECTIONS", 15)
         self.world = World(GROUPS)
         for number, name in enumerate(self.world.nodes):
             for group in range(number, GROUPS, 3):

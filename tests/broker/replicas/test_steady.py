@@ -7,7 +7,7 @@ from collections.abc import Callable
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.replica_mover import ReplicaMover
-from nebula.broker.replicas import dormancy, steady
+from nebula.broker.replicas import election_queue, steady
 from nebula.broker.replicas.activity import RECENT_S
 from nebula.broker.replicas.appends import ReplicasUnreachable
 from nebula.broker.replicas.replica import Replica
@@ -376,8 +376,8 @@ class ManyGroupsTests(SynchronousTestCase):
 
     def test_elections_in_the_order_of_the_latest_append(self) -> None:
         """If this failed, partitions with producers would wait for the elections of thousands of idle ones."""
-        self.patch(dormancy, "MAX_ELECTIONS", 1)
-        self.patch(dormancy, "MIN_ELECTIONS", 1)
+        self.patch(election_queue, "MAX_ELECTIONS", 1)
+        self.patch(election_queue, "MIN_ELECTIONS", 1)
         world = led_by_n1(12)
         self.successResultOf(world.publish(10))
         world.run(RECENT_S)

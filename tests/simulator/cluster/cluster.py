@@ -27,6 +27,7 @@ from twisted.logger import LogLevel, globalLogPublisher
 from nebula.broker.control.controller import Controller
 from nebula.broker.kafka import client_sockets, connection_limits, quotas, server
 from nebula.broker.process.stalls import LONG_S, STEP_S, Stack, doing, interrupt, stack_of
+from nebula.broker.replicas.conditions import check_conditions, conditions_of
 from nebula.broker.replicas.environment import ReplicaEnvironment
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.settings import NodeSettings
@@ -56,6 +57,8 @@ EXPECTED = ("NEB-1301", "NEB-1303", "NEB-1304", "NEB-1306", "NEB-1308")
 """Errors that nodes log of disks that fail, rot or are full, and of descriptors that have run out."""
 SNAPSHOT_BYTES = 600
 """So small that the controller takes a snapshot after a few commands."""
+CONDITIONS_EVERY = 1
+"""Events between two checks of all replicas' conditions."""
 CALM_S = 90.0
 """Seconds that a cluster without faults has to settle, and clients to get their answers."""
 
@@ -238,11 +241,13 @@ class SimulatedCluster:
         if node is None:
             return
         name = node.identity.incarnation
+        fast_path = node.peers.fast_path
         for group, replica in node.replicas.groups.items():
-            if replica.take_progress is not None:
-                continue  # a check would refresh it, and hide the faults of replicas that lag behind the fast path
             try:
-                self._invariants[group].check(name, replica.raft)
+                if self.events % CONDITIONS_EVERY == 0:
+                    check_conditions(conditions_of(replica, node.replicas, fast_path and fast_path.partitions))
+                if replica.take_progress is None:  # a refresh would hide the faults of replicas that lag behind C
+                    self._invariants[group].check(name, replica.raft)
             except InvariantBroken as broken:
                 self.fail(f"{member.name}, group {group}: {broken}")
         controller = node.view.controller
