@@ -1,4 +1,4 @@
-"""The conditions that a replica can be in, and their valid combinations. The simulator checks them after each event.
+"""The conditions that a replica can be in, and their valid combinations. The simulator checks them between events.
 
     condition   meaning                                                         owner
     stopped     closed, deleted or broken; it takes part in nothing             `replicas.py`

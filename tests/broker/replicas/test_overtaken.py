@@ -84,7 +84,7 @@ class LateWordTests(SynchronousTestCase):
         replica = self.node.replica
         self.rounds.end_first()
         self.node.run()
-        self.assertEqual((replica.raft.persisted_end, self.node.said[-1][2].match), (START, START))
+        self.assertEqual((replica.raft.persisted_end, self.node.said), (START, []))
         while self.rounds.under_way:
             self.rounds.end_first()
         self.node.run()

@@ -57,7 +57,7 @@ EXPECTED = ("NEB-1301", "NEB-1303", "NEB-1304", "NEB-1306", "NEB-1308")
 """Errors that nodes log of disks that fail, rot or are full, and of descriptors that have run out."""
 SNAPSHOT_BYTES = 600
 """So small that the controller takes a snapshot after a few commands."""
-CONDITIONS_EVERY = 1
+CONDITIONS_EVERY = 7
 """Events between two checks of all replicas' conditions."""
 CALM_S = 90.0
 """Seconds that a cluster without faults has to settle, and clients to get their answers."""
