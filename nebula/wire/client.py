@@ -43,6 +43,8 @@ class ClientConnection:
         self.reader = FrameReader(MAX_FRAME)
         self.served: dict[int, tuple[int, int]] = {}
         """The broker's versions, by API key."""
+        self.features: dict[str, int] = {}
+        """The levels of the cluster's finalized features, by name (KIP-584)."""
         self.ready = False
         self._client_id = client_id
         self._software = {"client_software_name": software, "client_software_version": version}
@@ -112,5 +114,6 @@ class ClientConnection:
         if body["error_code"]:
             raise DecodeError(f"the broker rejected ApiVersions with Kafka error code {body['error_code']}")
         self.served = {row["api_key"]: (row["min_version"], row["max_version"]) for row in body["api_keys"]}
+        self.features = {row["name"]: row["max_version_level"] for row in body.get("finalized_features", ())}
         self.ready = True
         return None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+from collections.abc import Callable
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -19,12 +20,14 @@ from nebula.client.core.apis import (
     INIT_PRODUCER_ID,
     LIST_TRANSACTIONS,
     PRODUCE,
+    TXN_OFFSET_COMMIT,
     WRITE_TXN_MARKERS,
 )
 from nebula.client.core.building import Message
 from nebula.client.core.client import Core
 from nebula.client.core.group import GroupConsumer
 from nebula.client.core.open_transactions import abort_transaction, open_transactions
+from nebula.cluster.transactions.transitions import LAST_EPOCH, Transaction
 from nebula.errors.client import (
     ClientError,
     InvalidArgument,
@@ -36,6 +39,7 @@ from nebula.errors.client import (
 )
 from nebula.model import TopicPartition
 from nebula.wire import errors
+from tests.client.coordinator import Coordinator
 from tests.client.server import Server
 from tests.client.test_group import member, take, world_of
 from tests.client.transactor import Transactor
@@ -62,34 +66,38 @@ def commit(world: World, reader: GroupConsumer | None = None, core: Core | None 
     world.call(core.producer.transactions.commit(core.publisher, reader, core.deadline(None)))
 
 
+def abort(world: World) -> None:
+    assert world.core.producer.transactions is not None
+    world.call(world.core.producer.transactions.abort(world.core.publisher, None, world.core.deadline(None)))
+
+
 def publish(world: World, *values: str, core: Core | None = None) -> None:
     """Publish each value to another partition, without waiting."""
     for number, value in enumerate(values):
         (core or world.core).producer.publish("stars", None, value, partition=number % 3)
 
 
-class CoreTests(SynchronousTestCase):
-    """One producer, and what can go wrong."""
+class Case(SynchronousTestCase):
+    """A cluster without KIP-890's protocol, unless a subclass sets another `transaction.version`."""
 
-    def test_an_abort_while_a_partition_is_being_added(self) -> None:
-        """If this failed, the next transaction would be aborted for an answer that was meant for the one before."""
-        world, server = world_with()
-        transactions = world.core.producer.transactions
-        assert transactions is not None
-        begin(world)
-        server.refuse[ADD_PARTITIONS_TO_TXN] = [errors.CONCURRENT_TRANSACTIONS] * 4
-        publish(world, "dropped")
-        while server.refuse[ADD_PARTITIONS_TO_TXN]:
-            world.run(0.001)
-        world.call(transactions.abort(world.core.publisher, None, world.core.deadline(None)))
-        begin(world)
-        publish(world, "kept")
-        commit(world)
-        self.assertEqual(server.committed, [("stars", b"kept")])
+    version = 0
+
+    def serve(self, world: World, groups: Coordinator | None = None) -> Transactor:
+        world.features["transaction.version"] = self.version
+        return Transactor(world, groups)
+
+    def world_with(self, **settings: Any) -> tuple[World, Transactor]:
+        world, server = world_with(**settings)
+        world.features["transaction.version"] = self.version
+        return world, server
+
+
+class CoreTests(Case):
+    """One producer, and what can go wrong."""
 
     def test_all_together(self) -> None:
         """Broken: records of a transaction could be read before its end, or some of them never."""
-        world, server = world_with()
+        world, server = self.world_with()
         for turn in range(3):
             begin(world)
             publish(world, *(f"{turn}-{n}" for n in range(9)))
@@ -102,7 +110,7 @@ class CoreTests(SynchronousTestCase):
 
     def test_aborted(self) -> None:
         """Broken: what an aborted transaction had would enter the next one."""
-        world, server = world_with()
+        world, server = self.world_with()
         transactions = world.core.producer.transactions
         assert transactions is not None
         begin(world)
@@ -111,14 +119,14 @@ class CoreTests(SynchronousTestCase):
         publish(world, "c")
         world.call(transactions.abort(world.core.publisher, None, world.core.deadline(None)))
         begin(world)
+        self.assertEqual(server.rows[ID].epoch, 1, "a late batch of the first one could enter the second")
         publish(world, "d")
         commit(world)
         self.assertEqual(server.committed, [("stars", b"d")])
-        self.assertEqual(server.rows[ID].epoch, 1, "a late batch of the first one could enter the second")
 
     def test_empty(self) -> None:
         """Broken: a loop that finds nothing to do would fail, or cost requests."""
-        world, server = world_with()
+        world, server = self.world_with()
         for _ in range(3):
             begin(world)
             commit(world)
@@ -126,7 +134,7 @@ class CoreTests(SynchronousTestCase):
 
     def test_failover(self) -> None:
         """Broken: the death of a node in the middle of a transaction would abort it, or store records twice."""
-        world, server = world_with()
+        world, server = self.world_with()
         begin(world)
         publish(world, "a", "b", "c")
         world.run(0.5)
@@ -139,7 +147,7 @@ class CoreTests(SynchronousTestCase):
 
     def test_another_took_over(self) -> None:
         """Broken: two producers with one id would both publish, or the older one would try for ever."""
-        world, server = world_with()
+        world, server = self.world_with()
         begin(world)
         publish(world, "old")
         world.run(0.5)
@@ -155,7 +163,7 @@ class CoreTests(SynchronousTestCase):
 
     def test_took_too_long(self) -> None:
         """Broken: a program that was slow once would be told that another producer has its id, and end."""
-        world, server = world_with()
+        world, server = self.world_with()
         for late in (True, False):
             begin(world)
             publish(world, "slow")
@@ -172,7 +180,7 @@ class CoreTests(SynchronousTestCase):
 
     def test_one_record_fails(self) -> None:
         """Broken: a transaction would be committed without a record that nobody has looked after."""
-        world, server = world_with(topic_wait=0.5)
+        world, server = self.world_with(topic_wait=0.5)
         begin(world)
         publish(world, "a")
         self.assertEqual(world.failure(world.core.producer.publish("nowhere", None, "b")), "NoSuchTopic")
@@ -183,7 +191,7 @@ class CoreTests(SynchronousTestCase):
 
     def test_too_large_together(self) -> None:
         """Broken: records that fit one by one would fail in a transaction, because they do not fit in one batch."""
-        world, server = world_with()
+        world, server = self.world_with()
         server.refuse[PRODUCE] = [errors.MESSAGE_TOO_LARGE]
         begin(world)
         many = [world.core.producer.publish("stars", None, str(n), partition=0) for n in range(8)]
@@ -194,7 +202,7 @@ class CoreTests(SynchronousTestCase):
     def test_certain_or_unknown(self) -> None:
         """Broken: a program would repeat what is committed, or believe committed what is not."""
         for carried_out in (True, False):
-            world, server = world_with(timeout=3.0, request_timeout=1.0)
+            world, server = self.world_with(timeout=3.0, request_timeout=1.0)
             begin(world)
             publish(world, "a")
             world.run(0.5)
@@ -209,7 +217,7 @@ class CoreTests(SynchronousTestCase):
             world.on_request = lose
             self.assertRaises(TransactionUnknown, commit, world)
             self.assertEqual(len(server.committed), int(carried_out))
-        world, server = world_with(timeout=3.0)
+        world, server = self.world_with(timeout=3.0)
         begin(world)
         publish(world, "a")
         world.run(0.5)
@@ -220,7 +228,7 @@ class CoreTests(SynchronousTestCase):
 
     def test_wrong_use(self) -> None:
         """Broken: a slip would lose records in silence, or mix two transactions."""
-        world, server = world_with()
+        world, server = self.world_with()
         self.assertEqual(world.failure(world.core.producer.publish("stars", None, "early")), "TransactionMisuse")
         begin(world)
         self.assertRaises(TransactionMisuse, begin, world)
@@ -233,7 +241,7 @@ class CoreTests(SynchronousTestCase):
 
     def test_closed_in_the_middle(self) -> None:
         """Broken: readers would wait for the timeout of a transaction whose program has ended."""
-        world, server = world_with()
+        world, server = self.world_with()
         begin(world)
         publish(world, "a")
         world.run(0.5)
@@ -242,13 +250,13 @@ class CoreTests(SynchronousTestCase):
         self.assertRaises(ClientError, commit, world)
 
 
-class ReaderTests(SynchronousTestCase):
+class ReaderTests(Case):
     """Read, transform, write."""
 
     def test_offsets_with_records(self) -> None:
         """Broken: after an aborted transaction records would be skipped, and after a committed one they would come again."""
         world, groups = world_of(partitions=1, transactional_id=ID)
-        server = Transactor(world, groups)
+        server = self.serve(world, groups)
         world.topic("bills")
         transactions, reader = world.core.producer.transactions, member(world)
         assert transactions is not None
@@ -270,7 +278,7 @@ class ReaderTests(SynchronousTestCase):
     def test_successor_of_a_killed_program(self) -> None:
         """Broken: a program that was killed in a transaction, and started again, would read nothing until that has timed out."""
         world, groups = world_of(partitions=1, transactional_id=ID)
-        server = Transactor(world, groups)
+        server = self.serve(world, groups)
         old, reader = world.core.producer.transactions, member(world)
         assert old is not None
         take(world, reader, 5)
@@ -295,7 +303,7 @@ class ReaderTests(SynchronousTestCase):
     def test_partitions_taken_away(self) -> None:
         """Broken: two members would write results of the same records."""
         world, groups = world_of(partitions=2, transactional_id=ID)
-        server = Transactor(world, groups)
+        server = self.serve(world, groups)
         reader = member(world)
         take(world, reader, 20)
         begin(world)
@@ -310,7 +318,7 @@ class ReaderTests(SynchronousTestCase):
     def test_rebalance_waits(self) -> None:
         """Broken: each new member of the group would abort the transactions of all others."""
         world, groups = world_of(partitions=2, transactional_id=ID)
-        server = Transactor(world, groups)
+        server = self.serve(world, groups)
         reader = member(world)
         take(world, reader, 20)
         begin(world)
@@ -324,6 +332,122 @@ class ReaderTests(SynchronousTestCase):
         self.assertFalse(reader._taken_away, "the next transaction would be aborted")
         world.run(5.0)
         self.assertEqual((len(reader.positions), len(other.positions)), (1, 1))
+
+
+class LateRequestTests(Case):
+    """A request is delayed, its retry succeeds, and it arrives during the next transaction."""
+
+    def delay(self, world: World, api_key: int) -> Callable[[], object]:
+        """Hold the next request of an API and reset its connection. Return the function that delivers it."""
+        held: list[Any] = []
+        usual = world.on_request
+
+        def hold(link: Any, request: Any) -> bool:
+            if request.api_key != api_key or held:
+                return usual(link, request)
+            held.append(request)
+            link.end()
+            return True
+
+        world.on_request = hold
+        return lambda: world.body(1, held[0])
+
+    def test_commit(self) -> None:
+        """Broken: a late EndTxn would commit the next transaction, which the program aborts."""
+        world, server = self.world_with()
+        deliver = self.delay(world, END_TXN)
+        begin(world)
+        publish(world, "committed")
+        commit(world)
+        begin(world)
+        publish(world, "aborted")
+        world.run(0.5)
+        deliver()
+        abort(world)
+        self.assertEqual(server.committed, [("stars", b"committed")])
+
+    def test_offsets(self) -> None:
+        """Broken: a late TxnOffsetCommit would move the group's offsets back, and records would be processed twice."""
+        world, groups = world_of(partitions=1, transactional_id=ID)
+        self.serve(world, groups)
+        reader, deliver = member(world), self.delay(world, TXN_OFFSET_COMMIT)
+        for _ in range(2):
+            take(world, reader, 5)
+            begin(world)
+            reader.enter_transaction()
+            commit(world, reader)
+            reader.leave_transaction()
+        before = dict(groups.offsets)
+        begin(world)
+        publish(world, "without offsets")
+        world.run(0.5)
+        deliver()
+        commit(world)
+        self.assertEqual(groups.offsets, before)
+        self.assertGreater(before["g", "stars", 0], 5)
+
+    def test_renewal(self) -> None:
+        """Broken: a late InitProducerId would abort the next transaction."""
+        world, server = self.world_with()
+        begin(world)
+        publish(world, "slow")
+        world.run(0.5)
+        server.time_out(ID)
+        deliver = self.delay(world, INIT_PRODUCER_ID)
+        self.assertRaises(TransactionAborted, commit, world)
+        begin(world)
+        publish(world, "kept")
+        world.run(0.5)
+        deliver()
+        commit(world)
+        self.assertEqual(server.committed, [("stars", b"kept")])
+
+
+class Kip890CoreTests(CoreTests):
+    version = 2
+
+
+class Kip890ReaderTests(ReaderTests):
+    version = 2
+
+
+class Kip890LateRequestTests(LateRequestTests):
+    version = 2
+
+
+class ProtocolTests(SynchronousTestCase):
+    """The differences between the two protocols."""
+
+    def test_an_abort_while_a_partition_is_being_added(self) -> None:
+        """If this failed, the next transaction would be aborted for an answer that was meant for the one before."""
+        world, server = world_with()
+        transactions = world.core.producer.transactions
+        assert transactions is not None
+        begin(world)
+        server.refuse[ADD_PARTITIONS_TO_TXN] = [errors.CONCURRENT_TRANSACTIONS] * 4
+        publish(world, "dropped")
+        while server.refuse[ADD_PARTITIONS_TO_TXN]:
+            world.run(0.001)
+        world.call(transactions.abort(world.core.publisher, None, world.core.deadline(None)))
+        begin(world)
+        publish(world, "kept")
+        commit(world)
+        self.assertEqual(server.committed, [("stars", b"kept")])
+
+    def test_requests_of_kip_890(self) -> None:
+        """Broken: the client would spend requests on what the broker does, or stop when its epochs are used up."""
+        world, groups = world_of(partitions=1, transactional_id=ID)
+        world.features["transaction.version"] = 2
+        server, reader = Transactor(world, groups), member(world)
+        server.rows[ID] = Transaction(producer_id=5, epoch=LAST_EPOCH - 2, timeout_ms=60_000)
+        for value in "abc":
+            take(world, reader, 1)
+            begin(world)
+            publish(world, value)
+            commit(world, reader)
+        self.assertEqual(server.calls, [INIT_PRODUCER_ID, *[PRODUCE, TXN_OFFSET_COMMIT, END_TXN] * 3])
+        self.assertEqual([value for _topic, value in server.committed], [b"a", b"b", b"c"])
+        self.assertNotEqual(server.rows[ID].producer_id, 5)
 
 
 class FaceTests(TestCase):

@@ -30,6 +30,7 @@ class Transactor:
         if groups is not None:
             groups.unstable = lambda place: any(place in each for each in self._offsets.values())
         self._ids = 1000
+        self._version = 0
         self._node = world.body
         world.body = self.body  # type: ignore[method-assign]
 
@@ -43,6 +44,7 @@ class Transactor:
         if not transactional:
             return self._node(number, request)
         self.calls.append(key)
+        self._version = request.version
         made = {
             0: self._produce,
             22: self._begin,
@@ -111,6 +113,8 @@ class Transactor:
                 if not header.attributes & TRANSACTIONAL:
                     raise TransactionRefused(errors.INVALID_TXN_STATE)
                 asker = ProducerEpoch(header.producer_id, header.producer_epoch)
+                if self._version >= 12:
+                    self._added(name, asker, [(topic["name"], part["index"])])
                 transitions.verify(self.rows.get(name), asker, [(topic["name"], part["index"])])
         before = {place: log.end for place, log in self.world.logs.items()}
         answer = self.world._produce(number, body)
@@ -123,12 +127,17 @@ class Transactor:
         return answer
 
     def _end(self, _number: int, body: Body, code: int) -> Body:
-        if not code:
-            name, asker = body["transactional_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
-            row = transitions.end(self.rows.get(name), asker, body["committed"], 0, next_epoch=False)
-            if row.status.ending:
-                self._over(name, row, body["committed"])
-        return {"error_code": code}
+        if code:
+            return {"error_code": code}
+        name, asker = body["transactional_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
+        self._ids += 1
+        row = transitions.end(
+            self.rows.get(name), asker, body["committed"], 0, self._ids, next_epoch=self._version >= 5
+        )
+        self.rows[name] = row
+        if row.status.ending:
+            self._over(name, row, body["committed"])
+        return {"error_code": 0, "producer_id": row.producer.producer_id, "producer_epoch": row.producer.epoch}
 
     def _add_offsets(self, _number: int, body: Body, code: int) -> Body:
         if not code:
@@ -139,6 +148,11 @@ class Transactor:
     def _commit_offsets(self, _number: int, body: Body, code: int) -> Body:
         assert self.groups is not None
         name, group = body["transactional_id"], self.groups.group(body["group_id"])
+        if not code:
+            asker = ProducerEpoch(body["producer_id"], body["producer_epoch"])
+            if self._version >= 5:
+                self._added(name, asker, [("__consumer_offsets", 0)])
+            transitions.verify(self.rows.get(name), asker, [("__consumer_offsets", 0)])
         try:
             group.check_commit(
                 body["member_id"],

@@ -126,6 +126,8 @@ class World:
         """Called for each request. It returns True if it has answered the request itself."""
         self.answers: dict[int, Callable[[wire.Request], Body]] = {}
         """More calls, by API key."""
+        self.features: dict[str, int] = {}
+        """The levels of finalized features."""
         self.producers = 0
         self.log: list[str] = []
         """Lines of the program's log."""
@@ -222,7 +224,8 @@ class World:
         return made[request.api_key](number, request.body)
 
     def _versions(self, _number: int, _body: Body) -> Body:
-        return {"error_code": 0, "api_keys": VERSIONS}
+        rows = [{"name": name, "min_version_level": n, "max_version_level": n} for name, n in self.features.items()]
+        return {"error_code": 0, "api_keys": VERSIONS, "finalized_features": rows}
 
     def _no_logins(self, _number: int, _body: Body) -> Body:
         return {"error_code": errors.ILLEGAL_SASL_STATE, "mechanisms": []}

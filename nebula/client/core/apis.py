@@ -39,6 +39,8 @@ HIGHEST = {
 }  # fmt: skip
 """Chosen so that topics are named, not numbered (Fetch below 13), and a request is for one group (OffsetFetch below 8, FindCoordinator
 below 4). Those of transactions are the ones that all brokers have which can fence a producer (KIP-360)."""
+KIP_890 = {PRODUCE: 12, END_TXN: 5, TXN_OFFSET_COMMIT: 5}
+"""The versions with which the broker adds partitions to a transaction, and each transaction has its own epoch."""
 
 CONTROLLED = frozenset(
     {

@@ -59,14 +59,16 @@ class Coordinator:
     def close(self) -> None:
         self.cluster.drop([self._purpose(purpose) for purpose in ("group", "commit", "main")])
 
-    async def call(self, purpose: str, api_key: int, body: dict[str, Any], timeout: float) -> dict[str, Any]:
+    async def call(
+        self, purpose: str, api_key: int, body: dict[str, Any], timeout: float, highest: int | None = None
+    ) -> dict[str, Any]:
         """Send one request. If the connection fails, the coordinator is looked up again at the next request.
 
         :raises ClientError: the request failed, or the response has an error code.
         """
         try:
             connection = await self.connection(purpose, self.cluster.loop.now + timeout)
-            response = (await connection.call(api_key, body, timeout)).body
+            response = (await connection.call(api_key, body, timeout, highest)).body
             if response.get("error_code"):
                 self.refused(response["error_code"])
             return response
@@ -128,10 +130,12 @@ async def commit(
     member: str = NOBODY[1],
     instance: str | None = None,
     producer: Mapping[str, Any] | None = None,
+    highest: int | None = None,
 ) -> None:
     """Commit offsets, without retries. :raises ClientError: one was refused.
 
     :param producer: they count with its open transaction: `transactional_id`, `producer_id` and `producer_epoch`.
+    :param highest: the highest version of the request, if it is not the usual one.
     """
     rows = (
         (place, {"partition_index": place.partition, "committed_offset": offset, "committed_metadata": metadata})
@@ -146,7 +150,7 @@ async def commit(
         "topics": apis.by_topic(rows),
     }
     api_key = apis.OFFSET_COMMIT if producer is None else apis.TXN_OFFSET_COMMIT
-    response = await coordinator.call("commit", api_key, body, coordinator.cluster.timeout(deadline))
+    response = await coordinator.call("commit", api_key, body, coordinator.cluster.timeout(deadline), highest)
     for topic in response["topics"]:
         for row in topic["partitions"]:
             if row["error_code"]:

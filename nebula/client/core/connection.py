@@ -115,6 +115,11 @@ class Connection:
         return self._quiet >= STALL_CHECKS
 
     @property
+    def features(self) -> dict[str, int]:
+        """The levels of the cluster's finalized features when the connection was made; empty before that."""
+        return self._wire.features
+
+    @property
     def in_flight(self) -> int:
         """The number of requests without a response."""
         return len(self._waiters)

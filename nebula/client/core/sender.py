@@ -261,7 +261,8 @@ class Sender:
             self._unanswered(connection, plan, body)
             return
         # The node's own timeout is shorter, because an error response is more informative than none.
-        promise = connection.send(PRODUCE, body, self._settings.request_timeout + 1)
+        highest = self._transactions.highest(PRODUCE) if self._transactions is not None else None
+        promise = connection.send(PRODUCE, body, self._settings.request_timeout + 1, highest)
         promise.then(lambda settled: self._answered(plan, settled))
 
     def _unanswered(self, connection: Connection, plan: Planned, body: dict[str, Any]) -> None:

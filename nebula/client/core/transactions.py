@@ -1,10 +1,14 @@
 """The transactions of a client: records, and offsets of a consumer group, that count together or not at all (KIP-98, KIP-360, KIP-447).
 
+Where the cluster has `transaction.version` 2, the client uses KIP-890's protocol: brokers add the partitions, and each end of a transaction
+returns the next epoch. Elsewhere the client adds the partitions, and asks for the next epoch when it needs one.
+
 Rules:
 
-1. One transaction is open at a time, and the client publishes in no other way. A partition is added to it before its first batch is sent.
+1. One transaction is open at a time, and the client publishes in no other way. A partition is added to it before its first batch is stored.
 2. A transaction of which one record was not stored cannot be committed.
-3. After a transaction that was not committed, the producer continues in the next epoch. So no late batch of it can enter the next one.
+3. After a transaction that was not committed, or in which a request got no response, the producer continues in the next epoch. So a late
+   request cannot add records or offsets to the next transaction, or end it.
 4. Who took the id over is never fenced in return: the next epoch is asked for under the last one, and a broker refuses that.
 5. Who reads on in a group takes the id over before it asks for the group's offsets: an open transaction of its predecessor holds them back.
 """
@@ -20,6 +24,8 @@ from nebula.client.core.apis import (
     ADD_PARTITIONS_TO_TXN,
     END_TXN,
     INIT_PRODUCER_ID,
+    KIP_890,
+    TXN_OFFSET_COMMIT,
     numbers_by_topic,
 )
 from nebula.client.core.cluster import NotRetried, brief
@@ -46,6 +52,7 @@ from nebula.wire import errors
 if TYPE_CHECKING:
     from nebula.client.core.batches import OutgoingBatch, PartitionQueue
     from nebula.client.core.cluster import Cluster
+    from nebula.client.core.connection import Connection
     from nebula.client.core.group import GroupConsumer
     from nebula.client.core.loop import Promise
 
@@ -110,6 +117,8 @@ class ClientTransactions:
         """Producer id and epoch."""
         self._renew_first = True
         """The next transaction begins with another epoch."""
+        self._kip_890 = False
+        """Whether KIP-890's protocol is in use. It changes only together with the epoch."""
         self._begun = False
         """The coordinator may know of the open transaction."""
         self._error: ClientError | None = None
@@ -146,9 +155,15 @@ class ClientTransactions:
         """Whether the transaction is going to abort, which makes retrying a batch pointless."""
         return self.phase is not TransactionPhase.OPEN or self._error is not None
 
+    def highest(self, api_key: int) -> int | None:
+        """The highest version of a request in the protocol that is in use; None if that is the client's usual one."""
+        return KIP_890.get(api_key) if self._kip_890 else None
+
     def number(self, queue: PartitionQueue, batch: OutgoingBatch) -> bool:
         """Give a batch its sequence number. False: its partition has to be added first; the producer is pumped when it is."""
-        if queue.place not in self._places:
+        if self._kip_890:
+            self._begun = True
+        elif queue.place not in self._places:
             self._wanted.add(queue.place)
             if not self._adding:
                 self._adding = True
@@ -316,7 +331,17 @@ class ClientTransactions:
         return {"transactional_id": self.name, "producer_id": producer_id, "producer_epoch": epoch}
 
     async def _call(self, api_key: int, body: dict[str, Any], deadline: float) -> dict[str, Any]:
-        return await self._coordinator.call("main", api_key, body, self._cluster.timeout(deadline))
+        try:
+            timeout = self._cluster.timeout(deadline)
+            return await self._coordinator.call("main", api_key, body, timeout, self.highest(api_key))
+        except ClientError as failed:
+            self._note_failure(failed)
+            raise
+
+    def _note_failure(self, error: ClientError) -> None:
+        """Give up the epoch after this transaction if the failed request may still reach the broker (rule 3)."""
+        if _may_arrive(error):
+            self._renew_first = True
 
     async def _next_epoch(self, deadline: float) -> None:
         """See that the next transaction has an epoch of its own. Two may want that at once, and only one asks."""
@@ -334,15 +359,24 @@ class ClientTransactions:
     async def _renew(self, deadline: float) -> None:
         """Get the next epoch, which aborts any open transaction. :raises ProducerFenced: another producer has the ID."""
 
+        again = True
+
         async def once() -> None:
-            timeout_ms = int(self._cluster.settings.transaction_timeout * 1000)
-            response = await self._call(
-                INIT_PRODUCER_ID, {**self._who(), "transaction_timeout_ms": timeout_ms}, deadline
-            )
+            nonlocal again
+            body = {**self._who(), "transaction_timeout_ms": int(self._cluster.settings.transaction_timeout * 1000)}
+            try:
+                response = await self._call(INIT_PRODUCER_ID, body, deadline)
+            except ClientError as failed:
+                # Brokers accept the previous epoch in this request, so a late one is harmless only after another renewal.
+                again = again or (_may_arrive(failed) and self._identity != NOBODY)
+                raise
             self._identity = response["producer_id"], response["producer_epoch"]
+            self._kip_890 = _has_kip_890(await self._coordinator.connection("main", deadline))
 
         try:
-            await self._cluster.retried(f"initializing the transactional id {self.name!r}", once, deadline)
+            while again:
+                again = False
+                await self._cluster.retried(f"initializing the transactional id {self.name!r}", once, deadline)
         except ClientError as refused:
             if refused.kafka_code not in FENCED:
                 raise
@@ -377,12 +411,15 @@ class ClientTransactions:
         member, group = reader.membership, reader.coordinator
 
         async def once() -> None:
-            await self._call(ADD_OFFSETS_TO_TXN, {**self._who(), "group_id": group.group}, deadline)
+            if not self._kip_890:
+                await self._call(ADD_OFFSETS_TO_TXN, {**self._who(), "group_id": group.group}, deadline)
             try:
                 await commit(
-                    group, offsets, deadline, member.generation, member.member, member.instance, producer=self._who()
-                )
+                    group, offsets, deadline, member.generation, member.member, member.instance, self._who(),
+                    self.highest(TXN_OFFSET_COMMIT),
+                )  # fmt: skip
             except ClientError as failed:
+                self._note_failure(failed)
                 if failed.kafka_code not in LOST_GENERATION:
                     raise
                 text = f"group {group.group!r} has reassigned the partitions to other members"
@@ -429,7 +466,23 @@ class ClientTransactions:
             raise self._reason(failed) from failed
 
     async def _end(self, committed: bool, deadline: float) -> None:
-        await self._call(END_TXN, {**self._who(), "committed": committed}, deadline)
+        response = await self._call(END_TXN, {**self._who(), "committed": committed}, deadline)
+        if self._kip_890:
+            self._identity, self._renew_first = (response["producer_id"], response["producer_epoch"]), False
+
+
+def _has_kip_890(connection: Connection) -> bool:
+    """Whether the cluster has enabled KIP-890's protocol, and this connection has the versions for it."""
+    return (
+        connection.usable
+        and connection.features.get("transaction.version", 0) >= 2
+        and all(connection.version(api_key, version) == version for api_key, version in KIP_890.items())
+    )
+
+
+def _may_arrive(error: ClientError) -> bool:
+    """Whether a request that failed with this error may still be on its way to the broker."""
+    return error.kafka_code is None and _unclear(error)
 
 
 def _unclear(error: ClientError) -> bool:
