@@ -343,7 +343,7 @@ class ProduceShortcut:
         header = admission.plain and plain_batch(
             records, admission.max_bytes, now - admission.before_ms, now + admission.after_ms
         )
-        if not header or (header.producer_id >= 0 and replica.producers.state.repeats(header)):
+        if not header or (header.producer_id >= 0 and not replica.producers.state.continues(header)):
             return False
         response = PendingProduceResponse(connection, b"", layout.version, bytes(records[:HEADER_SIZE]))
         try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple, Protocol
@@ -139,6 +140,11 @@ def requests_paused(connection: KafkaConnection) -> Iterator[None]:
 # in order.
 #
 # A resent batch does not start where the latest rejected one ended, so the rejections do not continue forever.
+#
+# A batch can also overtake one that this connection has never seen. When a connection fails, librdkafka counts its
+# batches as no longer in flight before it has queued them again. In between, the thread for the new leader can send the
+# partition's next batch. So librdkafka gets a retriable error for the first attempt at a batch after a gap, and resends
+# all batches in order. If it repeats the same batch instead, the gap is permanent.
 
 AGAIN = {
     errors.UNKNOWN_TOPIC_OR_PARTITION,
@@ -160,6 +166,9 @@ REFUSAL_WINDOW = 16
 MAX_REFUSALS = 4096
 """Refusals kept for one connection, some 300 bytes each; the oldest go first."""
 
+LIBRDKAFKA = re.compile("rdkafka|confluent-kafka|karafka|waterdrop")
+"""Matches the software names that librdkafka and its bindings report."""
+
 NamedPartition = tuple[str | bytes | None, int]
 """The topic as the client names it, and the partition."""
 
@@ -175,12 +184,14 @@ class LatestRefusal(NamedTuple):
 
 
 class RefusedBatches:
-    __slots__ = ("_request", "rows")
+    __slots__ = ("_early", "_request", "rows")
 
     def __init__(self) -> None:
         self.rows: dict[tuple[NamedPartition, int], LatestRefusal] = {}
         """The latest rejections by partition and producer ID, oldest first. Nearly always empty."""
         self._request = 0
+        self._early: dict[tuple[NamedPartition, int, int, int], None] = {}
+        """The partition, producer ID, epoch and base sequence of batches that were rejected for following a gap, oldest first."""
 
     def next_request(self) -> None:
         """Count a produce request and evict old rejections."""
@@ -206,6 +217,16 @@ class RefusedBatches:
             return 0
         follows = (header.producer_epoch, header.base_sequence) == (refused.epoch, refused.following)
         return refused.code if follows else 0
+
+    def defers(self, place: NamedPartition, header: Header, software: str) -> bool:
+        """Whether a batch that follows a gap gets a retriable error, because its client may still send the missing one."""
+        key = place, header.producer_id, header.producer_epoch, header.base_sequence
+        if key in self._early or not LIBRDKAFKA.search(software):
+            return False
+        if len(self._early) >= MAX_REFUSALS:
+            del self._early[next(iter(self._early))]
+        self._early[key] = None
+        return True
 
 
 def header_of(records: Buffer | None) -> Header | None:

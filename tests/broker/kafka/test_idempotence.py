@@ -179,6 +179,25 @@ class ConnectionTests(SynchronousTestCase):
         self.assertEqual(self.publish(1), [errors.KAFKA_STORAGE_ERROR])
         self.assertNotEqual(self.publish(1), [errors.KAFKA_STORAGE_ERROR])
 
+    def test_librdkafka_overtakes_a_batch(self) -> None:
+        """If this failed, librdkafka would begin a new epoch after a leader change, and store its unanswered batches again."""
+        self.leader.client.software = "confluent-kafka-python"
+        self.assertEqual(self.publish(0), [0])
+        self.assertEqual(self.publish(2, 3), [errors.NOT_ENOUGH_REPLICAS] * 2)
+        self.assertEqual(self.publish(1, 2, 3), [0] * 3)
+
+    def test_librdkafka_overtakes_its_first_batch(self) -> None:
+        """If this failed, librdkafka would take its first batch for stored, and that would be lost."""
+        self.leader.client.software = "librdkafka"
+        self.assertEqual(self.publish(1, 2), [errors.NOT_ENOUGH_REPLICAS] * 2)
+        self.assertEqual(self.publish(0, 1, 2), [0] * 3)
+
+    def test_librdkafka_repeats_a_gap(self) -> None:
+        """If this failed, a producer that was forgotten, or whose earlier batch is gone, would retry for ever."""
+        self.leader.client.software = "librdkafka"
+        self.assertEqual(self.publish(5, 6, 5, 6), [errors.NOT_ENOUGH_REPLICAS] * 2 + [0] * 2)
+        self.assertEqual(self.publish(9, 9), [errors.NOT_ENOUGH_REPLICAS, errors.OUT_OF_ORDER_SEQUENCE_NUMBER])
+
     def test_refusals_are_forgotten(self) -> None:
         """If this failed, one refusal would send every later publish of the connection the long way."""
         self.refused(0)

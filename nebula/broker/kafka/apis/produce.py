@@ -239,9 +239,7 @@ class ProduceApi:
             if admission.schema_parts:
                 self.schemas.check(topic.name, admission.schema_parts, records)
             batch, header = admission.take(replica.name, records, header, now)
-            behind = call.caller.connection.refused.behind(call.place, header)
-            if behind and not replica.producers.state.expects(header):  # the rejected batch may have been a duplicate
-                raise CallRefused(behind, "an earlier batch was rejected")
+            self._check_order(call, replica, header)
             if header.attributes & LOG_APPEND_TIME:
                 row["log_append_time_ms"] = header.max_timestamp
             done = call.waiter(replica, row, header)
@@ -258,6 +256,19 @@ class ProduceApi:
                 row["log_start_offset"] = replica.log_start
             if not (isinstance(error, RefusedBatch) and self._joins(call, replica, topic, part, row, error)):
                 raise
+
+    def _check_order(self, call: _Produce, replica: Replica, header: Header) -> None:
+        """Check that a batch does not overtake one that its producer will send again. :raises CallRefused: it does."""
+        connection, state = call.caller.connection, replica.producers.state
+        behind = connection.refused.behind(call.place, header)
+        if behind and not state.expects(header):  # the rejected batch may have been a duplicate
+            raise CallRefused(behind, "an earlier batch was rejected")
+        if (
+            state.skips(header)
+            and not self.transactional.holds(replica, header.producer_id)
+            and connection.refused.defers(call.place, header, connection.software)
+        ):
+            raise CallRefused(errors.NOT_ENOUGH_REPLICAS, "an earlier batch has not arrived; send them again in order")
 
     def _joins(
         self,
@@ -415,6 +426,10 @@ class TransactionalBatches:
         self._coordinators = coordinators
         self._waiting: dict[tuple[GroupID, int], list[tuple[AppendBatch, RefuseBatch]]] = {}
         """Waiting batches by partition and producer ID. The limits of their connections bound them."""
+
+    def holds(self, replica: Replica, producer_id: int) -> bool:
+        """Whether a batch of this producer waits for the coordinator."""
+        return (replica.group, producer_id) in self._waiting
 
     def take(
         self,
