@@ -66,3 +66,9 @@ def level_of(hello: Mapping[str, Any]) -> Level:
     if isinstance(level, int) and level > 0:
         return level
     return SECOND if "run" in hello else FIRST
+
+
+def supports(hello: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
+    """Whether the node that sent `hello` supports the finalized level that `other` reports. Releases before level 6 report none."""
+    finalized = other.get("finalized")
+    return not isinstance(finalized, int) or level_of(hello) >= finalized

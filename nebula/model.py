@@ -96,3 +96,12 @@ class StartRefused(NebulaError):
     """The node cannot start, and has changed nothing. The message names the cause and the remedy."""
 
     code = "NEB-1200"
+    exit_status = 1
+
+
+class AddressUnavailable(StartRefused):
+    """The node cannot start yet, because the machine does not have the address on which it is to listen."""
+
+    code = "NEB-1213"
+    exit_status = 75
+    """EX_TEMPFAIL of sysexits.h."""

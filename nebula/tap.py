@@ -7,6 +7,7 @@ import gc
 import os
 import re
 import sys
+import time
 from importlib import import_module
 from typing import Any
 
@@ -15,8 +16,11 @@ from twisted.python import usage
 
 from nebula.broker.network.private_names import require_private_names
 from nebula.broker.settings import NodeSettings, load_settings
-from nebula.model import StartRefused
+from nebula.model import AddressUnavailable, StartRefused
 from nebula.platforms import require_linux, require_posix
+
+RETRY_PAUSE_S = 3.0
+"""Seconds that a node without its address waits before it exits under systemd, which gives up after five starts in ten seconds."""
 
 
 class Options(usage.Options):  # type: ignore[misc]
@@ -192,6 +196,7 @@ def makeService(options: Options) -> IService:
     from nebula.broker.node import NebulaNode
     from nebula.broker.process.reactor import tune_process
     from nebula.broker.process.signals import stop_on_signals
+    from nebula.broker.process.supervisor import Supervisor
     from nebula.cli.first_start import FirstStart
 
     tune_process()
@@ -205,7 +210,9 @@ def makeService(options: Options) -> IService:
             node.attached.append(FirstStart(node))
     except StartRefused as refused:
         print(f"nebula: {refused}", file=sys.stderr)
-        raise SystemExit(1) from refused
+        if isinstance(refused, AddressUnavailable) and Supervisor.is_there(os.environ):
+            time.sleep(RETRY_PAUSE_S)
+        raise SystemExit(refused.exit_status) from refused
     reactor.addSystemEventTrigger("after", "shutdown", _exit_with, node)  # type: ignore[attr-defined]
     return node
 

@@ -6,6 +6,7 @@ So a node that ran alone continues as the first worker, and the names show which
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 _LATER = re.compile(r"(.+)\.w([1-9][0-9]?)")
 MAX_WORKERS = 64
@@ -26,3 +27,8 @@ def worker_of(node: str) -> tuple[str, int]:
 def machine_of(node: str) -> str:
     """The machine of a node: its own name, unless it is a later worker."""
     return worker_of(node)[0]
+
+
+def is_one_machine(nodes: Iterable[str]) -> bool:
+    """Whether all these nodes are workers of the same machine, as a single node is."""
+    return len({machine_of(node) for node in nodes}) == 1

@@ -23,6 +23,7 @@ from nebula.broker.monitoring.types import ProblemKind
 from nebula.cli.generate import alert_rules
 from nebula.cli.generate.prometheus import ALERTS
 from nebula.client import NebulaClient
+from nebula.levels import NEWEST
 from nebula.testing import Broker
 from nebula.testing.fork_server import FunctionCalls
 from nebula.testing.processes import ProcessCluster, eventually
@@ -31,6 +32,8 @@ from tests.authorities import pem, sign
 DAY = 86400
 MINUTES = 40
 """For so long the metrics of a moment are said to last: longer than any alert waits."""
+OLDER: Any = {"node": "n3", "cluster": "", "host": "127.0.0.1", "port": 1, "voters": [], "level": NEWEST - 1}
+"""The hello of a node with an older release."""
 MADE_UP = {
     "NebulaNodeNotReady": ("nebula_ready", "0+0x{}"),
     "NebulaReplicaLags": ("nebula_raft_match_lag", "200000+0x{}"),
@@ -46,8 +49,9 @@ def mislead(folder: str) -> None:
     """In a node's process: files in `folder` set its clock, fill its disk, and make it compute when it is asked whether it lives."""
     from nebula.broker.disk.system import SYSTEM
     from nebula.broker.monitoring.health import Health
+    from nebula.broker.network.foreign_peers import ForeignPeers, Rejection
 
-    statvfs, alive = os.statvfs, Health.alive
+    statvfs, alive, problems = os.statvfs, Health.alive, ForeignPeers.problems
 
     def told(name: str) -> float:
         return float(Path(folder, name).read_text()) if Path(folder, name).exists() else 0.0
@@ -63,6 +67,12 @@ def mislead(folder: str) -> None:
             alive(health)
         return alive(health)
 
+    def rejected(peers: ForeignPeers) -> Iterable[Rejection]:
+        if told("rejects"):
+            peers.met(OLDER, OLDER | {"node": "n1", "level": NEWEST, "finalized": NEWEST}, None)
+        return problems(peers)
+
+    ForeignPeers.problems = rejected
     type(SYSTEM).time = staticmethod(lambda: time.time() + told("ahead"))
     os.statvfs, Health.alive = disk, busy
 
@@ -197,6 +207,7 @@ class AlertTests(SynchronousTestCase):
             ):  # half an hour passes, and n2 goes wrong
                 cluster.tell(name, "ahead", ahead)
             cluster.tell("n1", "used", 0.95)
+            cluster.tell("n1", "rejects", 1)
             cluster.tell("n3", "computes", 0.7)
             cluster.page("n3", "/healthz")
             for kind in get_args(ProblemKind):
@@ -211,7 +222,7 @@ class AlertTests(SynchronousTestCase):
                 "NebulaWrongClock", "NebulaCertificateEnds", "NebulaDiskFillsUp", "NebulaTopicWaitsForRestore", "NebulaGroupUnread",
                 "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls", "NebulaDeadLettersBlocked",
                 "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
-                "NebulaMirrorProblem",
+                "NebulaMirrorProblem", "NebulaPeerRejected",
             ])  # fmt: skip
             code, said = self.doctor()
         self.assertEqual(code, 10, said)

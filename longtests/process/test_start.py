@@ -58,7 +58,7 @@ class StartTests(SynchronousTestCase):
         (line,) = self.refused(
             "--insecure", "--host", "203.0.113.1"
         ).splitlines()  # an address for documentation: nobody has it
-        self.assertIn("NEB-1202", line)
+        self.assertIn("NEB-1213", line)
         self.assertIn("This machine has no such address", line)
 
     def test_a_second_process_on_one_directory(self) -> None:

@@ -10,6 +10,7 @@ The layers
 `node.py` knows the node. Import contracts in `pyproject.toml` check that.
 
     node            the composition
+    start_checks    the checks of the settings, without a node
     http            the console, the REST API and the schema registry    cluster_secret    joining, and rotating the secret
     mirrors         topics that follow another cluster
     kafka           Kafka's APIs, authentication and authorization       monitoring        metrics, health checks and events

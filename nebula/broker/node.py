@@ -46,7 +46,7 @@ from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.mirrors.service import MIRROR_ORDERS, Mirrors
 from nebula.broker.monitoring.clocks import ClusterClock
 from nebula.broker.monitoring.health import Health, ends
-from nebula.broker.monitoring.health_checks import HealthChecks
+from nebula.broker.monitoring.health_checks import HealthChecks, rejected_peers
 from nebula.broker.monitoring.observer import Observer
 from nebula.broker.network.duplicate_names import DuplicateNames
 from nebula.broker.network.foreign_peers import ForeignPeers
@@ -68,10 +68,10 @@ from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.samples import ReplicaSamples
 from nebula.broker.settings import NodeSettings
+from nebula.broker.start_checks import tier_bucket
 from nebula.broker.tiers.service import Tiers
 from nebula.broker.tiers.store import TierStore
 from nebula.broker.upkeep.upkeep import Upkeep
-from nebula.buckets import InvalidBucket
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.model import NebulaError, NodeName, StartRefused
 from nebula.ports import Ports
@@ -154,33 +154,22 @@ class NebulaNode(MultiService):
             undo.pop_all()
 
     def _open_tier(self) -> TierStore | None:
-        """Check the settings of tiered storage. No request is made: a node starts while the store is down."""
-        s = self.settings
-        if not s.tier:
-            if s.tier_keys_file or s.tier_role:
-                raise StartRefused(
-                    "NEB-1206 --tier-keys-file and --tier-role need a bucket. Add --tier s3://BUCKET/PREFIX."
-                )
+        bucket = tier_bucket(self.settings, self.system)
+        if bucket is None:
             return None
-        if not s.tier_keys_file and not s.tier_role:
-            raise StartRefused(
-                "NEB-1206 --tier needs keys. Add --tier-keys-file FILE, or --tier-role to use the role of the machine."
-            )
-        try:
-            bucket = self.system.bucket(s.tier, s.tier_keys_file or None, s.tier_role)
-        except InvalidBucket as error:
-            raise StartRefused(f"NEB-1206 --tier: {error}") from error
         return TierStore(bucket, partial(self.system.worker, self.reactor), self.clock.seconds)
 
     def _refused_late(self, refused: StartRefused) -> None:
         """An endpoint that is bound later than at once, or all peers: the node ends as it would have refused to start."""
         self.log.critical("{refused}", refused=refused)
-        self.exit_code = 1
+        self.exit_code = refused.exit_status
         self.reactor.callLater(0, stop, self.reactor)
 
     def _link(self) -> None:
         s = self.settings
-        foreign_peers = ForeignPeers(s.peers, s.data_dir, self.reactor, self._refused_late)
+        self.foreign_peers = ForeignPeers(
+            s.node, s.peers, lambda: self.membership.known_members(), s.data_dir, self.reactor, self._refused_late
+        )
         duplicate_names = DuplicateNames(s.node, s.data_dir, self.reactor, self._refused_late)
         tier = self._tier_store.bucket.url if self._tier_store is not None else ""
         greeting = partial(
@@ -188,8 +177,8 @@ class NebulaNode(MultiService):
         )
         self.calls = PeerCalls()
         self.peers = Peers(
-            self.reactor, greeting, self.calls.answer, foreign_peers.met, self.trust, duplicate_names.heard, self.clock.seconds,
-            is_member=self._is_member, on_met=lambda hello: self.membership.met(hello),
+            self.reactor, greeting, self.calls.answer, self.foreign_peers.met, self.trust, duplicate_names.heard,
+            self.clock.seconds, is_member=self._is_member, on_met=lambda hello: self.membership.met(hello),
             on_dead=lambda name: self.host.died(name), invited=lambda shown: self.security.invited(shown),
         )  # fmt: skip
 
@@ -227,6 +216,7 @@ class NebulaNode(MultiService):
             self.identity, self.host, self.peers, self.listeners, self.settings, self.clock, self.rng,
             serve=self.calls.serve, joined=lambda cluster: self.gossip.cluster.set_cluster(cluster),
             caught_up=self._caught_up, look_within=self._housekeeping_timer.call_within,
+            is_expected=lambda: self.trust is not None and self.trust.was_dialled,
         )  # fmt: skip
         self.view = self.membership.view
         self.maintenance = Maintenance(self.view, self.replicas, self.peers)
@@ -298,10 +288,16 @@ class NebulaNode(MultiService):
             self.stall_profiler,
             lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
             self.tiers.health,
-            others=[self.mirrors.problems],
+            others=[lambda: rejected_peers(self.foreign_peers.problems()), self.mirrors.problems],
         )  # fmt: skip
         self.health = Health(
-            self.view, self.replicas, self.peers, self.space, self.clock, self._awaited, health_checks.refusals
+            self.view,
+            self.replicas,
+            self.peers,
+            self.space,
+            self.clock,
+            self._awaited,
+            lambda: health_checks.refusals() + self.foreign_peers.refusals(),
         )
         self._samples = (
             self.health.samples, self.stalls.samples, self.data.samples, ReplicaSamples(self.replicas).samples,

@@ -109,8 +109,8 @@ class NodeSettings:
     """
 
     node: NodeName
-    """The node's name, which cannot be changed later: up to 64 letters, digits, '-', '_' and '.'. Its trailing number is the Kafka broker
-    id, so n2 is broker 2."""
+    """The node's name, which cannot be changed later: up to 64 letters, digits, '-', '_' and '.'. A trailing number from 1 to 999 is the
+    Kafka broker id if that is free, so n2 is broker 2. n0 is broker 1000."""
     port: int = 5001
     """The base port P. Gossip uses UDP P, Raft TCP P+1000, clients TCP P+2000, and the console and metrics TCP P+3000."""
     host: str = "127.0.0.1"
@@ -191,7 +191,7 @@ class NodeSettings:
     partitions: int = 3
     """Default number of partitions of a new topic (Kafka's num.partitions)."""
     max_partitions: int = 20_000
-    """Maximum number of partitions in the cluster. Each partition takes about 20 kB of memory on every node that has a replica."""
+    """Maximum number of partitions in the cluster. Each partition takes memory on every node that has a replica."""
     offsets_partitions: int = 16
     """Number of partitions of the internal topics for consumer groups and for transactions (Kafka's offsets.topic.num.partitions, which
     defaults to 50)."""
@@ -406,6 +406,9 @@ def _settings(merged: dict[str, Any], spellings: set[str]) -> NodeSettings:
     for name in ("listen_clients", "advertise", "certificate_users"):
         if name in merged:
             merged[name] = _strings(merged[name], name)
+    for name, separator in (("http_origins", ","), ("super_users", ";")):
+        if isinstance(merged.get(name), list):
+            merged[name] = separator.join(_text(each, name) for each in merged[name])
     for name in ("host", *(setting.name for setting in SETTABLE if setting.default == "")):
         merged[name] = _text(merged.get(name) or "", name)
     if len(merged["rack"]) > RACK_LETTERS or not merged["rack"].isprintable():

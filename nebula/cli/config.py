@@ -62,25 +62,36 @@ def _near(name: str, known: Iterable[str], where: str) -> str:
 @config.command("check", short_help="Check a configuration file.")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False))
 def check(file: str) -> None:
-    """Validate FILE and the NEBULA_ variables as a node does at startup, and print the resulting settings."""
+    """Validate FILE, the NEBULA_ variables and the files that they name, and print the resulting settings.
+
+    The checks are those of a starting node, except for the data directory, the audit log and the ports. A join token is not printed.
+    """
     from dataclasses import asdict
 
     from twisted.internet import reactor
 
-    from nebula.broker.mirrors.sources import SourcesFile
-    from nebula.broker.network.listeners import Listeners
+    from nebula.broker.disk.system import SYSTEM
     from nebula.broker.settings import load_settings
+    from nebula.broker.start_checks import start_checks
     from nebula.model import StartRefused
+    from nebula.workers.derived_settings import worker_settings
 
     found = load_settings({"config": file}, os.environ)
-    try:
-        Listeners(found, reactor)  # reads certificates and keys, and listens nowhere
-        if found.sources_file:
-            SourcesFile(found.sources_file)
-    except StartRefused as refused:
-        if not isinstance(refused.__cause__, FileNotFoundError):
-            raise
-        click.echo(f"{refused}. Ignore this if the node will run on another machine.", err=True)
+    worker_settings(found, max(found.workers, found.worker))  # the last worker has the highest ports
+    for run in start_checks(found, reactor, SYSTEM):
+        try:
+            run()
+        except StartRefused as refused:
+            if not _is_for_missing_file(refused):
+                raise
+            text = str(refused).removesuffix(".")
+            click.echo(f"{text}. Ignore this if the node will run on another machine.", err=True)
     settings = asdict(found) | {"peers": {name: text_of(address) for name, address in found.peers.items()}}
     del settings["given"]  # which of them were set, and none itself
+    if found.join and not os.path.exists(found.join):
+        settings["join"] = "(hidden)"
     show_one(settings, "table")
+
+
+def _is_for_missing_file(error: BaseException | None) -> bool:
+    return error is not None and (isinstance(error, FileNotFoundError) or _is_for_missing_file(error.__cause__))

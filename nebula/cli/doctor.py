@@ -29,7 +29,17 @@ from nebula.cli.cluster import (
 from nebula.cli.output import counted, output_option, show, slowly
 from nebula.cli.running import UNHEALTHY
 from nebula.cli.upgrade import behind, upgrade_levels
-from nebula.errors.client import CertificateRefused, ClientError
+from nebula.errors.client import (
+    AuthenticationFailed,
+    CertificateRefused,
+    ClientError,
+    ConnectionRefused,
+    ConnectTimeout,
+    HTTPPort,
+    NameNotResolved,
+    NotKafka,
+    Unreachable,
+)
 from nebula.errors.words import NEXT_UPGRADE_STEP, listed, span, upgrade_in_progress
 from nebula.levels import FIRST
 
@@ -51,6 +61,8 @@ SETTLE_TIMEOUT_S = 8.0
 """After this time, the latest check is accepted. In an unhealthy cluster, each may take seconds."""
 CLOCKS_S, REFUSED_S = 120.0, 3600.0
 """The clock skew between the cluster and this machine at which a warning is given, and at which writes are refused."""
+WRONG_ADDRESS = (NameNotResolved, ConnectionRefused, ConnectTimeout, Unreachable, HTTPPort, NotKafka)
+"""The errors that a wrong advertised address causes."""
 WORDS = {"ok": "ok", "warn": "!", "bad": "BAD", "unknown": "?"}
 COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 
@@ -352,8 +364,13 @@ def _unreached(name: str, why: ClientError) -> Finding:
             "does not serve clients yet, because it has not caught up with the cluster",
             f"Check /readyz on {name}.",
         )
-    text = f"{text}. Clients use this address, so --advertise may be wrong"
-    return Finding("bad", "address", name, text, f"Correct --advertise of {name}.")
+    if isinstance(why, AuthenticationFailed):
+        do = f"Check the credentials, and the audit log of {name}. After repeated failures, a node locks a user out for a minute."
+        return Finding("bad", "address", name, f"is reachable, but refused this command's credentials: {text}", do)
+    if isinstance(why, WRONG_ADDRESS):
+        text = f"{text}. Clients use this address, so --advertise may be wrong"
+        return Finding("bad", "address", name, text, f"Check --advertise of {name}, and the network from here to it.")
+    return Finding("bad", "address", name, f"{why.code} {text}", f"See `nebula errors {why.code}`.")
 
 
 def _fast_path(node: dict[str, Any]) -> Finding:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from itertools import count
 from typing import Any
 
 from twisted.logger import Logger
@@ -10,7 +11,7 @@ from twisted.logger import Logger
 from nebula.addresses import text_of
 from nebula.broker.control.securing import secret_path
 from nebula.broker.trust.secret import read_secrets
-from nebula.cli import login
+from nebula.cli import contexts, login
 from nebula.ports import Ports
 
 
@@ -31,7 +32,9 @@ class FirstStart:
         path = os.path.abspath(secret_path(s))
         at = ("127.0.0.1" if s.host in ("0.0.0.0", "::") else s.host, Ports.of(s.port).clients)
         try:
+            former = _set_aside()
             hint = f"Credentials for the nebula command were saved in {login.keep(read_secrets(path), (text_of(at),))}."
+            hint += f" The former ones are now the context {former}." if former else ""
         except OSError:
             hint = f"To connect to it, run `nebula login {path} -b {text_of(at)}`."
         self.log.warn("{node} is secured. {told}", node=s.node, hint=hint)
@@ -42,3 +45,26 @@ class FirstStart:
 
     def end(self) -> None:
         """Nothing is to be waited for."""
+
+
+def _set_aside() -> str:
+    """Copy the context `admin`, which belongs to another cluster, to a free name. Return that name; empty if there is no context."""
+    try:
+        context = contexts.load(contexts.ADMIN)
+    except ValueError:
+        return ""
+    if context is None:
+        return ""
+    taken = contexts.names()
+    name = next(name for number in count(1) if (name := f"{contexts.ADMIN}-{number}") not in taken)
+
+    def moved(path: str | None, suffix: str) -> str | None:
+        old, new = (os.path.join(contexts.folder(), each + suffix) for each in (contexts.ADMIN, name))
+        if path != old or not os.path.exists(old):
+            return path
+        os.replace(old, new)
+        return new
+
+    ca, password_file = moved(context.ca, ".pem"), moved(context.password_file, ".password")
+    contexts.save(context._replace(name=name, ca=ca, password_file=password_file))
+    return name

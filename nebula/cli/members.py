@@ -284,7 +284,7 @@ def spread(yes: bool, brokers: Any) -> int:
             raise click.ClickException(
                 "no node has a rack, and no machine runs workers. Restart the nodes with --rack, one at a time"
             )
-        running = [each.id for each in known if each.up]
+        running = [each.id for each in known if each.up and not each.drained]
         moves = spread_over_racks(replica_moves.places(client), running, where, on)
         if moves and yes:
             replica_moves.start(client, moves)
@@ -300,7 +300,9 @@ def spread(yes: bool, brokers: Any) -> int:
 @click.command()
 @click.argument("node", shell_complete=names.nodes)
 @click.option("--expel", is_flag=True, help="Lock the node out first, by giving the other nodes a new secret.")
-@click.option("--yes", is_flag=True, help="Move the replicas. Without --yes, only show the plan.")
+@click.option(
+    "--yes", is_flag=True, help="Remove the node or, with --expel, rotate the secret. Without --yes, only check."
+)
 @brokers_option
 def remove(node: str, expel: bool, yes: bool, brokers: Any) -> int:
     """Remove NODE from the cluster permanently. It must be stopped and have no replicas; `nebula members drain` moves them.

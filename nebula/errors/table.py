@@ -97,8 +97,8 @@ NEB-1204 IdentityLost
   what: The data directory contains partitions, but identity.json, which identifies their node, is missing.
   do: Restore identity.json from a backup, or start with an empty directory. The node then replicates its data from the other nodes.
 NEB-1205 ForeignCluster
-  what: A peer was rejected because it belongs to a different cluster. If all peers do, the node does not start.
-  do: Correct --peers. To move a node to another cluster, start it with an empty data directory.
+  what: A peer belongs to a different cluster. A node does not start if all its peers do, or if it runs alone and is a member of theirs.
+  do: Check --peers and --data-dir on both nodes. To move a node to another cluster, give it a new --data-dir, and keep the old one.
 NEB-1206 BadSetting
   what: A flag, environment variable or configuration file key is unknown, or its value is invalid.
   do: Correct the setting that the message names. `nebula config node` lists all settings.
@@ -117,6 +117,12 @@ NEB-1210 DuplicateNodeId
 NEB-1211 NewerData
   what: The data directory was written by a newer release of Nebula, and its cluster uses features that this release does not support.
   do: Start the node with the newer release. A rollback is not possible after `nebula upgrade`.
+NEB-1212 ReleaseTooOld
+  what: A node was rejected because its release of Nebula does not support the level that the cluster has finalized.
+  do: Install the release of the other nodes on it, and restart it. `nebula doctor` names the node.
+NEB-1213 AddressUnavailable again
+  what: The node is to listen on an address that the machine does not have at present. It exits with status 75, and systemd restarts it.
+  do: Compare --host and the listeners with `ip address`. If the address comes up late, as with DHCP or a VPN, no action is needed.
 NEB-1290 UnsupportedPlatform
   what: The feature is not available on this operating system. The broker needs Linux or macOS; workers and `nebula storm` need Linux.
   do: Run it in WSL 2 or in a Linux container. The client and the other commands work on Linux, macOS and Windows.

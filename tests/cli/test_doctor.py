@@ -7,6 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.doctor import Finding, _fast_path, _unreached, consistent, lasting, steady, summary
+from nebula.errors import AuthenticationFailed, ServerError
 from nebula.errors.client import CertificateRefused, ConnectionRefused
 from tests.cli.live import Live
 
@@ -79,6 +80,8 @@ class SteadyTests(SynchronousTestCase):
         self.assertIn("set NEBULA_CA to a file with the CA certificate that signed the certificate of n2.", found[1])
         self.assertNotIn("advertise", " ".join(found))
         self.assertIn("--advertise", _unreached("n2", ConnectionRefused("nothing listens there")).text)
+        for other in (AuthenticationFailed("locked out"), ServerError("a bug")):
+            self.assertNotIn("advertise", " ".join(_unreached("n2", other)))
         self.assertIn("The cluster's state is changing", next(summary(lasting([well, ready], [well, refused]))))
         self.assertEqual(lasting([well, ready], [well]), [well])
 

@@ -49,6 +49,19 @@ class FirstStartTests(SynchronousTestCase):
         self.assertNotIn(SECRET, said)
         self.assertIn("admin.toml", said)
 
+    def test_another_clusters_context_is_kept(self) -> None:
+        """Broken: a node that generates a secret overwrites the only credentials for another cluster."""
+        home = os.path.abspath(self.mktemp())
+        with mock.patch.dict(os.environ, {"XDG_CONFIG_HOME": home}):
+            password_file = os.path.join(contexts.folder(), "admin.password")
+            contexts.write(password_file, "former")
+            contexts.save(contexts.Context(contexts.ADMIN, ("10.0.0.1:7001",), "system", "admin", password_file))
+            self.assertIn("context admin-1", self.begin(home))
+            kept = contexts.load("admin-1")
+        self.assertEqual((kept.brokers, kept.ca), (("10.0.0.1:7001",), "system"))
+        with open(kept.password_file) as file:
+            self.assertEqual(file.read(), "former")
+
     def test_no_home(self) -> None:
         """Broken: a system user without a home directory ends the node at its first start, or is not told what to type."""
         self.assertIn("nebula login", self.begin("/dev/null"))

@@ -3,6 +3,10 @@
 Membership rule 1: a cluster ID is created only when *all* peers named at a first start report that they are empty, and
 name the same members. The member whose name sorts first creates the founding record; the others adopt it when they find
 their own incarnation in it. A node that meets an existing cluster joins it as a learner. A foreign cluster is refused.
+
+A node without peers may be the first node of a grown cluster, restarted after the loss of its disk. The other nodes dial it twice a
+second. So if other machines can reach it, it listens for `LISTEN_S` before it founds a cluster, and joins one that names it as a member.
+On loopback it founds at once, and `network/foreign_peers.py` ends it if another cluster then claims it.
 """
 
 from __future__ import annotations
@@ -17,13 +21,16 @@ from twisted.logger import Logger
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Addresses
 from nebula.broker.disk.space import DiskSpace
-from nebula.broker.replicas.environment import Hello
+from nebula.broker.replicas.environment import Hello, counts_as_member
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
 from nebula.levels import NEWEST, Level, level_of
 from nebula.model import NodeName, Voter
+from nebula.worker_names import is_one_machine
 
 Hellos = Mapping[NodeName, Hello]
+LISTEN_S = 1.0
+"""Seconds for which a node without peers listens before it founds a cluster: twice the longest pause between a peer's dials."""
 
 
 def hello(
@@ -56,6 +63,7 @@ def hello(
         "secured": trust.stage if trust is not None else SecurityStage.OPEN,
         "level": NEWEST,
         "founded": identity.founded,
+        "finalized": identity.level,
         "tier": tier,
     }
 
@@ -121,8 +129,17 @@ class ClusterFormation:
     log = Logger()
 
     def __init__(
-        self, identity: Identity, members: frozenset[NodeName], hellos: Callable[[], Hellos], rng: random.Random
+        self,
+        identity: Identity,
+        members: frozenset[NodeName],
+        hellos: Callable[[], Hellos],
+        rng: random.Random,
+        is_expected: Callable[[], bool] = lambda: False,
     ) -> None:
+        """`is_expected` returns whether a node of another machine has dialled this one by name over TLS, with whatever secret."""
+        self._is_expected = is_expected
+        self.is_listening = False
+        """Whether this node, which has no peers, still listens for a cluster that names it as a member."""
         self._identity = identity
         self._members = members
         self._hellos = hellos
@@ -135,7 +152,7 @@ class ClusterFormation:
         identity = self._identity
         if identity.cluster:
             return False
-        step, cluster, voters, founded, why = decide_formation(identity.me, self._members, self._hellos())
+        step, cluster, voters, founded, why = self._decide()
         if step is FormationStep.WAIT:
             if why != self.awaited:
                 self.awaited = why
@@ -144,3 +161,24 @@ class ClusterFormation:
         identity.adopt(cluster or "%032x" % self._rng.getrandbits(128), voters, founded)
         self.log.info("{node} {step} cluster {cluster}", node=identity.node, step=step.value, cluster=identity.cluster)
         return True
+
+    def _decide(self) -> FormationDecision:
+        me, hellos = self._identity.me, self._hellos()
+        if not is_one_machine(self._members):
+            return decide_formation(me, self._members, hellos)
+        relevant = {
+            name: there for name, there in hellos.items() if name in self._members or counts_as_member(there, me.node)
+        }
+        decision = decide_formation(me, self._members, relevant)
+        if decision.step is not FormationStep.CREATE:
+            return decision
+        if self.is_listening:
+            return FormationDecision(FormationStep.WAIT, why="it has no --peers, and listens for an existing cluster")
+        if self._is_expected():
+            why = (
+                "a node with another secret has dialled it by name, so it seems to be a member of a secured cluster. "
+                "Restart it with --peers, and with --join or that cluster's --secret-file. "
+                "To found a new cluster instead, stop the other cluster's nodes, and restart this one"
+            )
+            return FormationDecision(FormationStep.WAIT, why=why)
+        return decision

@@ -143,8 +143,9 @@ class Identity:
 def preferred_id(name: NodeName) -> int:
     """The preferred broker ID: the number that the name ends in, so that node 2 is n2; 0 if there is none.
 
-    A machine's further workers add multiples of 1000: n2.w3 is node 2002.
+    A machine's further workers add multiples of 1000: n2.w3 is node 2002. No node has the ID 0, so n0 is node 1000, which no other
+    name asks for.
     """
     machine, worker = worker_of(name)
-    found = re.search(r"(?<![0-9])0*([1-9][0-9]{0,2})$", machine)
-    return int(found[1]) + WORKER_IDS * (worker - 1) if found is not None else 0
+    found = re.search(r"(?<![0-9])0*([0-9]{1,3})$", machine)
+    return (int(found[1]) or WORKER_IDS) + WORKER_IDS * (worker - 1) if found is not None else 0

@@ -17,11 +17,12 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.logger import Logger
 
 from nebula.broker.control.assigned_replicas import TURN_S, AssignedReplicas
-from nebula.broker.control.cluster_formation import ClusterFormation
+from nebula.broker.control.cluster_formation import LISTEN_S, ClusterFormation
 from nebula.broker.control.controller import CONTROLLER_TOPIC, SEGMENT_BYTES, Controller, Propagation
 from nebula.broker.control.identity import Identity, preferred_id
 from nebula.broker.control.links import Addresses, Links
 from nebula.broker.control.replica_mover import ReplicaMover
+from nebula.broker.control.securing import beyond_loopback
 from nebula.broker.control.view import CHANGE_S, ClusterView
 from nebula.broker.disk.space import DiskSpace
 from nebula.broker.process.clock import Clock
@@ -73,9 +74,11 @@ class ClusterMembership(ReplicaListener):
         joined: Callable[[str], None],
         caught_up: Callable[[], None],
         look_within: Callable[[float], None],
+        is_expected: Callable[[], bool] = lambda: False,
     ) -> None:
         """`serve` registers peer calls. `joined` is called when this formerly empty node has a cluster, and `caught_up`
-        when it is ready. `look_within` is called with the seconds within which the next tick is needed.
+        when it is ready. `look_within` is called with the seconds within which the next tick is needed. For
+        `is_expected`, see `ClusterFormation`.
         """
         self._identity = identity
         self._host = host
@@ -88,7 +91,8 @@ class ClusterMembership(ReplicaListener):
         replicas = host.replicas
         self.view = ClusterView(identity.me, replicas, host.presence, links, clock)
         host.level.now = self.view.state.level
-        self.formation = ClusterFormation(identity, members(settings), links.hellos, rng)
+        self.formation = ClusterFormation(identity, members(settings), links.hellos, rng, is_expected)
+        self.formation.is_listening = not settings.peers and bool(beyond_loopback(settings))
         self.assignment = AssignedReplicas(identity.node, replicas, self._opened, self._later, clock.seconds)
         self.registration = Registration(
             self.view, addresses, clock, caught_up, lambda: identity.founded, settings.rack
@@ -115,9 +119,24 @@ class ClusterMembership(ReplicaListener):
     def begin(self) -> None:
         """Resume in the cluster that this node belongs to, or look for one."""
         if self._identity.cluster:
-            self._open_controller()
-        else:
-            self._try_formation()
+            return self._open_controller()
+        if self.formation.is_listening:
+            self._clock.callLater(LISTEN_S, self._end_listening)
+        self._try_formation()
+
+    def _end_listening(self) -> None:
+        self.formation.is_listening = False
+        try:
+            if not self._stopped:
+                self._try_formation()
+        except OSError as error:  # the node's identity is not durable (durability rule 3)
+            self._host.drain.disk_failed(error)
+
+    def known_members(self) -> set[NodeName]:
+        """The names of the cluster's nodes. The controller's log names them before the node has applied any command."""
+        controller = self._host.replicas.groups.get(CONTROLLER)
+        followers = (*controller.members.voters, *controller.members.learners) if controller is not None else ()
+        return {*self.view.state.nodes, *(each.node for each in followers)}
 
     def met(self, hello: Hello) -> None:
         """A peer was met, for the first time or again."""

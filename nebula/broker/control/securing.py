@@ -60,14 +60,10 @@ def find_secrets(settings: NodeSettings, identity: Identity) -> tuple[Secret, ..
 
     :raises StartRefused: the node would be open to others by surprise, or cannot reach its cluster.
     """
+    check_secret_settings(settings)
     if settings.join:
         _join(settings, identity)
     path, public = secret_path(settings), beyond_loopback(settings)
-    if path and settings.insecure:
-        raise StartRefused(
-            f"NEB-1209 this node's cluster is secured by {path}, and --insecure would remove that protection.\nRerun the command without "
-            "--insecure."
-        )
     if path:
         return read_secrets(path)
     if identity.secured:
@@ -92,21 +88,36 @@ def find_secrets(settings: NodeSettings, identity: Identity) -> tuple[Secret, ..
     return (_make(os.path.join(settings.data_dir, OWN)),)
 
 
+def check_secret_settings(settings: NodeSettings) -> None:
+    """:raises StartRefused: the settings for the secret contradict each other."""
+    if settings.join and (settings.secret_file or settings.insecure):
+        raise StartRefused(
+            "NEB-1209 --join obtains the secret from the cluster.\nRerun the command without --secret-file and --insecure."
+        )
+    path = secret_path(settings)
+    if path and settings.insecure:
+        raise StartRefused(
+            f"NEB-1209 this node's cluster is secured by {path}, and --insecure would remove that protection.\nRerun the command without "
+            "--insecure."
+        )
+
+
+def join_token(text: str) -> JoinToken:
+    """The token in the setting `join`, or in the file that it names. :raises StartRefused: it is invalid."""
+    try:
+        return JoinToken.parse(_token_text(text))
+    except (NoToken, OSError, UnclearText) as wrong:
+        # A mistyped token is taken for a path, which must not be printed.
+        why = f"it is neither a token nor a readable file ({wrong.strerror})" if isinstance(wrong, OSError) else wrong
+        raise StartRefused(f"NEB-1209 --join: invalid token: {why}.\nCreate one with `nebula token create`.") from wrong
+
+
 def _join(settings: NodeSettings, identity: Identity) -> None:
     """Get the secret with the token, unless that was done at an earlier start.
 
     :raises StartRefused: no peer gives it, and the node has none.
     """
-    if settings.secret_file or settings.insecure:
-        raise StartRefused(
-            "NEB-1209 --join obtains the secret from the cluster.\nRerun the command without --secret-file and --insecure."
-        )
-    try:
-        token = JoinToken.parse(_token_text(settings.join))
-    except (NoToken, OSError, UnclearText) as wrong:
-        raise StartRefused(
-            f"NEB-1209 --join: invalid token: {wrong}.\nCreate one with `nebula token create`."
-        ) from wrong
+    token = join_token(settings.join)
     if token.id == identity.token:
         return
     own = os.path.join(settings.data_dir, OWN)

@@ -1,9 +1,9 @@
 """Health checks: problems that need an operator although the node is running, worded for the person on call.
 
-This is the only place that detects them. `nebula doctor` and the console show the messages, the metric `nebula_trouble`
-has a series for each problem, and `nebula generate prometheus --alerts` has an alert for each kind. A node checks what
-it knows best: its disk, its certificates, the partitions it leads and the groups it coordinates. All nodes know the
-clocks and topics, so several may report the same problem with these.
+Tiered storage, mirrors and `ForeignPeers` detect their own, and this module collects them. `nebula doctor` and the console show
+the messages, the metric `nebula_trouble` has a series for each problem, and `nebula generate prometheus --alerts` has an alert
+for each kind. A node checks what it knows best: its disk, its certificates, the partitions it leads and the groups it
+coordinates. All nodes know the clocks and topics, so several may report the same problem with these.
 """
 
 from __future__ import annotations
@@ -68,6 +68,11 @@ def filling(node: NodeName, free: int, size: int, full_in_s: float = FULL_SOON_S
         pace = f": at this rate it will be full in {span(full_in_s)}" if full_in_s < FULL_SOON_S else ""
         text = f"The disk of {node} ({used:.0%}) is filling up{pace}."
         yield _problem("disk", node, text, "Free disk space, or shorten retention, before the disk is full.")
+
+
+def rejected_peers(rejections: Iterable[tuple[NodeName, str, str]]) -> Iterator[HealthProblem]:
+    """Yield a problem for each member that `ForeignPeers` has rejected."""
+    return (_problem("peer", *each) for each in rejections)
 
 
 def unread(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | None:

@@ -27,7 +27,18 @@ Event = TypedDict(
 Event.__doc__ = "An event in the cluster. Fields that do not apply are null."
 VerdictStatus = Literal["ok", "warn", "bad"]
 ProblemKind = Literal[
-    "clock", "certificate", "disk", "restore", "group", "transaction", "dead_letter", "turn", "store", "tier", "mirror"
+    "clock",
+    "certificate",
+    "disk",
+    "restore",
+    "group",
+    "transaction",
+    "dead_letter",
+    "turn",
+    "peer",
+    "store",
+    "tier",
+    "mirror",
 ]
 
 

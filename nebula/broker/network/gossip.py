@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 from nebula import __version__
 from nebula.addresses import is_address, plain_if_address, text_of
 from nebula.broker.network.host_names import look_up
-from nebula.broker.network.listeners import Listeners
+from nebula.broker.network.listeners import Listeners, listen_refusal
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.trust.node_trust import NodeTrust
@@ -106,10 +106,7 @@ class GossipProtocol(DatagramProtocol):
         try:
             self._port = self._reactor.listenUDP(port, self, host)
         except CannotListenError as error:
-            raise StartRefused(
-                f"NEB-1202 cannot listen on UDP {text_of((host, port))} (gossip): {error.socketError}. "
-                "Another node is using the port; choose another --port."
-            ) from error
+            raise listen_refusal(f"UDP {text_of((host, port))} (gossip)", error) from error
         except InvalidAddressError as error:
             raise StartRefused(
                 f"NEB-1206 gossip needs an IP address, but {host!r} is a host name. "

@@ -37,7 +37,7 @@ from nebula.broker.trust.client_trust import ClientTrust
 from nebula.broker.trust.own_certificates import CertificateFiles, OwnCertificates
 from nebula.broker.trust.secret import Secret
 from nebula.gossip.member import UNSPECIFIED
-from nebula.model import StartRefused
+from nebula.model import AddressUnavailable, StartRefused
 from nebula.ports import Ports
 
 BACKLOG = 512
@@ -117,7 +117,7 @@ class Listener:
             return port
 
         def failed(failure: Any) -> Any:
-            raise StartRefused(f"NEB-1202 cannot listen on {self.text} ({self.flag}): {_reason(failure.value)}")
+            raise listen_refusal(f"{self.text} ({self.flag})", failure.value)
 
         begun: Deferred[Any] = self._endpoint.listen(self._over_tls(factory))
         return begun.addCallbacks(bound, failed)
@@ -160,19 +160,18 @@ def _why(kind: str, error: Exception) -> str:
     return f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
 
 
-def _reason(error: Any) -> str:
-    """Describe a failure to listen, with a remedy."""
+def listen_refusal(where: str, error: Any) -> StartRefused:
+    """The refusal to start after a failure to listen, with a remedy if the cause is known."""
     cause = error.socketError if isinstance(error, CannotListenError) else error
-    number = getattr(cause, "errno", None)
+    number, text = getattr(cause, "errno", None), f"cannot listen on {where}: {cause}."
     if isinstance(cause, socket.gaierror) or number == errno.EADDRNOTAVAIL:
-        return f"{cause}. This machine has no such address; `ip address` lists its addresses"
+        return AddressUnavailable(f"NEB-1213 {text} This machine has no such address; `ip address` lists its addresses")
     if number == errno.EACCES:
-        return f"{cause}. Ports below 1024 require root; choose another --port or listener"
-    taken = isinstance(error, CannotListenError) and error.port
-    hint = f" (ss -lntup 'sport = :{error.port}' names it)" if taken else ""
-    return (
-        f"{cause}. Another node or program is using it{hint}; stop that process, or choose another --port or listener."
-    )
+        text += " Ports below 1024 require root; choose another --port or listener"
+    elif number == errno.EADDRINUSE or (isinstance(error, CannotListenError) and not isinstance(cause, OSError)):
+        hint = f" (ss -lntup 'sport = :{error.port}' names it)" if isinstance(getattr(error, "port", None), int) else ""
+        text += f" Another node or program is using it{hint}; stop that process, or choose another --port or listener."
+    return StartRefused(f"NEB-1202 {text}")
 
 
 class _Through(Factory):

@@ -38,7 +38,7 @@ from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
-from nebula.levels import FIRST, level_of
+from nebula.levels import FIRST, level_of, supports
 from nebula.model import Buffer, DecodeError, GroupID, NebulaError, NodeName, Voter
 from nebula.platforms import set_user_timeout
 from nebula.ports import Ports
@@ -95,7 +95,7 @@ class Peers:
         reactor: Any,
         hello: Callable[[], Hello],
         on_call: Callable[[str, Any], Deferred[Any]],
-        on_foreign_peer: Callable[[Hello, str, NodeName | None], None],
+        on_foreign_peer: Callable[[Hello, Hello, NodeName | None], None],
         trust: NodeTrust | None = None,
         on_refused: Callable[[str, NodeName], None] = lambda _twin, _by: None,
         seconds: Callable[[], float] = time.monotonic,
@@ -179,10 +179,11 @@ class Peers:
         self._elsewhere.pop(name, None)
 
     def accepts(self, hello: Hello, dialled: NodeName | None) -> bool:
-        """Whether the peer belongs to this cluster or to none yet. `dialled` is the node name that was expected."""
-        mine = self.hello()["cluster"]
-        if mine and hello["cluster"] and hello["cluster"] != mine:
-            self.on_foreign_peer(hello, mine, dialled)
+        """Whether the peer is of this cluster or none, and both support its level. `dialled` is the node that was expected."""
+        own = self.hello()
+        is_foreign = own["cluster"] and hello["cluster"] and hello["cluster"] != own["cluster"]
+        if is_foreign or not supports(hello, own) or not supports(own, hello):
+            self.on_foreign_peer(hello, own, dialled)
             return False
         return True
 

@@ -58,10 +58,23 @@ class Hello(TypedDict):
     """The node's `SecurityStage`, while an open cluster is being secured."""
     level: NotRequired[int]
     """The highest level that it knows (`nebula.levels`)."""
+    finalized: NotRequired[int]
+    """The highest level that its cluster is known to have finalized."""
     tier: NotRequired[str]
     """The URL of its bucket for tiered storage; empty if it has none."""
     founded: NotRequired[int]
     """The level at which its cluster was founded, if the node was one of the founders."""
+
+
+def founders(hello: Hello) -> list[NodeName]:
+    """The nodes that founded the sender's cluster; empty if the sender joined it later."""
+    return [str(voter[0]) for voter in hello["voters"] if isinstance(voter, list) and voter]
+
+
+def counts_as_member(hello: Hello, name: NodeName) -> bool:
+    """Whether a hello shows that `name` belongs to the sender's cluster: as a founder, or as a peer through which the sender joined."""
+    names = founders(hello) or hello.get("members")
+    return bool(hello["cluster"]) and isinstance(names, list) and name in names
 
 
 class ReplicaLinks(Protocol):

@@ -36,6 +36,18 @@ def client_authorities(secrets: Sequence[Secret]) -> bytes:
     return b"".join(Authority(secret, "clients").certificate.public_bytes(Encoding.PEM) for secret in secrets)
 
 
+def read_client_ca(path: str) -> Sequence[x509.Certificate]:
+    """The CA certificates for clients. :raises StartRefused: the file holds none."""
+    try:
+        found = read_file(path).certificates
+        if not found:
+            raise UnusableFile("it contains a private key, but no certificate")
+    except (OSError, UnusableFile) as error:
+        why = error.strerror if isinstance(error, OSError) else error
+        raise StartRefused(f"NEB-1206 client_ca: cannot use the certificates in {path}: {why}") from error
+    return found
+
+
 @implementer(IOpenSSLServerConnectionCreator)
 class ClientTrust:
     """Certificates for the names under which clients know this node, and for the address that each of them has connected to."""
@@ -68,15 +80,7 @@ class ClientTrust:
 
     def _read_client_ca(self) -> None:
         """:raises StartRefused: the file holds no certificates."""
-        try:
-            found = read_file(self._client_ca).certificates
-            if not found:
-                raise UnusableFile("it contains a private key, but no certificate")
-        except (OSError, UnusableFile) as error:
-            why = error.strerror if isinstance(error, OSError) else error
-            raise StartRefused(
-                f"NEB-1206 client_ca: cannot use the certificates in {self._client_ca}: {why}"
-            ) from error
+        found = read_client_ca(self._client_ca)
         self._clients_signed_by = trustRootFromCertificates(
             [Certificate(X509.from_cryptography(each)) for each in found]
         )

@@ -56,6 +56,8 @@ class NodeTrust:
         """The security stage. Before CLOSED, nodes without the secret are trusted as well."""
         self.lost: set[NodeName] = set()
         """Nodes that this one has dialled last in vain, because one of the two does not believe the other."""
+        self.was_dialled = False
+        """Whether a node has asked for this one by name in a TLS handshake, even if that failed."""
         self._now = now
         self.use(secrets)
 
@@ -85,7 +87,11 @@ class NodeTrust:
         self._listening.requireCertificate = (
             False  # a joining node has none; `believes` decides which peers are trusted
         )
+        self._listening.getContext().set_tlsext_servername_callback(self._note_name)
         self._dialling: dict[NodeName, Any] = {}
+
+    def _note_name(self, connection: Connection) -> None:
+        self.was_dialled |= connection.get_servername() == host_name(self._node).encode()
 
     def _renew_if_due(self) -> None:
         """Replace the certificate in time."""

@@ -42,6 +42,8 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
      "The object store fails, and the disk will be full in {{ $value | humanizeDuration }}. Repair the store, or add disk space."),
     ("NebulaTierProblem", _health_problem("tier"), "5m",
      "Tiered storage has a problem with {{ $labels.about }}, such as a missing or corrupt object. Run `nebula doctor` for details."),
+    ("NebulaPeerRejected", _health_problem("peer"), "1m",
+     "{{ $labels.about }} is rejected because it belongs to another cluster, or runs too old a release. Run `nebula doctor`."),
     ("NebulaWrongClock", _health_problem("clock"), "5m",
      "The clock of {{ $labels.about }} differs from the other nodes' clocks. Correct it and enable NTP. `nebula doctor` shows the skew."),
     ("NebulaCertificateEnds", 'nebula_trouble{kind="certificate"}', "1m",

@@ -29,7 +29,7 @@ TimeoutStopSec={stop}
 WatchdogSec={watchdog}
 Restart=on-failure
 RestartSec=1
-# Exit status 1 means an invalid setting, port or directory, which a restart would not fix.
+# Exit status 1 means an invalid setting, port or directory, which a restart would not fix. A missing address has status 75.
 RestartPreventExitStatus=1
 KillMode=mixed
 LimitNOFILE=65536

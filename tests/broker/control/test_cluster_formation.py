@@ -114,3 +114,37 @@ class ClusterFormationTests(SynchronousTestCase):
         self.hellos = {"n2": hello("n2", cluster="c", voters=[["n2", "disk-n2"]])}
         self.assertTrue(self.formation.tick())
         self.assertEqual((self.identity.cluster, self.identity.voters), ("c", ()))
+
+
+class WithoutPeersTests(SynchronousTestCase):
+    """An empty node without peers, which other machines can reach."""
+
+    def setUp(self):
+        self.hellos, self.dialled = {}, False
+        disk = SimulatedDisk()
+        disk.makedirs("/d")
+        self.identity = Identity(disk, "/d/identity.json", "n1", "disk-n1")
+        self.formation = ClusterFormation(
+            self.identity, frozenset({"n1"}), lambda: self.hellos, random.Random(1), lambda: self.dialled
+        )
+        self.formation.is_listening = True
+
+    def test_it_joins_the_cluster_that_names_it(self):
+        """Broken: the first node of a cluster founds a second one after it has lost its disk."""
+        self.assertFalse(self.formation.tick())
+        self.hellos = {"n2": hello("n2", cluster="c")}
+        self.assertTrue(self.formation.tick())
+        self.assertEqual((self.identity.cluster, self.identity.voters), ("c", ()))
+
+    def test_it_founds_alone_whoever_else_connects(self):
+        """Broken: a new node joins a cluster that dials a former user of its address, or founds with a node that does not expect it."""
+        self.hellos = {"n2": hello("n2"), "x": hello("x", cluster="c") | {"members": ["x", "y"]}}
+        self.formation.is_listening = False
+        self.assertTrue(self.formation.tick())
+        self.assertEqual([voter.node for voter in self.identity.voters], ["n1"])
+
+    def test_it_waits_if_a_secured_cluster_dials_it(self):
+        """Broken: a node that has lost the secret together with its disk founds a second cluster."""
+        self.dialled, self.formation.is_listening = True, False
+        self.assertFalse(self.formation.tick())
+        self.assertIn("--join", self.formation.awaited)

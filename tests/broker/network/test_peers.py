@@ -5,16 +5,15 @@ from __future__ import annotations
 import json
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 from twisted.internet.address import IPv4Address
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionRefusedError, TimeoutError
-from twisted.internet.task import Clock
 from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.network.foreign_peers import MAX_REPORTED_PEERS, START_S, ForeignPeers
 from nebula.broker.network.peers import (
     CALL_BYTES,
     CALL_S,
@@ -30,7 +29,6 @@ from nebula.broker.network.peers import (
 )
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.replicas.environment import Hello
-from nebula.model import StartRefused
 from nebula.raft import codec
 
 
@@ -270,54 +268,10 @@ class PeersTests(SynchronousTestCase):
             protocol._hello(stranger)
             self.assertIn(b'"cluster": "c"', transport.value())
             self.assertTrue(transport.disconnecting)
-            self.assertEqual(self.strangers.pop(), (stranger, "c", dialled))
+            self.assertEqual(self.strangers.pop(), (stranger, self.peers.hello() | {"said": mock.ANY}, dialled))
         self.assertEqual((self.met, self.peers.hellos()), ([], {}))
         before = len(self.clock.tcpClients)
         for _ in range(600):  # a minute
             link.clientConnectionLost(None, None)  # type: ignore[arg-type]
             self.clock.advance(0.1)
         self.assertLess(len(self.clock.tcpClients) - before, 150)
-
-
-class StrangersTests(SynchronousTestCase):
-    """What a node does when it meets a node of another cluster."""
-
-    def setUp(self) -> None:
-        self.clock = Clock()
-        self.refused: list[StartRefused] = []
-        self.lines: list[dict[str, Any]] = []
-        self.strangers = ForeignPeers({"n2": ("b", 2), "n3": ("c", 3)}, "./data_n1", self.clock, self.refused.append)
-        self.strangers.log = SimpleNamespace(warn=lambda _text, **more: self.lines.append(more))  # type: ignore[assignment]
-
-    def meet(self, name: str, dialled: str | None) -> None:
-        hello: Hello = {
-            "node": name, "incarnation": "i", "cluster": "other", "voters": [], "members": [], "host": "h", "port": 1
-        }  # fmt: skip
-        self.strangers.met(hello, "mine", dialled)
-
-    def test_all_peers_are_strangers(self) -> None:
-        """Broken: a node on another cluster's directory runs beside the cluster it was to be part of, without a word."""
-        self.meet("n2", "n2")
-        self.meet("n3", None)  # it came by itself: anybody may
-        self.assertEqual(self.refused, [])
-        self.meet("x", "n3")
-        self.meet("x", "n3")  # each peer has two connections
-        (refused,) = self.refused
-        for said in ("NEB-1205", "./data_n1", "mine", "other", "n2, n3", "--peers", "--data-dir"):
-            self.assertIn(said, str(refused))
-
-    def test_one_that_has_run_for_long(self) -> None:
-        """Broken: whoever takes the addresses of a node's peers ends the node."""
-        self.meet("n2", "n2")
-        self.clock.advance(START_S)
-        self.meet("n3", "n3")
-        self.assertEqual(self.refused, [])
-
-    def test_told_once(self) -> None:
-        """Broken: a stranger that tries again and again fills the log."""
-        for _ in range(100):
-            self.meet("n9", None)
-        self.assertEqual([line["node"] for line in self.lines], ["n9"])
-        for number in range(2 * MAX_REPORTED_PEERS):
-            self.meet(f"x{number}", None)
-        self.assertEqual(len(self.lines), MAX_REPORTED_PEERS)

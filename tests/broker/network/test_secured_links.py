@@ -115,6 +115,13 @@ class SecuredLinksTests(TestCase):
             self.assertNotIn(b"voters", await self.call(name, options), case)
         self.assertEqual(self.met, ["n2"])
 
+    async def test_a_failed_dial_by_name_is_noticed(self) -> None:
+        """Broken: a node that has lost the secret with its disk does not notice that its cluster still dials it."""
+        await self.call("n2", NodeTrust("n2", THEIRS).towards("n3"))
+        self.assertFalse(self.trust.was_dialled)
+        await self.call("n2", NodeTrust("n2", THEIRS).towards("n1"))
+        self.assertTrue(self.trust.was_dialled)
+
     async def test_a_secret_is_replaced(self) -> None:
         """Broken: nodes that have the new secret already, and those that have not, do not speak to each other."""
         both = NodeTrust("n2", (*THEIRS, *OURS))

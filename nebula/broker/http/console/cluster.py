@@ -50,7 +50,11 @@ class ClusterHandlers:
         """The nodes of the cluster, and whether they are there."""
         snapshot = self._snapshot  # its news may be of before a node was removed
         names = [name for name in snapshot.news if name in snapshot.state.nodes or name == snapshot.me]
-        return [self._one(name)._replace(drained=name in snapshot.state.drained) for name in names]
+        rejected = {each["about"]: each["todo"] for each in self._problems() if each["kind"] == "peer"}
+        return [
+            self._one(name)._replace(drained=name in snapshot.state.drained, if_rejected=rejected.get(name, ""))
+            for name in names
+        ]
 
     def _one(self, name: NodeName) -> NodeSeen:
         news = self._snapshot.news[name]
@@ -230,6 +234,8 @@ class NodeSeen(NamedTuple):
     cut_from: NodeName | None = None
     """The node that does not reach it, though another one does."""
     drained: bool = False
+    if_rejected: str = ""
+    """The remedy, if the node runs and the other nodes reject it."""
 
 
 def lost_partition(
@@ -347,7 +353,8 @@ def _absent(node: NodeSeen) -> str:
 def remedy(missing: Sequence[NodeSeen]) -> str:
     """Describe how to bring missing nodes back, or to remove those that are drained."""
     retired = [node.name for node in missing if node.drained and node.empty]
-    missing = [node for node in missing if node.name not in retired]
+    rejected = [node.if_rejected for node in missing if node.if_rejected]
+    missing = [node for node in missing if node.name not in retired and not node.if_rejected]
     silent = [node.name for node in missing if node.state != "away"]
     cut = [node for node in missing if node.state == "away" and node.cut_from]
     ended = [node.name for node in missing if node.state == "away" and node.ended and not node.cut_from]
@@ -361,7 +368,7 @@ def remedy(missing: Sequence[NodeSeen]) -> str:
         if node.empty:
             parts.append(f"Or remove {node.name}, which has no replicas: nebula members remove {node.name}.")
     parts += [f"Repair the network between {node.cut_from} and {node.name}, which is running." for node in cut]
-    return " ".join([*parts, *([f"Check the process of {' and '.join(silent)}."] if silent else [])])
+    return " ".join([*rejected, *parts, *([f"Check the process of {' and '.join(silent)}."] if silent else [])])
 
 
 def clock(moment: float) -> str:

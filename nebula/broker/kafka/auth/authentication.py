@@ -162,12 +162,8 @@ class Authenticator(ClusterListener):
         are unavailable.
         """
         s = self._settings
-        given = {"oauth_keys": s.oauth_keys, "oauth_issuer": s.oauth_issuer, "oauth_audience": s.oauth_audience}
-        missing = [name for name, value in given.items() if not value]
-        if len(missing) == len(given):
+        if not uses_oauth(s):
             return None
-        if missing:
-            raise StartRefused(f"NEB-1206 {missing[0]} is missing: OAuth requires it together with {', '.join(given)}")
         # PyJWT takes long to import, and few nodes need it.
         from nebula.broker.kafka.auth.bearer import Provider, Verifier
 
@@ -266,6 +262,15 @@ class Authenticator(ClusterListener):
         await cluster.wait_until(lambda: cluster.caught_up and not self._first_on_way, CAUGHT_UP_S)
         await cluster.wait_for_seen_topics()
         return cluster.caught_up
+
+
+def uses_oauth(s: NodeSettings) -> bool:
+    """Whether OAuth is configured. :raises StartRefused: only some of its settings are given."""
+    given = {"oauth_keys": s.oauth_keys, "oauth_issuer": s.oauth_issuer, "oauth_audience": s.oauth_audience}
+    missing = [name for name, value in given.items() if not value]
+    if 0 < len(missing) < len(given):
+        raise StartRefused(f"NEB-1206 {missing[0]} is missing: OAuth requires it together with {', '.join(given)}")
+    return not missing
 
 
 # Mapping client certificates to users.

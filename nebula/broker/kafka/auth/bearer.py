@@ -147,18 +147,8 @@ class Provider:
         self._place = place
         self._jobs = jobs
         self._seconds = seconds
-        self._keys: dict[str, Key] = {}
+        self._keys = first_keys(place)
         self._asked = float("-inf")
-        self._remote = "://" in place
-        if self._remote and not place.startswith("https://"):
-            raise StartRefused(
-                f"NEB-1206 oauth_keys: {place} is not an HTTPS URL, so the keys could be replaced in transit"
-            )
-        if not self._remote:
-            try:
-                self._keys = parse(self._read())
-            except (OSError, ValueError) as error:
-                raise StartRefused(f"NEB-1206 oauth_keys: cannot use the keys in {place}: {error}") from error
         self._reload_keys()
 
     def get(self, key_id: str) -> Key | None:
@@ -174,7 +164,7 @@ class Provider:
 
         def read() -> Job[dict[str, Key]]:
             yield
-            return parse(self._read())
+            return parse(_read(self._place))
 
         self._jobs.run(read(), self._found)
 
@@ -186,12 +176,27 @@ class Provider:
             text = "cannot fetch keys from {place}: {error}. OAuth authentication continues with the previously loaded keys"
             self.log.warn(text, place=self._place, error=error or "it contains no keys")
 
-    def _read(self) -> bytes:
-        if not self._remote:
-            with open(os.path.expanduser(self._place), "rb") as file:
-                return file.read(MAX_RESPONSE_BYTES)
-        asked = urllib.request.Request(self._place, headers={"user-agent": NAME, "accept": "application/json"})
-        with urllib.request.urlopen(asked, timeout=LATE_S) as response:
-            if not str(response.url).startswith("https://"):
-                raise ValueError("the request was redirected to a URL without HTTPS")
-            return response.read(MAX_RESPONSE_BYTES)
+
+def first_keys(place: str) -> dict[str, Key]:
+    """The keys with which a node starts: those of a file, or none yet for a URL. :raises StartRefused: `place` is unusable."""
+    if place.startswith("https://"):
+        return {}
+    if "://" in place:
+        raise StartRefused(
+            f"NEB-1206 oauth_keys: {place} is not an HTTPS URL, so the keys could be replaced in transit"
+        )
+    try:
+        return parse(_read(place))
+    except (OSError, ValueError) as error:
+        raise StartRefused(f"NEB-1206 oauth_keys: cannot use the keys in {place}: {error}") from error
+
+
+def _read(place: str) -> bytes:
+    if "://" not in place:
+        with open(os.path.expanduser(place), "rb") as file:
+            return file.read(MAX_RESPONSE_BYTES)
+    asked = urllib.request.Request(place, headers={"user-agent": NAME, "accept": "application/json"})
+    with urllib.request.urlopen(asked, timeout=LATE_S) as response:
+        if not str(response.url).startswith("https://"):
+            raise ValueError("the request was redirected to a URL without HTTPS")
+        return response.read(MAX_RESPONSE_BYTES)
