@@ -74,7 +74,7 @@ def founders(hello: Hello) -> list[NodeName]:
 def counts_as_member(hello: Hello, name: NodeName) -> bool:
     """Whether a hello shows that `name` belongs to the sender's cluster: as a founder, or as a peer through which the sender joined."""
     names = founders(hello) or hello.get("members")
-    return bool(hello["cluster"]) and isinstance(names, list) and name in names
+    return bool(hello["cluster"]) and name != hello["node"] and isinstance(names, list) and name in names
 
 
 class ReplicaLinks(Protocol):

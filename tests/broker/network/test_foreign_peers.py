@@ -82,6 +82,7 @@ class ForeignPeersTests(SynchronousTestCase):
         """Broken: a node with a wrong directory, or with malformed hellos, makes a healthy node unready."""
         for members, stray in (
             ({"n1"}, hello("n2", members=["n1", "n2"], voters=[["n2", "i"]])),
+            ({"n1"}, hello("n1", voters=[["n1", "i"]])),
             ({"n1", "n3"}, hello("n2", members=["n1", "n2"])),
             ({"n1"}, hello("n2", members=7, voters=[7, []])),
         ):
