@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from nebula import wire
+from nebula.broker.kafka.apis.share_fetch import _acknowledgements
 from nebula.client.core.share_sessions import ALONE
 from nebula.cluster.shares import SharePartition, ShareRefused, ShareSettings
-from nebula.cluster.shares.partition import MAX_DELAY_MS, MemberAcknowledgements
+from nebula.cluster.shares.partition import MAX_DELAY_MS
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.world import FakeLink, World
@@ -27,6 +28,8 @@ class SharingLeaders(AssigningCoordinator):
         self.assigned, self.epoch = len(world.logs), 1
         """How many of the partitions members read, and since which epoch."""
         self.delay_max_ms = MAX_DELAY_MS
+        self.reports_limit = True
+        """False: as Apache Kafka, the leaders count each release as a delivery."""
         self._look()
 
     def _look(self) -> None:
@@ -76,7 +79,8 @@ class SharingLeaders(AssigningCoordinator):
         codes, rows = {}, []
         for topic in body["topics"]:
             for row in topic["partitions"]:
-                answers = [MemberAcknowledgements(*batch.values()) for batch in row["acknowledgement_batches"]]
+                answers = _acknowledgements(row["acknowledgement_batches"], True)
+                answers = [each._replace(not_started=each.not_started and self.reports_limit) for each in answers]
                 try:
                     self.shares["stars", row["partition_index"]].answer(key[0], answers, now, SETTINGS)
                 except ShareRefused as refused:
@@ -104,4 +108,5 @@ class SharingLeaders(AssigningCoordinator):
             "error_code": 0, "error_message": None, "acquisition_lock_timeout_ms": 6000, "node_endpoints": [],
             "responses": [{"topic_id": self.topic_id("stars"), "partitions": rows}] if rows else [],
             "last_try": last_try, "delay_max_ms": self.delay_max_ms,
+            "delivery_limit": SETTINGS.deliveries if self.reports_limit else 0,
         }  # fmt: skip

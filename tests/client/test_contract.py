@@ -308,6 +308,22 @@ class ThreadTests(Contract, TestCase):
         for wrong in {"offset": "10:30"}, {"until": "3:0"}, {"offset": "0:1", "group": "g"}, {"reset": "0:1"}:
             self.assertRaises(InvalidArgument, client.consume, "three", **wrong)
 
+    def test_jobs_of_aborted_transactions(self) -> None:
+        """If this failed, a queue would run a job that was rolled back, or a client would overrule the group's config."""
+        producer = self.broker.client(transactional_id="shop")
+        with contextlib.suppress(KeyError), producer.transaction():
+            producer.publish("out", None, "aborted")
+            raise KeyError
+        self.other.publish("out", None, "last")
+        self.other.alter_group_configs("configured", {"share.isolation.level": "read_uncommitted"})
+        for name, isolation, first in (
+            ("default", "read_committed", "last"),
+            ("configured", "read_committed", "aborted"),
+            ("uncommitted", "read_uncommitted", "aborted"),
+        ):
+            with self.broker.client(isolation=isolation).consume("out", group=name, protocol="share") as jobs:
+                self.assertEqual(next(jobs).text(), first, name)
+
     def test_members_say_where_they_run(self) -> None:
         """If this failed, nobody could tell which worker of a group is slow."""
         self.other.publish("out", "k", "v")

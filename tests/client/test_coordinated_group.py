@@ -164,6 +164,7 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.begin(1)
         reader = self.member()
         self.take(reader, 10)
+        reader.poll()
         before = reader.positions[TopicPartition("stars", 0)]
         self.server.serial, self.server.offsets = 1, {}
         self.world.logs.clear()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -14,6 +15,7 @@ from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL
 from nebula.records.record import build_batch
 from nebula.wire import errors
+from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
 from tests.client.world import World
 
@@ -354,3 +356,52 @@ class OutsiderTests(SynchronousTestCase):
         }
         found[0].close()
         self.assertEqual([each.closed for each in used], [None])
+
+
+class HandOverTests(SynchronousTestCase):
+    """A second member joins while the program of the first has records of both partitions."""
+
+    def members(self) -> Iterator[tuple[World, GroupConsumer, dict[str, Any]]]:
+        for given in ({}, {"assignors": ["cooperative-sticky"]}, {"protocol": "consumer"}):
+            world = World(**{**BEAT, "rebalance_timeout": 20.0})
+            world.topic("stars", 2)
+            for log in world.logs.values():
+                log.append(build_batch([(None, b"", (), 0)] * 4))
+            AssigningCoordinator(world) if "protocol" in given else Coordinator(world)
+            first = member(world, **given)
+            settled(world, first)
+            world.run(1.0)
+            yield world, first, given
+            self.assertEqual(world.bugs, [])
+
+    def test_a_partition_moves_after_its_batch(self) -> None:
+        """If this failed, two members would work on one key at once, or one would be evicted while it finishes its records."""
+        for world, first, given in self.members():
+            self.assertEqual(len(take(world, first, 8)), 8)
+            second = member(world, **given)
+            world.run(12.0)  # two sessions
+            self.assertEqual(second.positions, {})
+            first.poll()
+            settled(world, first, second, seconds=8.0)
+            self.assertEqual((world.call(second.records(8, 2.0)), world.log), ([], []))
+
+    def test_a_loop_gets_no_more_records(self) -> None:
+        """If this failed, a rebalance would wait for all records that a loop has fetched, and not only for the current one."""
+        world, first, _given = next(self.members())
+        loop = one_by_one(first, world.call(first.records(8, 1.0, mark=False)))
+        current = next(loop)
+        second = member(world)
+        world.run(3.0)
+        self.assertEqual((list(loop), second.positions), ([], {}))
+        settled(world, first, second, seconds=8.0)
+        world.run(1.0)
+        rest = [(each.partition, each.offset) for reader in (first, second) for each in reader.poll()]
+        self.assertEqual(sorted([*rest, current[1:3]]), [(p, n) for p in range(2) for n in range(4)])
+
+    def test_a_program_that_hangs(self) -> None:
+        """If this failed, one stuck handler would stop the whole group, or the overlap would go unnoticed."""
+        for world, first, given in self.members():
+            take(world, first, 8)
+            second = member(world, **given)
+            self.assertEqual([offset for _partition, offset in take(world, second, 4)], [0, 1, 2, 3])
+            self.assertIn("still being handled after 15 s", world.log[0])

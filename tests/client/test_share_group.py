@@ -87,6 +87,35 @@ class ShareGroupTests(SynchronousTestCase):
             self.world.run(3.0)  # five times as long as a leader waits without being asked
         self.assertNotIn(mine, others)
 
+    def test_work_beyond_the_poll_interval(self) -> None:
+        """If this failed, a job of more than five minutes would run on every worker in turn, and then be given up."""
+        member = self.member()
+        (mine,) = self.work(member, 0.0, most=1)
+        self.world.run(self.world.core.settings.max_poll_interval + 20)
+        self.assertNotIn(mine, self.work(self.member()))
+        self.work(member)
+        self.assertEqual(self.left, 0)
+
+    def test_jobs_that_were_not_begun(self) -> None:
+        """If this failed, quick jobs would wait behind a long one or lose a delivery, or the first worker would do them too."""
+        for stop in (lambda _member: self.world.run(2.5), lambda member: self.world.call(member.leave(5.0))):
+            self.setUp()
+            first = self.member()
+            done = self.work(first, 0.0, most=12)
+            self.assertGreater(sum(share.out for share in self.server.shares.values()), 6)
+            stop(first)
+            second, rest = self.member(), []
+            while records := self.world.call(second.records(1000, 1.0)):
+                rest += [(each.partition, each.offset) for each in records if each.deliveries == 1]
+            if first.closed is None:
+                done += self.work(first)
+            self.assertEqual((sorted(done + rest), self.left), ([(p, n) for p in range(3) for n in range(10)], 0))
+
+    def test_where_each_release_counts(self) -> None:
+        """If this failed, slow workers on Apache Kafka would use up the deliveries of jobs that they never begin."""
+        self.server.reports_limit = False
+        self.assertEqual(len(set(self.work(self.member(), 2.5))), 30)
+
     def test_long_work_where_renewals_are_forbidden(self) -> None:
         """If this failed, finished jobs would be done again, because they were accepted together with a renewal that is refused."""
         self.patch(sharing_leaders, "SETTINGS", sharing_leaders.SETTINGS._replace(renews=False))

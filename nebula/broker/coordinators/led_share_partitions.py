@@ -16,11 +16,12 @@ from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import WaitList
 from nebula.broker.replicas.replica import Replica
-from nebula.cluster.group_configs import RESET, in_effect, share_settings
+from nebula.cluster.group_configs import ISOLATION, RESET, in_effect, share_settings
 from nebula.cluster.shares import Acquired, RecordSpan, SharePartition, ShareRefused, ShareSettings
 from nebula.cluster.shares.partition import (
     BY_DURATION,
     EARLIEST,
+    READ_COMMITTED,
     MemberAcknowledgements,
     Portion,
     ShareOutcome,
@@ -75,6 +76,10 @@ class LedSharePartitions:
     def has_start(self, group: str) -> bool:
         """Whether the group's start offset is configured."""
         return RESET.name in self._configs(group)
+
+    def has_isolation(self, group: str) -> bool:
+        """Whether the group's isolation level is configured."""
+        return ISOLATION.name in self._configs(group)
 
     def _configs(self, group: str) -> Mapping[str, str]:
         return in_effect(self._cluster.state.group_configs.get(group, {}), self._cluster.state.cluster_configs)
@@ -450,6 +455,12 @@ class FetchLimits(NamedTuple):
     """The preferred number of records per row of the response."""
     alone: bool = True
     """Whether the member holds no other records, and so may get a record on its last delivery attempt."""
+    read_committed: bool = False
+    """Whether the member's own isolation level hides the records of open and aborted transactions."""
+
+    def applied_to(self, settings: ShareSettings) -> ShareSettings:
+        """The group's settings as they apply to this fetch."""
+        return settings._replace(isolation=READ_COMMITTED) if self.read_committed else settings
 
 
 class AcquiredRecords(NamedTuple):
@@ -475,7 +486,7 @@ class AcquiredRecords(NamedTuple):
 
 def give(led: LedSharePartition, member: str, wanted: FetchLimits, now: float) -> AcquiredRecords:
     """Acquire records for a member, as far as they are available. :raises CorruptLog, OSError: the log cannot be read."""
-    machine, replica, settings = led.machine, led.replica, led.settings
+    machine, replica, settings = led.machine, led.replica, wanted.applied_to(led.settings)
     if machine is None or not replica.serving:
         return AcquiredRecords([], [])
     machine.trim(replica.log_start)
@@ -512,7 +523,7 @@ def waiting_bytes(led: LedSharePartition, wanted: FetchLimits) -> int:
     """Estimate the bytes that a member could acquire now, up to `wanted.nbytes`. If more is available than one response
     holds, return that limit. :raises CorruptLog, OSError: the log cannot be read.
     """
-    machine, replica, settings, found = led.machine, led.replica, led.settings, 0
+    machine, replica, settings, found = led.machine, led.replica, wanted.applied_to(led.settings), 0
     if machine is None or not replica.serving:
         return 0
     machine.trim(replica.log_start)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Coroutine, Mapping, Sequence
+from typing import Any, NamedTuple, TypeVar
 
 from nebula.assignors import ASSIGNORS, AssignedPartitions, TopicSubscription
 from nebula.assignors.protocol import decode_assignment, decode_subscription, encode_assignment, encode_subscription
@@ -11,11 +11,10 @@ from nebula.client.core.apis import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, SYNC_GRO
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.commits import Coordinator
 from nebula.client.core.group import GroupConsumer, is_lost
-from nebula.client.core.starts import Start
 from nebula.errors.client import CancelledByCaller, ClientError, InconsistentGroup, InvalidGroup, RebalanceInProgress
-from nebula.model import TopicPartition
 from nebula.wire import errors
 
+T = TypeVar("T")
 DEFAULT_ASSIGNORS = ("range", "cooperative-sticky")
 """Java's default, so that members of both can share a group."""
 RECOUNT = 30.0
@@ -92,7 +91,11 @@ class ClassicGroupConsumer(GroupConsumer):
 
     async def _rebalance(self) -> None:
         eager = not self.membership.cooperative
-        await self._hand_over(list(self.positions.values()))
+        reads = list(self.positions.values())
+        if eager:
+            await self._with_heartbeats(self._hand_over(reads), finish=True)
+        else:
+            await self._commit_before_rebalance(reads)
         owned = list(self.positions)
         if eager:
             self._take_over([], {})
@@ -106,36 +109,40 @@ class ClassicGroupConsumer(GroupConsumer):
         self._beat_at = self._loop.now
         mine = set(joined.assignment)
         fresh = [place for place in joined.assignment if place not in self.positions]
-        starts = await self._starts_meanwhile(fresh) if fresh else {}
-        lost = [place for place in self.positions if place not in mine]
+        starts = await self._with_heartbeats(self._starts(fresh)) if fresh else {}
+        lost = [each for place, each in self.positions.items() if place not in mine]
+        if lost:
+            await self._with_heartbeats(self._hand_over(lost), finish=True)
         self._take_over(joined.assignment, starts)
         # Partitions that a cooperative member gave up are assigned in one more rebalance.
         self._stable = eager or not lost
         self._notify_listener(fresh, [place for place in owned if place not in mine])
 
-    async def _starts_meanwhile(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
-        """`_starts`, while heartbeats continue: a transaction of another member may hold the offsets back for longer than a session.
+    async def _with_heartbeats(self, step: Coroutine[Any, None, T], finish: bool = False) -> T:
+        """Run a step of a rebalance that may take longer than a session, such as waiting for the program or for a transaction.
 
-        :raises ClientError: they cannot be read; or the group wants another rebalance, or has removed this member.
+        :param finish: only the loss of the membership interrupts the step.
+        :raises ClientError: the step has failed; or the group wants another rebalance, or has removed this member.
         """
-        asked = self._loop.spawn(self._starts(places))
+        asked = self._loop.spawn(step)
         try:
             while not asked.done:
                 rest = self._loop.sleep(self._interval())
                 asked.then(lambda _asked, rest=rest: rest.resolve(None))  # type: ignore[misc]
                 await rest
                 if not asked.done:
-                    await self._beat_while_waiting()
+                    await self._beat_while_waiting(finish)
             return asked.value()
         finally:
             asked.cancel()
 
-    async def _beat_while_waiting(self) -> None:
+    async def _beat_while_waiting(self, finish: bool) -> None:
         try:
             await self.membership.heartbeat()
             self._beat_at = self._loop.now
         except ClientError as failed:
-            if is_lost(failed) or not failed.retriable or isinstance(failed, RebalanceInProgress):
+            interrupts = not failed.retriable or isinstance(failed, RebalanceInProgress)
+            if is_lost(failed) or isinstance(failed, CancelledByCaller) or (interrupts and not finish):
                 raise
 
 

@@ -45,15 +45,20 @@ def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message]:
         each = positions.get(place)
         if each is None or each.token != tokens[place]:
             continue
-        each.given, each.tries, again = record, 0, True
+        offset = record.offset
+        each.tries, again = 0, True
         while again:
-            each.handed = record.offset + 1
+            with each.lock:
+                if offset >= each.limit:
+                    break
+                each.given, each.handed = record, offset + 1
             yield record
             consumer.came_back = True
             again, each.again = each.again and each.token == tokens[place], False
+        else:
+            if each.token == tokens[place]:
+                each.done = offset + 1
         each.given = None
-        if each.token == tokens[place]:
-            each.done = record.offset + 1
 
 
 class Consumer:

@@ -3,7 +3,7 @@ heartbeat responses.
 
 The member converges on its assignment in steps, while heartbeats continue and the other partitions are read:
 
-1. It revokes the partitions that it must give up: it commits their offsets and drops their fetched records.
+1. It revokes the partitions that it must give up: it waits for the program to finish their records, and commits.
 2. An immediate heartbeat confirms that. Only then may other members get these partitions.
 3. It takes the new partitions, starting at the group's committed offsets.
 """
@@ -313,8 +313,8 @@ class CoordinatedGroupConsumer(GroupConsumer):
         """Revoke the partitions that are no longer assigned, and report that to the coordinator."""
         leaving = sorted(self._reads[place] for place in self._reads.keys() - self._goal)
         await self._hand_over([self.positions[place] for place in leaving if place in self.positions])
-        gone = sorted(self._reads[place] for place in self._reads.keys() - self._goal)
-        self._read({each: place for each, place in self._reads.items() if each in self._goal}, {})
+        gone = sorted(set(leaving) & set(self._reads.values()))  # if the goal has changed, `_move` takes another step
+        self._read({each: place for each, place in self._reads.items() if place not in gone}, {})
         self._notify_listener([], gone)
         self._beat_soon()
 

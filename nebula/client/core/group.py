@@ -1,7 +1,8 @@
 """A consumer in a group: it joins, sends heartbeats, commits, and gives partitions up and takes them without the program's help.
 
 All this runs in the core, so a program that is busy with a record misses no heartbeat and causes no rebalance. When a rebalance takes
-a partition away, its fetched records are dropped. Records that the program is still working on may be delivered to another member too.
+a partition away, the program gets no more of its records. The partition moves once the program has finished those that it has, so that
+two members never work on one key. Only a program that exceeds `DRAIN_SHARE` of the rebalance timeout overlaps with the next member.
 
 Here is what members of both protocols do. `classic_group` and `coordinated_group` have what differs: how they learn what to read.
 """
@@ -41,6 +42,8 @@ IDLE_COMMIT = 1.0
 """How soon a member that waits for records commits, in seconds, so that a group that has read everything is not shown as behind."""
 LAST_COMMIT = 3.0
 """The maximum seconds that a rebalance or a close waits for the last automatic commit."""
+DRAIN_SHARE = 0.75
+"""The share of the rebalance timeout for which a rebalance waits for the program. The rest is for the commit and for rejoining."""
 DROP_S, REST_S = 0.05, 2.0
 """Seconds after the end of its loop until a member leaves: if the program has let go of it, and if it may still begin another loop."""
 RETURN_S = 10.0
@@ -212,11 +215,36 @@ class GroupConsumer(Consumer):
     # Rebalances.
 
     async def _hand_over(self, reads: Sequence[ReadPosition]) -> None:
-        """Commit the processed records before these partitions can be assigned to other members."""
+        """Let the program finish its records of these partitions, and commit them. The caller must then give the partitions up."""
+        if reads and not self._transactional:
+            await self._drain(reads)
+        await self._commit_before_rebalance(reads)
+
+    async def _commit_before_rebalance(self, reads: Sequence[ReadPosition]) -> None:
         if reads and (self._in_transaction or (self._transactional and self._has_uncommitted(reads))):
             await self._end_of_transaction()
         if reads:
             await self._commit_done(LAST_COMMIT)
+
+    async def _drain(self, reads: Sequence[ReadPosition]) -> None:
+        """Stop delivering from these partitions, and wait until the program has finished the records that it has."""
+        for each in reads:
+            each.revoke()
+        patience = DRAIN_SHARE * self._cluster.settings.rebalance_timeout
+        deadline = self._loop.now + patience
+        while self.closed is None and (busy := [each for each in reads if self._is_busy(each)]):
+            if self._loop.now >= deadline:
+                self._cluster.environment.warn(
+                    f"{self._name} rebalances, and records of {busy[0].place} are still being handled after {patience:g} s. "
+                    "Another member may now handle them too. If handlers need that long, raise rebalance_timeout"
+                )
+                return
+            await self._loop.sleep(DROP_S)
+
+    def _is_busy(self, each: ReadPosition) -> bool:
+        """Whether the program is working on records of a partition that is still this member's."""
+        reads_on = not self.dropped and not self._waiting
+        return reads_on and each.handed > each.done and each is self.positions.get(each.place)
 
     def _notify_listener(self, assigned: list[TopicPartition], revoked: list[TopicPartition]) -> None:
         if self._listener is not None and (assigned or revoked):

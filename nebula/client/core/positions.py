@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from threading import Lock
 from typing import NamedTuple
 
 from nebula.client.core.building import Message, read
@@ -10,6 +11,9 @@ from nebula.client.core.starts import Start
 from nebula.errors.client import ClientError, CorruptRecords
 from nebula.model import InvalidBatch, TopicPartition
 from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
+
+NO_LIMIT = 1 << 63
+"""An offset that no record reaches."""
 
 
 class Chunk(NamedTuple):
@@ -48,7 +52,8 @@ class ReadPosition:
 
     __slots__ = (
         "_at", "_chunks", "_records", "again", "base", "done", "error", "failures", "fetch_at", "fetching", "given",
-        "handed", "held", "high", "low", "not_before", "paused", "place", "start", "stop", "taken", "token", "tries",
+        "handed", "held", "high", "limit", "lock", "low", "not_before", "paused", "place", "start", "stop", "taken",
+        "token", "tries",
     )  # fmt: skip
 
     def __init__(self, place: TopicPartition, start: Start) -> None:
@@ -74,6 +79,10 @@ class ReadPosition:
         """The iterator shall give it once more."""
         self.token = 0
         """Grows with every seek, and when a rebalance takes the partition away. Records fetched under an older token are dropped."""
+        self.limit = NO_LIMIT
+        """An iterator gives the program no records from this offset on, because they go to other members."""
+        self.lock = Lock()
+        """Makes an iterator's check of `limit` and its change of `handed` one step: it may run in another thread than the core."""
         self.paused = False
         self.fetching = False
         self.error: ClientError | None = None
@@ -96,6 +105,11 @@ class ReadPosition:
         self.start = start
         self.fetch_at = self.handed = self.done = self.taken = self.base = _known(start)
         self.error, self.failures, self.not_before = None, 0, 0.0
+
+    def revoke(self) -> None:
+        """Give the program no more records. It may still finish those that it has."""
+        with self.lock:
+            self.limit = 0
 
     def resolved(self, offset: int) -> None:
         """Set the offset that a start given by name or time stands for."""
@@ -123,7 +137,7 @@ class ReadPosition:
 
     @property
     def has_records(self) -> bool:
-        return not self.paused and (bool(self._chunks) or self._at < len(self._records))
+        return not self.paused and self.limit > 0 and (bool(self._chunks) or self._at < len(self._records))
 
     def take(self, max_records: int, mark: bool) -> list[Message]:
         """Return up to `max_records` records; they are decoded one response at a time. `mark` counts them as delivered to the program.

@@ -82,15 +82,25 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         self._shares.max_records = min(max_records, MAX_RECORDS_AT_ONCE)
         self._shares.lost = False
         for each in self._shares.positions.values():
-            if (
-                each.taken == each.handed
-            ):  # a request for more means that earlier records are processed, even from before the loop
+            each.given = None
+            # A request for more means that earlier records are processed, even from before the loop.
+            if each.taken == each.handed:
                 each.done = each.handed
         return super().poll(max_records, mark)
 
     def wait(self) -> Promise[None]:
         """Like `Consumer.wait`. Processed records are acknowledged with the next fetch."""
         return Consumer.wait(self)
+
+    def _idle_too_long(self) -> bool:
+        """A job may take any time: its lock is renewed, and it holds back no others. Only a member whose loop is over leaves."""
+        return (self.dropped or self._may_rest()) and super()._idle_too_long()
+
+    async def leave(self, timeout: float) -> None:
+        """Like `GroupConsumer.leave`. The records that the program has not got go back first, so that they lose no delivery."""
+        if self.closed is None:
+            await self._shares.release_unstarted()
+        await super().leave(timeout)
 
     def _loop_stays_over(self) -> None:
         super()._loop_stays_over()

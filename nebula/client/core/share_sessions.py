@@ -15,7 +15,7 @@ from nebula.client.core.cluster import Cluster
 from nebula.client.core.coordinated_group import CoordinatedMembership, IdentifiedPartition
 from nebula.client.core.loop import Alarm, Promise
 from nebula.client.core.outage import Outage
-from nebula.client.core.positions import Chunk, ReadPosition
+from nebula.client.core.positions import NO_LIMIT, Chunk, ReadPosition
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, ServerError, from_kafka
 from nebula.model import Offset, TopicPartition
 from nebula.wire import errors
@@ -33,8 +33,12 @@ its last attempt, which must not fail because of another record.
 MAX_RECORDS_AT_ONCE = 500
 WORK_S = 1.0
 """A member takes as many records as it can work off in about this time, so that others have work too."""
+OVERDUE_S = 2 * WORK_S
+"""After this time a member gives back the records that the program has not begun, so that a long job holds back no others."""
 RENEWALS = 3
 """How often more time is asked for, before the time is over that a leader gives."""
+Acknowledgements = dict[IdentifiedPartition, list[dict[str, Any]]]
+"""The acknowledgement batches of a request, by partition."""
 
 
 class SharePosition(ReadPosition):
@@ -47,6 +51,8 @@ class SharePosition(ReadPosition):
         """The unacknowledged records, as ranges of offsets with exclusive ends."""
         self._deliveries: dict[Offset, int] = {}
         """The delivery counts of the latest records, until they are decoded."""
+        self.redelivered = False
+        """Whether any of the latest records was delivered before."""
         self.leaving = False
         """No more records are asked for: others read the partition from now on."""
 
@@ -66,6 +72,8 @@ class SharePosition(ReadPosition):
         self._deliveries = {
             offset: row["delivery_count"] for row, ends in zip(rows, self.out, strict=True) for offset in range(*ends)
         }
+        self.redelivered = any(row["delivery_count"] > 1 for row in rows)
+        self.token, self.limit = self.token + 1, NO_LIMIT  # an iterator may still have records that were given back
         self.fetch_at = self.handed = self.done = self.taken = self.base = self.out[0][0]
         self.fetched(data, [])
 
@@ -81,6 +89,17 @@ class SharePosition(ReadPosition):
                 self.out[at : at + 1] = [ends for ends in ((low, offset), (offset + 1, high)) if ends[0] < ends[1]]
                 return True
         return False
+
+    def withdraw(self) -> list[tuple[Offset, Offset]]:
+        """Remove the records that the program has not got, and return their ranges."""
+        with self.lock:
+            given = self.given
+            self.limit = end = self.handed if given is None else max(self.handed, given.offset + 1)
+        found = [(max(low, end), high) for low, high in self.out if high > end]
+        self.out = [(low, min(high, end)) for low, high in self.out if low < end]
+        self._chunks.clear()
+        self._records, self._at, self.held, self.taken = [], 0, 0, min(self.taken, end)
+        return found
 
     def settle(self) -> None:
         """Do nothing: the offsets between this member's records belong to other members."""
@@ -138,9 +157,11 @@ class ShareFetcher:
         self._outage = outage
         self._sessions: dict[int, LeaderSession] = {}
         self._asked = self._refreshing = False
+        self._answering: Promise[None] | None = None
         self._lock_s = 30.0
         """The acquisition lock timeout: how long a leader waits for an acknowledgement."""
         self._renewal = Alarm(cluster.loop, self._renew_soon)
+        self._overdue = Alarm(cluster.loop, lambda: cluster.loop.background(self.release_unstarted()))
         self._pace = 1.0
         """How many records are asked for."""
         self._given = 0, 0.0
@@ -152,6 +173,8 @@ class ShareFetcher:
         """Records that the program wants at most."""
         self.delay_max_ms = 0
         """The longest delay with which the brokers take a record back; 0 if they know no delays."""
+        self.delivery_limit = 0
+        """The group's share.delivery.count.limit; 0 if the brokers do not report it. Those count every release as a delivery."""
         self.reset = None
         self.closed = False
 
@@ -164,6 +187,7 @@ class ShareFetcher:
     def close(self) -> None:
         self.closed = True
         self._renewal.at(float("inf"))
+        self._overdue.at(float("inf"))
         self.end_sessions()
 
     def end_sessions(self) -> None:
@@ -185,12 +209,7 @@ class ShareFetcher:
         if count:
             took = max(self._loop.now - since, 0.001)
             self._pace, self._given = max(1.0, min(MAX_RECORDS_AT_ONCE, 2 * count, count * WORK_S / took)), (0, 0.0)
-        by_leader: dict[int, list[SharePosition]] = {}
-        for each in (each for each in self.positions.values() if not each.leaving):
-            by_leader.setdefault(self._cluster.metadata.leader(each.place), []).append(each)
-        if by_leader.pop(-1, None) and not self._refreshing:
-            self._refreshing = True
-            self._loop.background(self._refresh())
+        by_leader = self._by_leader()
         alone = [leader for leader, session in self._sessions.items() if session.last_try and leader in by_leader][:1]
         if alone:
             if any(session.fetching for session in self._sessions.values()):
@@ -204,6 +223,16 @@ class ShareFetcher:
                 for each in positions:
                     each.fetching = True
                 self._loop.background(self._fetch(leader, session, positions, records, bool(alone)))
+
+    def _by_leader(self) -> dict[int, list[SharePosition]]:
+        """The partitions to fetch from each leader. Unknown leaders are looked up."""
+        by_leader: dict[int, list[SharePosition]] = {}
+        for each in (each for each in self.positions.values() if not each.leaving):
+            by_leader.setdefault(self._cluster.metadata.leader(each.place), []).append(each)
+        if by_leader.pop(-1, None) and not self._refreshing:
+            self._refreshing = True
+            self._loop.background(self._refresh())
+        return by_leader
 
     async def _refresh(self) -> None:
         try:
@@ -223,28 +252,9 @@ class ShareFetcher:
         try:
             if alone:  # finished records must not count as failed if the next one crashes the program
                 await self.answer(but=leader)
-            here = {each.identity: each for each in positions}
             accepted = {each.identity: _batches(each.processed(), ACCEPT) for each in positions if session.epoch}
-            acknowledgements = {
-                identity: accepted.get(identity, [])
-                for identity in here
-                if identity not in session.known or accepted.get(identity)
-            }
-            body = {
-                "max_wait_ms": 0 if alone else int(settings.fetch_max_wait * 1000), "min_bytes": 1,
-                "max_bytes": settings.fetch_max_bytes, "last_tries": ALONE if alone else WITH_OTHERS,
-                "max_records": records, "batch_size": records, "share_acquire_mode": STRICT, "is_renew_ack": False,
-                "topics": _rows(acknowledgements), "forgotten_topics_data": _forgotten(session.known - here.keys()),
-            }  # fmt: skip
-            response = await self._ask(leader, session, SHARE_FETCH, body, settings.fetch_max_wait)
-            session.known, session.last_try = set(here), response.get("last_try", False)
-            self.delay_max_ms = response.get("delay_max_ms", 0)
-            self._lock_s = response["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
-            for topic in response["responses"]:
-                for row in topic["partitions"]:
-                    each = here.get(IdentifiedPartition(bytes(topic["topic_id"]), row["partition_index"]))
-                    if each is not None and each is self.positions.get(each.place):
-                        self._take(each, row)
+            wait_s = 0.0 if alone else settings.fetch_max_wait
+            await self._acquire(leader, positions, accepted, records, wait_s, ALONE if alone else WITH_OTHERS)
         except (CancelledByCaller, ClientClosed):
             raise
         except ClientError as failed:
@@ -258,6 +268,40 @@ class ShareFetcher:
             self._news()
             self.pump_soon()
 
+    async def _acquire(
+        self,
+        leader: int,
+        positions: Sequence[SharePosition],
+        acknowledgements: Acknowledgements,
+        records: int,
+        wait_s: float,
+        last_tries: int,
+    ) -> Any:
+        """Send one ShareFetch, take its records, and return its response. :raises ClientError: it failed."""
+        session, settings = self._sessions[leader], self._cluster.settings
+        here = {each.identity: each for each in positions}
+        rows = {
+            identity: acknowledgements.get(identity, [])
+            for identity in here
+            if identity not in session.known or acknowledgements.get(identity)
+        }
+        body = {
+            "max_wait_ms": int(wait_s * 1000), "min_bytes": 1, "max_bytes": settings.fetch_max_bytes,
+            "last_tries": last_tries, "read_committed": settings.isolation == "read_committed",
+            "max_records": records, "batch_size": records, "share_acquire_mode": STRICT, "is_renew_ack": False,
+            "topics": _rows(rows), "forgotten_topics_data": _forgotten(session.known - here.keys()),
+        }  # fmt: skip
+        response = await self._ask(leader, session, SHARE_FETCH, body, wait_s)
+        session.known, session.last_try = set(here), response.get("last_try", False)
+        self.delay_max_ms, self.delivery_limit = response.get("delay_max_ms", 0), response.get("delivery_limit", 0)
+        self._lock_s = response["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
+        for topic in response["responses"]:
+            for row in topic["partitions"]:
+                each = here.get(IdentifiedPartition(bytes(topic["topic_id"]), row["partition_index"]))
+                if each is not None and each is self.positions.get(each.place):
+                    self._take(each, row)
+        return response
+
     def _take(self, each: SharePosition, row: dict[str, Any]) -> None:
         if row["error_code"]:
             what = f"reading {each.place} for group {self._group!r}"
@@ -265,9 +309,13 @@ class ShareFetcher:
             return
         self._outage.answers(each.place)
         if row["acquired_records"]:
-            each.give(row["records"] or memoryview(b""), row["acquired_records"])
-            self._given = self._given[0] + sum(high - low for low, high in each.out), self._loop.now
-            self._renewal.at(self._loop.now + self._lock_s / RENEWALS)
+            self._acquired(each, row["records"] or memoryview(b""), row["acquired_records"])
+
+    def _acquired(self, each: SharePosition, data: memoryview, rows: Sequence[dict[str, Any]]) -> None:
+        each.give(data, rows)
+        self._given = self._given[0] + sum(high - low for low, high in each.out), self._loop.now
+        self._renewal.at(self._loop.now + self._lock_s / RENEWALS)
+        self._overdue.at(self._loop.now + OVERDUE_S)
 
     def _passed(self, each: SharePosition, error: ClientError) -> None:
         if error.retriable or isinstance(error, ServerError):
@@ -311,11 +359,23 @@ class ShareFetcher:
 
         :param but: a leader to skip, because the next fetch carries its acknowledgements.
         """
+        while (
+            self._answering is not None
+        ):  # a member that leaves must not cut off the acknowledgements of an earlier call
+            await self._answering
+        self._answering = answering = self._loop.promise()
+        try:
+            return await self._answer_leaders(renew, but)
+        finally:
+            self._answering = None
+            answering.resolve(None)
+
+    async def _answer_leaders(self, renew: bool, but: int) -> list[ClientError]:
         refused: list[ClientError] = []
         for leader, session in list(self._sessions.items()):
             if not session.epoch or leader == but:
                 continue
-            acknowledgements: dict[IdentifiedPartition, list[dict[str, Any]]] = {}
+            acknowledgements: Acknowledgements = {}
             for each in self.positions.values():
                 if self._cluster.metadata.leader(each.place) == leader and each.out:
                     batches = _batches(each.processed(), ACCEPT) + (_batches(each.out, RENEW) if renew else [])
@@ -323,6 +383,24 @@ class ShareFetcher:
             if acknowledgements:
                 refused += await self._send_acknowledgements(leader, session, acknowledgements, renew)
         return refused
+
+    async def release_unstarted(self) -> None:
+        """Give back the records that the program has not got, and fetch no more until it asks again."""
+        positions = list(self.positions.values())
+        if any(each.taken > each.handed for each in positions) and all(each.given is None for each in positions):
+            return  # they are on their way to an iterator
+        by_leader: dict[int, Acknowledgements] = {}
+        for each in positions:
+            # Where each release counts as a delivery, repeated ones would have the records given up.
+            if each.out and (self.delivery_limit or not each.redelivered) and (ranges := each.withdraw()):
+                batches = [{**batch, "not_started": True} for batch in _batches(ranges, RELEASE)]
+                by_leader.setdefault(self._cluster.metadata.leader(each.place), {})[each.identity] = batches
+        if by_leader:
+            self.max_records, self._pace, self._given = 0, 1.0, (0, 0.0)
+        for leader, acknowledgements in by_leader.items():
+            session = self._sessions.get(leader)
+            if session is not None and session.epoch:
+                await self._send_acknowledgements(leader, session, acknowledgements, False)
 
     async def answer_one(self, each: SharePosition, offset: Offset, kind: int, delay_ms: int) -> list[ClientError]:
         """Acknowledge one record that was removed with `put_aside`. Returns the errors."""
@@ -339,7 +417,7 @@ class ShareFetcher:
         self,
         leader: int,
         session: LeaderSession,
-        acknowledgements: dict[IdentifiedPartition, list[dict[str, Any]]],
+        acknowledgements: Acknowledgements,
         renew: bool,
     ) -> list[ClientError]:
         try:
@@ -369,7 +447,7 @@ def _batches(ranges: Iterable[tuple[Offset, Offset]], kind: int) -> list[dict[st
     return [{"first_offset": low, "last_offset": high - 1, "acknowledge_types": [kind]} for low, high in ranges]
 
 
-def _rows(acknowledgements: dict[IdentifiedPartition, list[dict[str, Any]]]) -> list[dict[str, Any]]:
+def _rows(acknowledgements: Acknowledgements) -> list[dict[str, Any]]:
     topics: dict[bytes, list[dict[str, Any]]] = {}
     for (topic_id, number), batches in acknowledgements.items():
         topics.setdefault(topic_id, []).append({"partition_index": number, "acknowledgement_batches": batches})

@@ -47,27 +47,32 @@ async def resolve_starts(
     :raises InvalidArgument: an offset looks like a time, and no partition reaches it.
     """
     known: dict[TopicPartition, int] = {} if found is None else found
-    first: dict[TopicPartition, int] = {}
+    ends: dict[TopicPartition, int] = {}
+    named = {place for place, start in wanted.items() if start in ("earliest", "latest")}
     try:
-        await lookup.list_offsets({place: _timestamp(start) for place, start in wanted.items()}, first)
+        await lookup.list_offsets(
+            {place: EARLIEST if start == "earliest" else LATEST for place, start in wanted.items()}, ends
+        )
     finally:
-        known.update((place, at) for place, at in first.items() if at >= 0 and not isinstance(wanted[place], int))
-    _check_offsets(wanted.values(), max(first.values(), default=0))
-    more = {place: EARLIEST for place in first if isinstance(wanted[place], int)}
-    more |= {place: LATEST for place, at in first.items() if at < 0 and place not in more}  # no record is that recent
+        known.update((place, at) for place, at in ends.items() if at >= 0 and place in named)
+    _check_offsets(wanted.values(), max(ends.values(), default=0))
+    # A time is looked up after the end. In the other order, a record that arrives between the two requests would be skipped.
+    more = {place: _timestamp(wanted[place]) for place in ends if place not in named}
     second: dict[TopicPartition, int] = {}
-    if more:
-        await lookup.list_offsets(more, second)
     to_count: list[tuple[TopicPartition, range, int]] = []
-    for place, offset in second.items():
-        start = wanted[place]
-        end = first[place]
-        if not isinstance(start, int):
-            known[place] = offset
-        elif start >= 0 or end + start <= offset:
-            known[place] = max(offset, min(end, start))
-        else:
-            to_count.append((place, range(offset, end), -start))
+    try:
+        if more:
+            await lookup.list_offsets(more, second)
+    finally:
+        for place, offset in second.items():
+            start = wanted[place]
+            end = ends[place]
+            if not isinstance(start, int):
+                known[place] = offset if offset >= 0 else end
+            elif start >= 0 or end + start <= offset:
+                known[place] = max(offset, min(end, start))
+            else:
+                to_count.append((place, range(offset, end), -start))
 
     async def count() -> None:
         while to_count:
@@ -121,7 +126,5 @@ def _check_offsets(starts: Iterable[Start], highest: int) -> None:
 
 
 def _timestamp(start: Start) -> int:
-    """The timestamp for ListOffsets. Offsets are compared with the end, and negative ones are counted from there."""
-    if isinstance(start, int) or start == "latest":
-        return LATEST
-    return EARLIEST if start == "earliest" else int(start[1:])
+    """The timestamp of the second ListOffsets request: a time itself, or the log start, with which an offset is compared."""
+    return EARLIEST if isinstance(start, int) else int(start[1:])

@@ -165,6 +165,8 @@ class MemberAcknowledgements(NamedTuple):
     """The `AcknowledgeType` values: one for all records, or one for each."""
     delay_ms: int = 0
     """The time for which released records are withheld from all members."""
+    not_started: bool = False
+    """Whether the member has not looked at the records that it releases. This delivery then does not count."""
 
 
 class Portion(NamedTuple):
@@ -392,7 +394,8 @@ class SharePartition:
                 if span.state is not RecordState.ACQUIRED or span.member != member:
                     text = f"The records {span.first} to {span.end - 1} are not acquired by this member, or their locks have expired."
                     raise ShareRefused(errors.INVALID_RECORD_STATE, text)
-                self._set(span, partial(_answered, kind, now, due, settings))
+                unseen = row.not_started and kind == AcknowledgeType.RELEASE
+                self._set(span, _undelivered if unseen else partial(_answered, kind, now, due, settings))
                 if kind != AcknowledgeType.GAP:
                     self.outcomes[OUTCOMES[AcknowledgeType(kind)]] += span.size
                 self.version += kind != AcknowledgeType.RENEW
@@ -500,6 +503,11 @@ def _released(span: RecordSpan, settings: ShareSettings, due: float = 0.0) -> Re
     if span.deliveries >= settings.deliveries:
         return _given_up(span, settings)
     return RecordSpan(span.first, span.end, RecordState.AVAILABLE, span.deliveries, "", due)
+
+
+def _undelivered(span: RecordSpan) -> RecordSpan:
+    """The span as it was before it was acquired."""
+    return RecordSpan(span.first, span.end, AVAILABLE, span.deliveries - 1)
 
 
 def _answered(kind: int, now: float, due: float, settings: ShareSettings, span: RecordSpan) -> RecordSpan:

@@ -112,6 +112,7 @@ class ShareFetchRequest(TypedDict, total=False):
     topics: list[ShareFetchRequestTopics]
     forgotten_topics_data: list[ShareFetchRequestForgottenTopicsData]
     last_tries: int
+    read_committed: bool
 
 
 class ShareFetchResponseCurrentLeader(TypedDict, total=False):
@@ -157,6 +158,7 @@ class ShareFetchResponse(TypedDict, total=False):
     node_endpoints: list[ShareFetchResponseNodeEndpoints]
     last_try: bool
     delay_max_ms: int
+    delivery_limit: int
 
 
 class ShareAcknowledgeRequestAcknowledgementBatches(TypedDict, total=False):
@@ -164,6 +166,7 @@ class ShareAcknowledgeRequestAcknowledgementBatches(TypedDict, total=False):
     last_offset: int
     acknowledge_types: list[int]
     delay_ms: int
+    not_started: bool
 
 
 class ShareAcknowledgeRequestPartitions(TypedDict, total=False):

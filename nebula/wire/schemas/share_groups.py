@@ -4,6 +4,9 @@
 - `last_tries`: 1 if the member may get records of other leaders meanwhile, so that it must get none on its last try; 2 if it gets no
   others. The answer has `last_try` if such a record waits or is in it, and `delay_max_ms`.
 - `delay_ms`: for so long nobody gets the records that are released.
+- `read_committed`: where no config says otherwise, the member gets no records of open or aborted transactions.
+- `not_started`: the member has not looked at the records that it releases, so this delivery does not count.
+- `delivery_limit`: the group's share.delivery.count.limit. A broker that reports it also knows `not_started`.
 """
 
 TEXT = """
@@ -74,6 +77,7 @@ request 78 ShareFetch 0
     topic_id uuid
     partitions int32[]
   last_tries int8 0+ tag 10000 0+
+  read_committed bool 0+ tag 10001 0+
 response 78 ShareFetch 0
   throttle_time_ms int32
   error_code int16
@@ -102,6 +106,7 @@ response 78 ShareFetch 0
     rack string null 0+
   last_try bool 0+ tag 10000 0+
   delay_max_ms int32 0+ tag 10001 0+
+  delivery_limit int16 0+ tag 10002 0+
 request 79 ShareAcknowledge 0
   group_id string null 0+
   member_id string null 0+
@@ -116,6 +121,7 @@ request 79 ShareAcknowledge 0
         last_offset int64
         acknowledge_types int8[]
         delay_ms int32 0+ tag 10000 0+
+        not_started bool 0+ tag 10001 0+
 response 79 ShareAcknowledge 0
   throttle_time_ms int32
   error_code int16

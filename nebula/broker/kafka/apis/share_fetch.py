@@ -177,9 +177,9 @@ class ShareFetchAttempts:
         self._session = session
         self._wait_ms = body["max_wait_ms"]
         nbytes = int(min(body["max_bytes"], MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
-        self._wanted = FetchLimits(
-            nbytes, body["max_records"], body.get("share_acquire_mode") == STRICT, body["batch_size"]
-        )
+        strict = body.get("share_acquire_mode") == STRICT
+        committed = bool(body.get("read_committed")) and not api.shares.has_isolation(session.key.group)
+        self._wanted = FetchLimits(nbytes, body["max_records"], strict, body["batch_size"], read_committed=committed)
         self._alone = body.get("last_tries") != WITH_OTHERS
         self.last_try = False
         """Whether a record on its last delivery attempt is in the response or waiting."""
@@ -342,6 +342,7 @@ class ShareApi:
         if body.get("last_tries"):
             response["last_try"] = attempts.last_try
             response["delay_max_ms"] = MAX_DELAY_MS if self.cluster.finalized(FOURTH) else 0
+            response["delivery_limit"] = self.shares.settings(member.group).deliveries
         return response
 
     def _answer(
@@ -469,7 +470,11 @@ def _acknowledgements(batches: Iterable[Any], renews: bool) -> list[MemberAcknow
     found: list[MemberAcknowledgements] = []
     for batch in batches:
         row = MemberAcknowledgements(
-            batch["first_offset"], batch["last_offset"], batch["acknowledge_types"], batch.get("delay_ms", 0)
+            batch["first_offset"],
+            batch["last_offset"],
+            batch["acknowledge_types"],
+            batch.get("delay_ms", 0),
+            batch.get("not_started", False),
         )
         if found and row.first < found[-1].last:
             raise CallRefused(
