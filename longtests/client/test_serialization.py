@@ -6,6 +6,7 @@ import asyncio
 import json
 from datetime import UTC, datetime
 from decimal import Decimal
+from pathlib import Path
 from typing import Any
 
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header_schema_id_serializer
@@ -14,16 +15,17 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
-from pydantic import BaseModel, ConfigDict, Field, v1
+from pydantic import BaseModel, ConfigDict, Field, HttpUrl, SecretStr, TypeAdapter, create_model, v1
 from pydantic.alias_generators import to_camel
 from twisted.internet.defer import Deferred
-from twisted.trial.unittest import TestCase
+from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula.client import Message, aio, deferred
 from nebula.client.core.building import encoded
 from nebula.errors import InvalidArgument, InvalidRecord, SchemaRefused, UndecodableRecord
 from nebula.testing import Broker
-from tests.client.test_serialization import AVRO, ORDER, PROTO, Order, Status, record_of
+from tests.client.test_round_trips import RoundTrips
+from tests.client.test_serialization import AVRO, ORDER, PROTO, Codec, Order, Status, record_of
 
 CONTEXT = SerializationContext("orders", MessageField.VALUE)
 
@@ -96,6 +98,36 @@ def generated() -> tuple[Any, Any]:
     return bill, money
 
 
+class ModelTests(RoundTrips, SynchronousTestCase):
+    """pydantic's models."""
+
+    config = ConfigDict()
+
+    def make_class(self, name, fields):
+        return create_model(name, __config__=self.config, **{key: (hint, ...) for key, hint in fields.items()})
+
+    def test_types_of_pydantic(self) -> None:
+        """If this failed, a URL or path would be refused, a secret would be stored as asterisks, or a number would be rounded."""
+        codec = Codec("AVRO", {"type": "record", "name": "M", "fields": [{"name": "f", "type": "string"}]})
+        for hint, value in ((HttpUrl, HttpUrl("https://example.org/a")), (Path, Path("a/b"))):
+            model = self.make_class("M", {"f": hint})
+            self.assertEqual(codec.decode(codec.encode(model(f=value)), model), model(f=value))
+        self.assertRaises(InvalidRecord, codec.encode, self.make_class("M", {"f": SecretStr})(f=SecretStr("s")))
+        found = record_of(b'{"f": [1.234567890123456789]}').json(self.make_class("M", {"f": list[Decimal]}))
+        self.assertEqual(found.f, [Decimal("1.234567890123456789")])
+        self.assertRaises(ValueError, record_of(b'["x"]').json, TypeAdapter(list[int]))
+
+
+class StrictModelTests(ModelTests):
+    """Models that convert nothing and allow no other fields."""
+
+    config = ConfigDict(strict=True, extra="forbid")
+
+    def test_still_strict(self) -> None:
+        """If this failed, reading a record would turn a strict model's checks off."""
+        self.assertRaises(ValueError, record_of(b'{"f": "1"}').json, self.make_class("M", {"f": int}))
+
+
 class RegistryTests(TestCase):
     """Each test has an empty registry."""
 
@@ -134,6 +166,28 @@ class RegistryTests(TestCase):
             self.client.decode(record_of(JSONSerializer(schema, self.theirs)(plain, CONTEXT)), Payment), PAYMENT
         )
 
+    def test_a_model_gains_a_field(self) -> None:
+        """If this failed, a service's second release could not start, or a subject with an open schema would refuse its model."""
+        client, first = self.broker.client(), create_model("Order", id=(int, ...))
+        second = create_model("Order", id=(int, ...), note=(str | None, None))
+        old_id = client.serializer("new", first).schema_id
+        self.assertEqual(client.decode(record_of(client.serializer("new", second)(second(id=1))), first), first(id=1))
+        self.assertEqual(client.serializer("new", first, register=False).schema_id, old_id)
+        open_id = client.serializer("open", first.model_json_schema(mode="serialization")).schema_id
+        self.assertEqual(client.serializer("open", first).schema_id, open_id)
+        self.assertNotEqual(client.serializer("open", create_model("Renamed", id=(int, ...))).schema_id, open_id)
+
+    def test_a_reader_schema(self) -> None:
+        """If this failed, `decode` would not apply the aliases of the program's own schema."""
+        old, new = (
+            self.client.serializer(
+                "orders-value", {"type": "record", "name": "R", "fields": [{"type": "long", **field}]}
+            )
+            for field in ({"name": "sum"}, {"name": "cents", "aliases": ["sum"]})
+        )
+        self.assertEqual(self.client.decode(record_of(old({"sum": 5})), reader=new), {"cents": 5})
+        self.assertRaises(InvalidArgument, self.client.decode, record_of(old({"sum": 5})), reader="R")
+
     def test_protobuf(self) -> None:
         """If this failed, generated messages, dicts or imported files would not pass between this client and confluent-kafka."""
         bill, money = generated()
@@ -144,6 +198,7 @@ class RegistryTests(TestCase):
         self.assertEqual(self.client.serializer("orders-value", message="Bill")({"total": {"cents": 1 << 60}}), theirs)
         self.assertEqual(ProtobufDeserializer(bill)(ours, CONTEXT), message)
         self.assertEqual(self.client.decode(record_of(theirs), bill), message)
+        self.assertEqual(self.client.decode(record_of(theirs), money | bill), message)
         self.assertEqual(self.client.decode(record_of(theirs)), {"total": {"cents": 1 << 60}})
         self.assertIn(
             "it is a shop.Bill", str(self.assertRaises(UndecodableRecord, self.client.decode, record_of(theirs), money))

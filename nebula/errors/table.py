@@ -356,7 +356,7 @@ NEB-3205 NotEnoughReplicas kafka 19 20 again
   do: Start the nodes that are down (see `nebula members`), or lower min.insync.replicas.
 NEB-3206 InvalidRecord
   what: A record's key, value, header, timestamp or partition has an unsupported type, or does not match its schema.
-  do: Use str, bytes or None for keys and values, a dict or list for JSON, str for header names, and a datetime for the timestamp.
+  do: Correct the part of the record that the message names. If it is right and its schema is outdated, register a new version.
 NEB-3207 TransactionAborted again
   what: The transaction was aborted, so read_committed consumers receive none of its records.
   do: Retry the whole transaction. A consumer that was passed to `transaction` rewinds automatically and reads the same records again.

@@ -83,6 +83,9 @@ class ParsedSchema(Protocol):
     def cannot_read(self, writer: Any) -> list[tuple[str, str]]:
         """Why a reader with this schema cannot read all that `writer`, of the same kind, allows: Confluent's error types, and sentences."""
 
+    def type_name(self, payload: bytes) -> str:
+        """The full name of the type that the bytes behind a schema id have; empty if the schema does not name one."""
+
     def decode(self, payload: bytes) -> Any:
         """Decode the bytes behind a schema id to dicts, lists and plain values. No value is rounded, and no byte is left over.
 

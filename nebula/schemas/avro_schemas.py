@@ -21,9 +21,9 @@ from uuid import UUID
 import fastavro
 from fastavro.read import LOGICAL_READERS
 
+from nebula.records.branches import BRANCH_KEY, BranchName
 from nebula.schemas import jackson_json, read_json, refuse_duplicates
 from nebula.schemas.comparison import Incompatibility, SchemaComparison
-from nebula.schemas.values import BRANCH_KEY
 
 PRIMITIVE = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
 NAMED = ("record", "error", "enum", "fixed")
@@ -154,10 +154,12 @@ class AvroSchema:
         """The schema as JSON, with the types that it refers to in their places, and full names in references."""
         return AvroPrinter((), full_names=True).type(self._root)
 
-    @cached_property
-    def for_fastavro(self) -> Any:
-        """The schema as fastavro's readers and writers take it."""
-        return fastavro.parse_schema(_without_defaults(self.definition))
+    def type_name(self, payload: bytes) -> str:
+        return self._root.full_name
+
+    def resolved(self, value: Any) -> Any:
+        """A value that was decoded with another version, with the field names and defaults of this one."""
+        return _resolved(value, self._root)
 
     @cached_property
     def _for_decoding(self) -> Any:
@@ -182,15 +184,6 @@ def _full_name(name: str, namespace: str) -> str:
     if "." in name:
         return name.removeprefix(".")
     return f"{namespace}.{name}" if namespace else name
-
-
-def _without_defaults(schema: Any) -> Any:
-    """A writer's defaults mean nothing to a reader, and fastavro refuses some that registries have taken."""
-    if isinstance(schema, list):
-        return [_without_defaults(each) for each in schema]
-    if isinstance(schema, dict):
-        return {name: _without_defaults(each) for name, each in schema.items() if name != "default"}
-    return schema
 
 
 # ── parsing ─────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -472,19 +465,23 @@ def _may_read(reader: AvroType, writer: AvroType) -> bool:
 # ── decoding ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _decoding_schema(kind: AvroType, names: dict[tuple[AvroType, bool], str], is_branch: bool = False) -> Any:
+Siblings = tuple[str, ...]
+"""The full names of the records in a union."""
+
+
+def _decoding_schema(kind: AvroType, names: dict[tuple[AvroType, Siblings], str], siblings: Siblings = ()) -> Any:
     """A schema with the same encoding that fastavro accepts whatever the names are, and whose logical types `_convert` reads.
 
-    :param names: the named types defined so far. :param is_branch: a record that shares a union with other records.
+    :param names: the named types defined so far. :param siblings: given for a record that shares a union with other records.
     """
     if kind.kind == "union":
-        several = sum(each.is_record for each in kind.parts) > 1
-        return [_decoding_schema(each, names, several and each.is_record) for each in kind.parts]
-    if (kind, is_branch) in names:
-        return names[kind, is_branch]
+        records = tuple(each.full_name for each in kind.parts if each.is_record)
+        return [_decoding_schema(each, names, records if each.is_record and records[1:] else ()) for each in kind.parts]
+    if (kind, siblings) in names:
+        return names[kind, siblings]
     found: dict[str, Any] = {"type": "record" if kind.is_record else kind.kind}
     if kind.kind in NAMED:
-        found["name"] = names[kind, is_branch] = f"T{len(names)}"
+        found["name"] = names[kind, siblings] = f"T{len(names)}"
     if kind.is_record:
         found["fields"] = [{"name": each.name, "type": _decoding_schema(each.type, names)} for each in kind.fields]
     elif kind.kind == "enum":
@@ -493,7 +490,7 @@ def _decoding_schema(kind: AvroType, names: dict[tuple[AvroType, bool], str], is
         found["size"] = kind.size
     elif kind.kind in ELEMENTS:
         found[ELEMENTS[kind.kind]] = _decoding_schema(kind.parts[0], names)
-    convert = (lambda record: {BRANCH_KEY: kind.full_name} | record) if is_branch else _converter(kind)
+    convert = {BRANCH_KEY: BranchName(kind.full_name).among(siblings)}.__or__ if siblings else _converter(kind)
     if convert is not None:
         return found | {"logicalType": "nebula", "convert": convert}
     return kind.kind if kind.kind in PRIMITIVE else found
@@ -535,6 +532,44 @@ def _default_value(default: Any, kind: AvroType) -> Any:
     value = default.encode("latin-1", "replace") if kind.kind in ("bytes", "fixed") else default
     convert = None if kind.kind == "enum" else _converter(kind)
     return value if convert is None else _convert(value, {"convert": convert}, None)
+
+
+def _resolved(value: Any, kind: AvroType) -> Any:
+    """Rename the members of records by the aliases of a reader's type, and add its defaults."""
+    if kind.kind == "union":
+        branch = _reading_branch(value, kind)
+        return value if branch is None else _resolved(value, branch)
+    if kind.kind == "array" and isinstance(value, list):
+        return [_resolved(each, kind.parts[0]) for each in value]
+    if kind.kind == "map" and isinstance(value, dict):
+        return {name: _resolved(each, kind.parts[0]) for name, each in value.items()}
+    if kind.kind == "enum" and kind.default is not ABSENT and value not in kind.symbols:
+        return kind.default
+    if not kind.is_record or not isinstance(value, dict):
+        return value
+    found = {}
+    if BRANCH_KEY in value:
+        found[BRANCH_KEY] = kind.full_name if value[BRANCH_KEY] in kind.aliases else value[BRANCH_KEY]
+    for member in kind.fields:
+        written = next((name for name in (member.name, *member.aliases) if name in value), None)
+        if written is not None:
+            found[member.name] = _resolved(value[written], member.type)
+        elif _fits(member.default, member.type, readable=True):
+            found[member.name] = _default_value(member.default, member.type)
+        else:
+            raise ValueError(f"it lacks the field {member.name} of {kind.name}, which has no default")
+    return found
+
+
+def _reading_branch(value: Any, union: AvroType) -> AvroType | None:
+    """The branch that reads a decoded list or dict; None if that is not certain."""
+    if isinstance(value, dict) and BRANCH_KEY in value:
+        name = value[BRANCH_KEY]
+        found = [each for each in union.parts if name in each.aliases or each.name == name.rpartition(".")[2]]
+    else:
+        kinds = ("record", "error", "map") if isinstance(value, dict) else ("array",) if isinstance(value, list) else ()
+        found = [each for each in union.parts if each.kind in kinds]
+    return found[0] if len(found) == 1 else None
 
 
 def _since(epoch: date, unit: str) -> Callable[[int], date]:

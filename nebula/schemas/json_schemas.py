@@ -120,6 +120,9 @@ class JsonSchema:
             for kind, path in found
         ]
 
+    def type_name(self, payload: bytes) -> str:
+        return str(self._root.keywords.get("title", ""))
+
     def decode(self, payload: bytes) -> Any:
         return json_text.loads(payload.decode("utf-8-sig"))
 

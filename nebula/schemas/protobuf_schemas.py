@@ -138,6 +138,9 @@ class ProtobufSchema:
                 raise
         return self._nested_types(self.descriptor)[0], 0
 
+    def type_name(self, payload: bytes) -> str:
+        return str(self.message_type(payload)[0].full_name)
+
     def _indexed_type(self, payload: bytes) -> tuple[Any, int]:
         count, at = read_varint(payload, 0)
         if count < 0:
@@ -163,7 +166,7 @@ class ProtobufSchema:
 
     def decode(self, payload: bytes) -> Any:
         kind, at = self.message_type(payload)
-        return self._plain(_parsed_fully(kind, payload[at:]))
+        return self._plain(parsed_fully(kind, payload[at:]))
 
     def _plain(self, message: Any) -> Any:
         """A message as a dict with all its fields; None for those that can be absent, and are. A well-known type is its value."""
@@ -203,7 +206,7 @@ class ProtobufSchema:
             return next((self._field(*each) for each in message.ListFields() if each[0].name != "null_value"), None)
         if name == "google.protobuf.Any":
             kind = self._loaded.pool.FindMessageTypeByName(message.type_url.rpartition("/")[2])
-            value = self._plain(_parsed_fully(kind, message.value))
+            value = self._plain(parsed_fully(kind, message.value))
             is_object = isinstance(value, dict) and not kind.full_name.startswith("google.protobuf.")
             return {"@type": message.type_url} | (value if is_object else {"value": value})
         raise KeyError(name)
@@ -225,8 +228,8 @@ class ProtobufSchema:
 parse = ProtobufSchema
 
 
-def _parsed_fully(kind: Any, data: bytes) -> Any:
-    """:raises ValueError: the data has fields that the type lacks, and that would be dropped without notice."""
+def parsed_fully(kind: Any, data: bytes) -> Any:
+    """Parse a message. :raises ValueError: the data has fields that the type lacks, and that would be dropped without notice."""
     message = message_factory.GetMessageClass(kind).FromString(data)
     size = len(message.SerializePartialToString())
     message.DiscardUnknownFields()

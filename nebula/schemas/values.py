@@ -30,8 +30,6 @@ UNSEEN = (
 """Why a user's value that seems to name a schema is not decoded. A cluster does not say whether it has a topic that it hides."""
 MAX_REQUESTED_IDS = 1000
 """Ids for which the topic is read. Values of other kinds may begin with a 0 too, and each seems to name another."""
-BRANCH_KEY = "-type"
-"""In an Avro union of several records, the key under which a record has its full name. fastavro's writer selects the branch by it."""
 MAX_PLAIN_EXPONENT = 1000
 """A decimal with a larger exponent is shown with it, and not with that many zeros."""
 

@@ -20,9 +20,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from nebula.errors.client import InvalidArgument, RecordSchemaMismatch
+from nebula.records.branches import BRANCH_KEY
 from nebula.records.json_text import JsonNumber, fits_double
 from nebula.schemas import ParsedSchema, RegistryRefusal, UndecodableValue
-from nebula.schemas.values import BRANCH_KEY, NanosecondTime, decoded, framing, is_repeated
+from nebula.schemas.values import NanosecondTime, decoded, framing, is_repeated
 from nebula.tables.conversion import MAX_COLUMNS, MAX_EXACT_INT, TimeCount, as_cell_text, nanoseconds, row_converter
 from nebula.tables.json_reading import leaves, read_batch, read_object, read_value
 from nebula.tables.writing import NANOSECONDS

@@ -55,10 +55,11 @@ class Broker:
         return self.cluster.registry_url
 
     def client(self, **settings: Any) -> NebulaClient:
-        """A new client of this broker. `stop` closes it."""
+        """A new client of this broker and of its schema registry. `stop` closes it."""
         from nebula.client import NebulaClient
 
         made = NebulaClient(self.bootstrap, **settings)
+        made._find_registry = lambda: self.registry_url
         self._clients.append(made)
         return made
 

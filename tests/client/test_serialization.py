@@ -11,14 +11,16 @@ from enum import Enum
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from importlib import import_module
 from threading import Thread
-from typing import Any, Literal
+from typing import Any, Literal, TypedDict
 from uuid import UUID
 
+from google.protobuf import message_factory
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Message, NebulaClient, Serializer
 from nebula.client.core.building import encoded
-from nebula.client.core.models import instance_of
+from nebula.client.core.instances import instance_of
+from nebula.client.serialization.serializers import decode
 from nebula.errors import InvalidArgument, InvalidRecord, RegistryUnavailable, SchemaRefused, UndecodableRecord
 from nebula.schemas import SchemaText, parsed
 
@@ -76,6 +78,26 @@ message Blob { bytes data = 1; }
 JSON_SCHEMA = {"type": "object", "properties": {"lines": {"items": {"properties": {"count": {"type": "integer"}}}}}}
 
 
+@dataclass
+class Paid:
+    cents: int = 0
+
+
+@dataclass
+class Refunded:
+    cents: int = 0
+
+
+@dataclass
+class Cancelled:
+    cents: int
+    reason: str
+
+
+def event(name: str) -> Any:
+    return {"type": "record", "name": name, "namespace": "shop", "fields": [{"name": "cents", "type": "long"}]}
+
+
 def record_of(value: bytes | None) -> Message:
     return Message("orders", 3, 9, 0, None, value, ())
 
@@ -88,6 +110,9 @@ class Codec:
         self._schema = parsed(text)
         module = import_module(f"nebula.client.serialization.{kind.lower()}_writer")
         self.encode = Serializer("s", 258, module.writer(self._schema, text, message))
+
+    def decode(self, data: bytes, into: Any = None, reader: Codec | None = None) -> Any:
+        return decode(record_of(data), "value", self._schema, data[5:], into, reader and reader._schema)
 
     def round_trip(self, value: Any) -> Any:
         return self._schema.decode(self.encode(value)[5:])
@@ -148,6 +173,53 @@ class ValueTests(SynchronousTestCase):
         self.assertEqual(Codec("AVRO", twins).encode(Line("a"))[5], 2)
         defaults = {"type": "record", "name": "R", "fields": [{"name": "b", "type": "bytes", "default": "\xff"}]}
         self.assertEqual(Codec("AVRO", defaults).round_trip({}), {"b": b"\xff"})
+
+    def test_named_branches(self) -> None:
+        """If this failed, a record would be written or read as another type than it names, or a guess would hide that."""
+        union = Codec("AVRO", [event("Paid"), event("Refunded"), event("Voided")])
+        for value in (("Refunded", {"cents": 5}), ("shop.Refunded", Paid(5)), {"-type": "Refunded", "cents": 5}):
+            self.assertEqual(union.encode(value)[5:], b"\2\x0a")
+        self.assertRaisesRegex(InvalidRecord, "is a Lost, not", union.encode, {"-type": "Lost", "cents": 5})
+        self.assertRaisesRegex(InvalidRecord, "fits both", Codec("AVRO", [event("A"), event("B")]).encode, Paid(5))
+        for into in (Paid, Paid | None, Paid | Refunded):
+            voided = union.encode(("Voided", {"cents": 5}))
+            self.assertRaisesRegex(UndecodableRecord, "is a shop.Voided, not a Paid", union.decode, voided, into)
+        refunded, voided = Codec("AVRO", event("Refunded")), Codec("AVRO", event("Voided"))
+        self.assertEqual(refunded.decode(refunded.encode(Refunded(5)), Paid | Refunded), Refunded(5))
+        self.assertRaisesRegex(UndecodableRecord, "fits both", voided.decode, voided.encode(Paid(5)), Paid | Refunded)
+        for value in (Paid(1), Cancelled(1, "late")):
+            self.assertEqual(record_of(encoded(value, "value")).json(Paid | Cancelled), value)
+
+    def test_renamed_fields(self) -> None:
+        """If this failed, a field that a later schema has renamed would be read as its class's default."""
+        old = Codec("AVRO", {"type": "array", "items": event("Paid") | {"fields": [{"name": "sum", "type": "long"}]}})
+        renamed = [
+            {"name": "cents", "type": "long", "aliases": ["sum"]},
+            {"name": "reason", "type": "string", "default": "?"},
+        ]
+        new = Codec("AVRO", {"type": "array", "items": event("Paid") | {"fields": renamed}})
+        self.assertEqual(old.decode(old.encode([{"sum": 500}]), list[Cancelled], new), [Cancelled(500, "?")])
+
+    def test_json_numbers(self) -> None:
+        """If this failed, another producer's JSON number would be rounded or refused on its way into a Decimal."""
+        data, into = b"[1.234567890123456789, 19.90, 0.5, [0.5]]", tuple[Decimal, Decimal, float, Any]
+        for found in (record_of(data).json(into), Codec("JSON", {}).decode(bytes(5) + data, into)):
+            self.assertEqual((str(found[0]), str(found[1])), ("1.234567890123456789", "19.90"))
+            self.assertEqual((type(found[2]), type(found[3][0])), (float, float))
+
+    def test_typed_dicts_and_sets(self) -> None:
+        """If this failed, a typed dict would be returned unchecked, or a set could not be published."""
+        tagged = TypedDict("tagged", {"tags": set[UUID]})  # noqa: UP013
+        self.assertEqual(record_of(encoded({"tags": {ORDER.id}}, "value")).json(tagged), {"tags": {ORDER.id}})
+        self.assertRaisesRegex(ValueError, "lacks tags", record_of(b"{}").json, tagged)
+
+    def test_a_newer_protobuf_class(self) -> None:
+        """If this failed, the serializer would write a field that its schema lacks, and `decode` would refuse the record."""
+        newer = Codec("PROTOBUF", 'syntax = "proto3"; message M { int64 id = 1; string note = 2; }')._schema
+        cls = message_factory.GetMessageClass(newer.descriptor.message_types_by_name["M"])
+        older = Codec("PROTOBUF", 'syntax = "proto3"; message M { int64 id = 1; }')
+        self.assertEqual(older.round_trip(cls(id=7)), {"id": 7})
+        self.assertRaisesRegex(InvalidRecord, "no field of M", older.encode, cls(id=7, note="gift"))
 
     def test_instances(self) -> None:
         """If this failed, a handler would get a field of another type than its class declares, or fail on a field added later."""

@@ -21,6 +21,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.avro_schemas import NAMED
 from nebula.schemas.values import is_repeated
+from tests.schemas.for_fastavro import for_fastavro
 from tests.schemas.test_kinds import LATEST, proto, schema
 
 NAMES = "abc"
@@ -218,9 +219,9 @@ class BackwardTests(SynchronousTestCase):
             named = {each["name"]: each for each in parts if isinstance(each, dict) and each.get("type") in NAMED}
             for _ in range(3):
                 data = BytesIO()
-                fastavro.schemaless_writer(data, written.for_fastavro, avro_value(rng, written.definition, named))
+                fastavro.schemaless_writer(data, for_fastavro(written), avro_value(rng, written.definition, named))
                 data.seek(0)
-                fastavro.schemaless_reader(data, written.for_fastavro, read.definition)
+                fastavro.schemaless_reader(data, for_fastavro(written), read.definition)
 
     def test_json_schema(self) -> None:
         """If this failed, a new JSON Schema that was called compatible would refuse a value that the old one allows."""

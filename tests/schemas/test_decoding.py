@@ -17,6 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.schemas import UndecodableValue
 from nebula.schemas.store import SchemaStore, guid_of
 from nebula.schemas.values import SchemaDecoder, decoded, decoded_json, jsonable, may_describe
+from tests.schemas.for_fastavro import for_fastavro
 from tests.schemas.test_kinds import ID, message, proto, record, schema
 
 AN_ID = "0f8fad5b-d9cb-469f-a165-70867728950e"
@@ -123,7 +124,7 @@ class ExactValueTests(SynchronousTestCase):
         )
         value = decoded(found, b"\2\2\2\4")
         self.assertEqual(value, {"event": {"-type": "shop.Deleted", "id": 1}, "first": {"id": 2}})
-        self.assertEqual(avro_bytes(found.for_fastavro, value), b"\2\2\2\4")
+        self.assertEqual(avro_bytes(for_fastavro(found), value), b"\2\2\2\4")
 
     def test_avro_names_that_java_refuses(self) -> None:
         """If this failed, records of a schema that an older registry has stored would stay undecoded."""

@@ -7,5 +7,6 @@ blocking client, the reactor of the Twisted client, or a test. `network` defines
 `producer`, `batches` and `sender` publish. `consumer` reads, from positions that `starts` parses and `start_offsets` resolves.
 `group` is the member of a consumer group; in a `classic_group` one member
 assigns the partitions with `nebula.assignors`, in a `coordinated_group` the coordinator does, and a `share_group` is a queue.
+`models`, `instances` and `text_forms` convert between a program's classes and plain values.
 `admin`, `groups`, `acls` and `open_transactions` send the admin requests. `committed_batches` prepares batches for backups and mirrors.
 """

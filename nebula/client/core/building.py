@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import is_dataclass
@@ -11,7 +10,8 @@ from functools import cache
 from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar, overload
 
 from nebula.client.core.field_texts import fields_in_help
-from nebula.client.core.models import has_fields, instance_of, json_default
+from nebula.client.core.instances import instance_of, parsed_json
+from nebula.client.core.models import has_fields, json_bytes
 from nebula.errors.client import InvalidRecord
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL, Header, walk
@@ -65,16 +65,14 @@ def encoded(thing: Any, what: str) -> bytes | None:
     hint = (
         "; a value that is a dict or list is stored as JSON, as is a dataclass or a pydantic model"
         if what == "value"
-        else ""
+        else "; use str, bytes or None"
     )
     raise InvalidRecord(f"a {what} has the unsupported type {type(thing).__name__}{hint}")
 
 
 def _as_json(thing: Any) -> bytes:
     try:
-        return json.dumps(
-            thing, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=json_default
-        ).encode()
+        return json_bytes(thing)
     except (TypeError, ValueError, RecursionError) as bad:
         plain = "dataclasses.asdict(value)" if is_dataclass(thing) else "value"
         hint = f"; json.dumps({plain}, default=str) converts such values to text" if isinstance(bad, TypeError) else ""
@@ -152,13 +150,15 @@ class Message(NamedTuple):
     def json(self) -> Any: ...
     @overload
     def json(self, into: type[T]) -> T: ...
+    @overload
+    def json(self, into: Any) -> Any: ...
     def json(self, into: Any = None) -> Any:
         """The value read as JSON; None if it is null. With `into`, an instance of that dataclass or pydantic model.
 
         :raises ValueError: it is not JSON, or does not fit `into`. The message names the record.
         """
         try:
-            plain = None if self.value is None else json.loads(self.value)
+            plain = None if self.value is None else parsed_json(self.value, into)
         except ValueError as bad:
             reason = "it may refer to a schema; use client.decode(record)" if (self.value or b"")[:1] == b"\0" else bad
             raise ValueError(f"{self.topic}-{self.partition}, offset {self.offset}: not JSON: {reason}") from None

@@ -188,7 +188,7 @@ def partition_names(name: str, value: Any) -> list[TopicPartition]:
 def mapping(name: str, value: Any) -> dict[str, Any]:
     """Check a mapping with string keys."""
     if not isinstance(value, Mapping):
-        raise refused(name, value, "a mapping, as in {'retention.ms': '3d'}")
+        raise refused(name, value, "a mapping, as in {'retention.ms': timedelta(days=3)}")
     return {text(name, key): each for key, each in value.items()}
 
 

@@ -1,24 +1,31 @@
-"""Encodes values as Avro. The schema directs how each member is converted, and fastavro writes the result.
+"""Encodes values as Avro. A schema is compiled to one function for each of its types, which checks a value and appends its bytes.
 
-fastavro alone would drop unknown fields silently, write an `int` beyond 32 bits, and not name the field that is wrong.
+fastavro's writer would drop unknown fields silently, write an `int` beyond 32 bits, and not name the field that is wrong. Checking a value
+before fastavro writes it takes several times as long as writing it here.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from io import BytesIO
+from functools import cache, cached_property, lru_cache
+from struct import Struct
+from struct import error as StructError
 from typing import Any
 from uuid import UUID
 
-import fastavro
-
-from nebula.client.core.models import as_text, fields_of
+from nebula.client.core.models import CACHED_CLASSES, ModelFields, fields_of
+from nebula.client.core.text_forms import as_text
+from nebula.records.branches import BRANCH_KEY, short_name
 from nebula.schemas import SchemaText
 
-NAMED = "record", "error", "enum", "fixed"
+Write = Callable[[Any, bytearray], None]
+"""Appends the encoding of a value. It raises `Mismatch` if the value does not fit."""
+RECORDS = "record", "error"
+NAMED = *RECORDS, "enum", "fixed"
 PYTHON_TYPES: dict[str, Any] = {
     "null": type(None), "boolean": bool, "int": int, "long": int, "float": float | int, "double": float | int, "string": str,
     "bytes": bytes | bytearray, "fixed": bytes | bytearray,
@@ -26,19 +33,52 @@ PYTHON_TYPES: dict[str, Any] = {
 BITS = {"int": 32, "long": 64}
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 UNITS_PER_SECOND = {"millis": 10**3, "micros": 10**6, "nanos": 10**9}
+TIMESTAMP_UNITS = {"timestamp-millis": timedelta(milliseconds=1), "timestamp-micros": timedelta(microseconds=1)}
+ABSENT: Any = object()
+
+
+class Mismatch(ValueError):
+    """A value does not fit its type. The path to the value is added while the error passes through the enclosing types."""
+
+    def __init__(self, *problems: str) -> None:
+        """Each problem continues a path, as in ".total is missing". A union has one for each branch."""
+        self.problems = problems
+
+    def within(self, step: str) -> Mismatch:
+        return Mismatch(*(step + each for each in self.problems))
+
+    def __str__(self) -> str:
+        return "; or ".join(f"value{each}" for each in self.problems)
+
+
+def _wrong_type(schema: Any, value: Any) -> Mismatch:
+    wanted = schema.get("logicalType") or schema.get("name") or schema["type"]
+    return Mismatch(f" is {value!r:.60}, and should be of type {wanted}")
+
+
+def _put_long(number: int, out: bytearray) -> None:
+    number = number << 1 ^ number >> 63
+    while number > 127:
+        out.append(number & 127 | 128)
+        number >>= 7
+    out.append(number)
 
 
 class AvroWriter:
-    """Converts values to what fastavro writes without guessing: logical types as their underlying ones, and named union branches."""
+    """Compiles the types of one schema."""
 
-    def __init__(self, parsed: Any) -> None:
-        self._root = parsed.definition
-        self._compiled = parsed.for_fastavro
+    def __init__(self, root: Any, defaults: bool = False) -> None:
+        """:param defaults: the values are the schema's own defaults, in which bytes are written as text."""
+        self._root = root
+        self._defaults = defaults
         self._named: dict[str, Any] = {}
         """Records, enums and fixed types by full name."""
         self._full_names: dict[int, str] = {}
         """The full name of each named type, by the identity of its definition."""
-        self._index(self._root, "")
+        self._records: dict[int, Write] = {}
+        """The compiled records, by the identity of their definitions. A record may contain itself."""
+        self._index(root, "")
+        self._write = self.compiled(root)
 
     def _index(self, schema: Any, namespace: str) -> None:
         if isinstance(schema, list):
@@ -59,104 +99,314 @@ class AvroWriter:
                 self._index(inner, namespace)
 
     def write(self, value: Any) -> bytes:
-        datum = self._convert(self._root, value, "value")
+        """:raises ValueError: the value does not fit."""
         if self._root == "bytes":  # Confluent's serializers write no length then
-            return bytes(datum)
-        out = BytesIO()
-        fastavro.schemaless_writer(out, self._compiled, datum)
-        return out.getvalue()
+            return bytes(_scalar({"type": "bytes"}, value))
+        out = bytearray()
+        self._write(value, out)
+        return bytes(out)
 
     def _resolved(self, schema: Any) -> Any:
         return self._named.get(schema) or {"type": schema} if isinstance(schema, str) else schema
 
-    def _convert(self, schema: Any, value: Any, path: str, default: bool = False) -> Any:
-        """:param default: the value is a default from the schema, where bytes are written as text. :raises ValueError: it does not fit."""
+    def compiled(self, schema: Any) -> Write:
+        """The function that writes a type of this schema."""
         if isinstance(schema, list):
-            return self._union(schema, value, path, default)
+            branches = [self._resolved(each) for each in schema]
+            names = [self._full_names.get(id(each), each["type"]) for each in branches]
+            return AvroUnion(branches, names, [self.compiled(each) for each in branches]).write
         schema = self._resolved(schema)
         kind = schema["type"]
-        if kind in ("record", "error") and (members := fields_of(value)) is not None:
-            return self._record(schema, members, path, default)
-        if kind == "array" and isinstance(value, list | tuple | set | frozenset):
-            return [self._convert(schema["items"], each, f"{path}[{at}]", default) for at, each in enumerate(value)]
-        if kind == "map" and isinstance(value, Mapping):
-            return {
-                self._convert("string", key, f"a key of {path}"): self._convert(
-                    schema["values"], each, f"{path}[{key!r}]", default
-                )
-                for key, each in value.items()
-            }
-        if kind == "enum":
-            for symbol in (value.value, value.name) if isinstance(value, Enum) else (value,):
-                if symbol in schema["symbols"]:
-                    return symbol
-            raise ValueError(f"{path} is {value!r:.60}, and should be one of {', '.join(schema['symbols'])}")
-        if default and kind in ("bytes", "fixed") and isinstance(value, str):
-            value = value.encode("latin-1")
-        return _scalar(schema, value.value if isinstance(value, Enum) else value, path)
+        if kind in RECORDS:
+            return self._records.get(id(schema)) or self._record(schema)
+        if kind == "array":
+            return _array(schema, self.compiled(schema["items"]))
+        if kind == "map":
+            return _map(schema, self.compiled(schema["values"]))
+        write = SCALARS[kind](schema)
+        if self._defaults and kind in ("bytes", "fixed"):
+            return lambda value, out: write(value.encode("latin-1") if isinstance(value, str) else value, out)
+        return write
 
-    def _record(self, schema: Any, members: Mapping[str, Any], path: str, default: bool) -> dict[str, Any]:
-        datum = {}
-        for field in schema["fields"]:
-            name, hint = field["name"], field["type"]
-            if name in members:
-                datum[name] = self._convert(hint, members[name], f"{path}.{name}", default)
-            elif "default" in field:
-                datum[name] = self._convert(hint, field["default"], f"the default of {path}.{name}", default=True)
-            else:
-                raise ValueError(f"{path}.{name} is missing, and has no default")
-        if unknown := members.keys() - datum.keys():
-            raise ValueError(f"{path} has fields that {schema['name']} lacks: {', '.join(sorted(map(str, unknown)))}")
-        return datum
+    def _record(self, schema: Any) -> Write:
+        fields: list[tuple[str, Write]] = []
+        by_name = {field["name"]: field for field in schema["fields"]}
+        default = cache(lambda name: self._default(by_name[name]))
+        names = self._full_names[id(schema)], schema["name"]
 
-    def _union(self, schema: list[Any], value: Any, path: str, default: bool) -> Any:
-        """Use the first branch that fits. One that is named as the value's class comes first; those that lose information come last."""
-
-        def rank(branch: Any) -> int:
-            if branch.get("name", "").rpartition(".")[2] == type(value).__name__:
-                return 0
-            lossy = branch["type"] in ("float", "double") and isinstance(value, int)
-            as_plain_text = branch["type"] == "string" and not isinstance(value, str) and "logicalType" not in branch
-            return 3 if branch["type"] == "float" else 2 if lossy or as_plain_text else 1
-
-        errors = []
-        for branch in sorted(map(self._resolved, schema), key=rank):
+        def write(value: Any, out: bytearray) -> None:
+            members = value if value.__class__ is dict else fields_of(value)
+            if members is None:
+                raise _wrong_type(schema, value)
+            get, used = members.get, len(fields)
             try:
-                datum = self._convert(branch, value, path, default)
-            except ValueError as error:
-                errors += [str(error)] if branch["type"] != "null" else []
+                for name, put in fields:
+                    member = get(name, ABSENT)
+                    if member is ABSENT:
+                        out += default(name)
+                        used -= 1
+                    else:
+                        put(member, out)
+            except Mismatch as wrong:
+                raise wrong.within(f".{name}") from None
+            if used != len(members):
+                if get(BRANCH_KEY, names[0]) not in names:
+                    raise Mismatch(f" is a {get(BRANCH_KEY)!s:.60}, not a {names[0]}")
+                if unknown := members.keys() - by_name.keys() - {BRANCH_KEY}:
+                    raise Mismatch(f" has fields that {names[1]} lacks: {', '.join(sorted(map(str, unknown)))}")
+
+        self._records[id(schema)] = write
+        fields += [(name, self.compiled(field["type"])) for name, field in by_name.items()]
+        return write
+
+    @cached_property
+    def _default_writer(self) -> AvroWriter:
+        return self if self._defaults else AvroWriter(self._root, defaults=True)
+
+    def _default(self, field: Any) -> bytes:
+        """The encoding of a field's default."""
+        if "default" not in field:
+            raise Mismatch(" is missing, and has no default")
+        out = bytearray()
+        try:
+            self._default_writer.compiled(field["type"])(field["default"], out)
+        except Mismatch:
+            raise Mismatch(" is missing, and its default does not fit its type") from None
+        return bytes(out)
+
+
+class AvroUnion:
+    """Chooses the branch for a value: the one that the value names, or else the first that fits without loss.
+
+    A value names its branch by its class, by the key "-type", or as a pair of name and value.
+    """
+
+    def __init__(self, branches: list[Any], names: list[str], writers: list[Write]) -> None:
+        self._branches = branches
+        self._names = names
+        self._writers = writers
+        self._records = [at for at, each in enumerate(branches) if each["type"] in RECORDS]
+        has_array = any(each["type"] == "array" for each in branches)
+        self._by_name = {
+            name: at for form in (short_name, str) for at, name in reversed(list(enumerate(map(form, names))))
+        }
+        self._pair_names = {name for name, at in self._by_name.items() if "name" in branches[at] or not has_array}
+        """The names with which a tuple is a pair, and not an array of two strings."""
+        self._ranked = lru_cache(CACHED_CLASSES)(self._rank)
+
+    def write(self, value: Any, out: bytearray) -> None:
+        cls = value.__class__
+        if cls is tuple and len(value) == 2 and isinstance(value[0], str) and value[0] in self._pair_names:
+            order, unique, value = [self._by_name[value[0]]], False, value[1]
+        elif cls is dict and self._records and BRANCH_KEY in value and str(value[BRANCH_KEY]) in self._by_name:
+            order, unique = [self._by_name[str(value[BRANCH_KEY])]], False
+        else:
+            order, unique = self._ranked(value.cls if cls is ModelFields else cls)
+        start, problems = len(out), ()
+        for at in order:
+            _put_long(at, out)
+            try:
+                self._writers[at](value, out)
+            except Mismatch as wrong:
+                del out[start:]
+                problems += wrong.problems
+            else:
+                if unique:
+                    self._refuse_twins(value, at)
+                return
+        raise Mismatch(*problems or (" should be None",))
+
+    def _rank(self, cls: type) -> tuple[list[int], bool]:
+        """The branches to try for a class, and whether only one record may fit."""
+        branches = self._branches
+        for base in cls.__mro__[:-1]:
+            named = [at for at in self._records if short_name(self._names[at]) == base.__name__]
+            if named and base.__module__ != "builtins":
+                return named, False
+        is_plain = issubclass(cls, int | str | bytes) and not issubclass(cls, Enum)
+        is_model = not issubclass(cls, Mapping)
+
+        def rank(at: int) -> int:
+            kind, logical = branches[at]["type"], "logicalType" in branches[at]
+            if kind == "null" or short_name(branches[at].get("name", "")) == cls.__name__:
+                return 0
+            lossy = kind == "double" and issubclass(cls, int)
+            as_plain_text = kind == "string" and not logical and not (is_plain and issubclass(cls, str))
+            changes_type = (logical and is_plain) or (kind == "map" and is_model)
+            return 3 if kind == "float" else 2 if lossy or as_plain_text or changes_type else 1
+
+        possible = (at for at, each in enumerate(branches) if each["type"] != "null" or cls is type(None))
+        return sorted(possible, key=rank), is_model and len(self._records) > 1
+
+    def _refuse_twins(self, value: Any, chosen: int) -> None:
+        """:raises Mismatch: an instance fits a second record too, so the choice would be a guess."""
+        for at in (each for each in self._records if each > chosen and chosen in self._records):
+            try:
+                self._writers[at](value, bytearray())
+            except Mismatch:
                 continue
-            return self._full_names.get(id(branch), branch["type"]), datum
-        raise ValueError("; or ".join(errors) or f"{path} should be None")
+            cls = value.cls if isinstance(value, ModelFields) else type(value)
+            raise Mismatch(
+                f" is a {cls.__name__}, which fits both {self._names[chosen]} and {self._names[at]}: name the class as its record"
+            )
 
 
-def _scalar(schema: Any, value: Any, path: str) -> Any:
+def _array(schema: Any, put: Write) -> Write:
+    def write(value: Any, out: bytearray) -> None:
+        if not isinstance(value, list | tuple | set | frozenset):
+            raise _wrong_type(schema, value)
+        if value:
+            _put_long(len(value), out)
+            for at, each in enumerate(value):
+                try:
+                    put(each, out)
+                except Mismatch as wrong:
+                    raise wrong.within(f"[{at}]") from None
+        out.append(0)
+
+    return write
+
+
+def _map(schema: Any, put: Write) -> Write:
+    put_key = _string({"type": "string"})
+
+    def write(value: Any, out: bytearray) -> None:
+        if not isinstance(value, dict | Mapping):
+            raise _wrong_type(schema, value)
+        if value:
+            _put_long(len(value), out)
+            for key, each in value.items():
+                try:
+                    put_key(key, out)
+                except Mismatch:
+                    raise Mismatch(f" has the key {key!r:.60}, which should be of type string") from None
+                try:
+                    put(each, out)
+                except Mismatch as wrong:
+                    raise wrong.within(f"[{key!r}]") from None
+        out.append(0)
+
+    return write
+
+
+# Scalars. Each function writes the usual Python type at once, and leaves all others to `_scalar`.
+
+
+def _null(schema: Any) -> Write:
+    def write(value: Any, _out: bytearray) -> None:
+        if value is not None:
+            raise _wrong_type(schema, value)
+
+    return write
+
+
+def _boolean(schema: Any) -> Write:
+    return lambda value, out: out.append(value if value.__class__ is bool else _scalar(schema, value))
+
+
+def _integer(schema: Any) -> Write:
+    high = 1 << BITS[schema["type"]] - 1
+    low, unit = -high, TIMESTAMP_UNITS.get(schema.get("logicalType")) if schema["type"] == "long" else None
+
+    def write(value: Any, out: bytearray) -> None:
+        if value.__class__ is not int or not low <= value < high:
+            is_utc = unit is not None and value.__class__ is datetime and value.tzinfo is UTC
+            value = (value - EPOCH) // unit if is_utc else _scalar(schema, value)
+        value = value << 1 ^ value >> 63
+        while value > 127:
+            out.append(value & 127 | 128)
+            value >>= 7
+        out.append(value)
+
+    return write
+
+
+def _floating(schema: Any) -> Write:
+    pack = Struct("<f" if schema["type"] == "float" else "<d").pack
+
+    def write(value: Any, out: bytearray) -> None:
+        try:
+            out += pack(value if value.__class__ is float else _scalar(schema, value))
+        except (OverflowError, StructError):
+            raise Mismatch(f" is {value!r:.60}, which exceeds the type {schema['type']}") from None
+
+    return write
+
+
+def _string(schema: Any) -> Write:
+    def write(value: Any, out: bytearray) -> None:
+        try:
+            data = (value if value.__class__ is str else _scalar(schema, value)).encode()
+        except UnicodeEncodeError:
+            raise Mismatch(f" is {value!r:.60}, which cannot be encoded as UTF-8") from None
+        size = len(data)
+        if size < 64:
+            out.append(size << 1)
+        else:
+            _put_long(size, out)
+        out += data
+
+    return write
+
+
+def _bytes(schema: Any) -> Write:
+    def write(value: Any, out: bytearray) -> None:
+        data = value if value.__class__ is bytes else _scalar(schema, value)
+        _put_long(len(data), out)
+        out += data
+
+    return write
+
+
+def _fixed(schema: Any) -> Write:
+    return lambda value, out: out.extend(_scalar(schema, value))
+
+
+def _enum(schema: Any) -> Write:
+    indexes = {symbol: at for at, symbol in enumerate(schema["symbols"])}
+
+    def write(value: Any, out: bytearray) -> None:
+        for symbol in (value.value, value.name) if value.__class__ is not str and isinstance(value, Enum) else (value,):
+            if isinstance(symbol, str) and symbol in indexes:
+                return _put_long(indexes[symbol], out)
+        raise Mismatch(f" is {value!r:.60}, and should be one of {', '.join(indexes)}")
+
+    return write
+
+
+SCALARS: dict[str, Callable[[Any], Write]] = {
+    "null": _null, "boolean": _boolean, "int": _integer, "long": _integer, "float": _floating, "double": _floating,
+    "string": _string, "bytes": _bytes, "fixed": _fixed, "enum": _enum,
+}  # fmt: skip
+
+
+def _scalar(schema: Any, value: Any) -> Any:
+    """A value as the Python type that stores it. :raises Mismatch: it does not fit."""
     kind = schema["type"]
-    datum = _underlying(schema, value, path)
-    fits = isinstance(datum, PYTHON_TYPES.get(kind, ())) and (kind == "boolean" or not isinstance(datum, bool))
-    if not fits:
-        raise ValueError(
-            f"{path} is {value!r:.60}, and should be of type {schema.get('logicalType') or schema.get('name') or kind}"
-        )
+    datum = _underlying(schema, value.value if isinstance(value, Enum) else value)
+    if not isinstance(datum, PYTHON_TYPES[kind]) or (kind != "boolean" and isinstance(datum, bool)):
+        raise _wrong_type(schema, value)
     if kind in BITS and not -(1 << BITS[kind] - 1) <= datum < 1 << BITS[kind] - 1:
-        raise ValueError(f"{path} is {datum}, which exceeds the {BITS[kind]} bits of the type {kind}")
+        raise Mismatch(f" is {datum}, which exceeds the {BITS[kind]} bits of the type {kind}")
     if kind == "fixed" and len(datum) != schema["size"]:
-        raise ValueError(f"{path} has {len(datum)} bytes, and should have {schema['size']}")
+        raise Mismatch(f" has {len(datum)} bytes, and should have {schema['size']}")
     return datum
 
 
-def _underlying(schema: Any, value: Any, path: str) -> Any:
+def _underlying(schema: Any, value: Any) -> Any:
     """A date, time, decimal or UUID as the type that stores it. Any other value is returned as it is."""
     kind, logical = schema["type"], schema.get("logicalType", "")
-    family, _, unit = logical.rpartition("-")
     if kind == "string":
         return as_text(value) or value
     if logical == "decimal" and isinstance(value, Decimal | int) and not isinstance(value, bool):
-        return _decimal_bytes(schema, Decimal(value), path)
+        return _decimal_bytes(schema, Decimal(value))
     if logical == "uuid" and isinstance(value, UUID):
         return value.bytes
     if logical == "date" and isinstance(value, date) and not isinstance(value, datetime):
         return (value - EPOCH.date()).days
+    if logical == "duration" and isinstance(value, str):
+        return _duration_bytes(value)
+    family, _, unit = str(logical).rpartition("-")
     if unit not in UNITS_PER_SECOND:
         return value
     if family == "time" and isinstance(value, time):
@@ -171,7 +421,7 @@ def _underlying(schema: Any, value: Any, path: str) -> Any:
     return nanoseconds * UNITS_PER_SECOND[unit] // 10**9
 
 
-def _decimal_bytes(schema: Any, value: Decimal, path: str) -> bytes:
+def _decimal_bytes(schema: Any, value: Decimal) -> bytes:
     """The unscaled value in two's complement. Nothing is rounded."""
     precision, scale = schema["precision"], schema.get("scale", 0)
     if value.is_finite() and (not value or -scale <= value.adjusted() < precision - scale):
@@ -179,10 +429,17 @@ def _decimal_bytes(schema: Any, value: Decimal, path: str) -> bytes:
         unscaled, rest = divmod(numerator * 10**scale, denominator)
         if not rest:
             size = schema.get("size") or (unscaled + (unscaled < 0)).bit_length() // 8 + 1
-            return unscaled.to_bytes(size, signed=True)
-    raise ValueError(f"{path} is {value}, which does not fit a decimal of precision {precision} and scale {scale}")
+            return unscaled.to_bytes(size, signed=True)  # type: ignore[no-any-return]
+    raise Mismatch(f" is {value}, which does not fit a decimal of precision {precision} and scale {scale}")
+
+
+def _duration_bytes(text: str) -> bytes | str:
+    """An Avro duration from the text that decoding gives. Any other text is returned as it is."""
+    found = re.fullmatch(r"P(\d+)M(\d+)DT(\d+)\.(\d{3})S", text)
+    parts = (int(found[1]), int(found[2]), int(found[3] + found[4])) if found else ()
+    return Struct("<3I").pack(*parts) if parts and max(parts) < 1 << 32 else text
 
 
 def writer(parsed: Any, _text: SchemaText, _message: None) -> Callable[[Any], bytes]:
     """The encoder for a schema."""
-    return AvroWriter(parsed).write
+    return AvroWriter(parsed.definition).write

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 from urllib.parse import urljoin
 
@@ -15,10 +14,8 @@ from referencing import Registry, Resource
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import DRAFT7
 
-from nebula.client.core.models import json_default
+from nebula.client.core.models import json_bytes
 from nebula.schemas import SchemaText
-
-_default = partial(json_default, by_alias=True)
 
 
 def writer(_parsed: Any, text: SchemaText, _message: None) -> Callable[[Any], bytes]:
@@ -33,7 +30,7 @@ def writer(_parsed: Any, text: SchemaText, _message: None) -> Callable[[Any], by
     validator = validator_for(definition, Draft7Validator)(definition, registry=references)
 
     def write(value: Any) -> bytes:
-        data = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_default).encode()
+        data = json_bytes(value, by_alias=True)
         try:
             error = best_match(validator.iter_errors(json.loads(data)))
         except Unresolvable as missing:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
+from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -28,17 +30,21 @@ class SchemaMethods:
     """The part of `nebula.client.base.BaseClient` that uses a schema registry."""
 
     _host: ClientHost
+    _find_registry: Callable[[], str] | None = None
+    """Returns the URL if `registry_url` is not set. A test broker opens its registry only when a client needs it."""
 
     @cached_property
-    def _registry_client(self) -> RegistryClient:
+    def _registry(self) -> RegistryClient:
         from nebula.client.serialization.registry import RegistryClient
 
-        return RegistryClient(self._host.core.settings)
-
-    def _registry(self) -> RegistryClient:
-        if not self._host.core.settings.registry_url:
-            raise InvalidArgument("the client has no schema registry: create it with registry_url='http://HOST:8001'")
-        return self._registry_client
+        settings = self._host.core.settings
+        if not settings.registry_url:
+            if self._find_registry is None:
+                raise InvalidArgument(
+                    "the client has no schema registry: create it with registry_url='http://HOST:8001'"
+                )
+            settings = replace(settings, registry_url=self._find_registry())
+        return RegistryClient(settings)
 
     def _registry_deadline(self, timeout: float | None) -> float:
         return time.monotonic() + (self._host.core.settings.timeout if timeout is None else timeout)
@@ -79,7 +85,7 @@ class SchemaMethods:
             raise InvalidArgument("version selects a registered schema: give either schema or version")
         if schema is None and (kind or references):
             raise InvalidArgument("kind and references describe a schema: give schema too")
-        registry = self._registry()
+        registry = self._registry
         deadline = self._registry_deadline(timeout)
         if schema is None:
             return await self._host.work(lambda: registered_serializer(registry, subject, version, message, deadline))
@@ -88,14 +94,22 @@ class SchemaMethods:
 
     @call
     async def decode(
-        self, record: Message, into: Any = None, *, key: bool = False, timeout: float | None = None
+        self,
+        record: Message,
+        into: Any = None,
+        *,
+        key: bool = False,
+        reader: Serializer | None = None,
+        timeout: float | None = None,
     ) -> Any:
         """A record's value, decoded by the schema that it names; as JSON if it names none. None for a tombstone.
 
         Each schema is fetched from `registry_url` once.
 
-        :param into: a dataclass, a pydantic model or a generated Protobuf class. By default the result is dicts, lists and scalars.
+        :param into: a dataclass, a pydantic model, a union of these, or a generated Protobuf class. By default the result is dicts,
+            lists and scalars.
         :param key: decode the key instead.
+        :param reader: the serializer of the Avro schema that this program knows. Its aliases and defaults apply to older records.
         :raises nebula.errors.UndecodableRecord: its schema is unknown, or it does not fit the schema or `into`. This is a ValueError.
         :raises nebula.errors.RegistryUnavailable: the registry did not respond in time.
         """
@@ -111,11 +125,21 @@ class SchemaMethods:
         if framed is None:
             return decode(record, part, None, data, into)
         schema_id, payload = framed
-        registry = self._registry()
+        schema = await self._schema(schema_id, timeout)
+        if schema is None:
+            raise undecodable(record, f"the {part} refers to schema {schema_id}, which the registry does not have")
+        if reader is None:
+            return decode(record, part, schema, payload, into)
+        known = await self._schema(reader.schema_id, timeout) if isinstance(reader, Serializer) else None
+        if not hasattr(known, "resolved"):
+            raise refused("reader", reader, "the result of `serializer` for an Avro schema")
+        return decode(record, part, schema, payload, into, known)
+
+    async def _schema(self, schema_id: int | str, timeout: float | None) -> Any:
+        """The parsed schema of an id or GUID; None if the registry does not have it."""
+        registry = self._registry
         schema = registry.cached(schema_id)
         if schema is None:
             deadline = self._registry_deadline(timeout)
             schema = await self._host.work(lambda: registry.by_id(schema_id, deadline))
-        if schema is None:
-            raise undecodable(record, f"the {part} refers to schema {schema_id}, which the registry does not have")
-        return decode(record, part, schema, payload, into)
+        return schema

@@ -14,12 +14,15 @@ from typing import Any
 
 from google.protobuf import json_format, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
-from google.protobuf.message import EncodeError
+from google.protobuf.field_mask_pb2 import FieldMask
+from google.protobuf.message import DecodeError, EncodeError
 
-from nebula.client.core.models import as_text, fields_of
+from nebula.client.core.models import fields_of
+from nebula.client.core.text_forms import as_text
 from nebula.client.core.values import refused
 from nebula.records.record import varint
 from nebula.schemas import SchemaText
+from nebula.schemas.protobuf_schemas import parsed_fully
 
 
 def writer(parsed: Any, _text: SchemaText, message: str | None) -> Callable[[Any], bytes]:
@@ -43,8 +46,10 @@ def writer(parsed: Any, _text: SchemaText, message: str | None) -> Callable[[Any
                 return indexes + json_format.ParseDict(given, cls(), descriptor_pool=file.pool).SerializeToString()
             if value.DESCRIPTOR.full_name not in types:
                 raise ValueError(f"the schema does not define {value.DESCRIPTOR.full_name}")
-            return types[value.DESCRIPTOR.full_name][1] + value.SerializeToString()
-        except (json_format.ParseError, EncodeError) as error:
+            (kind, position), data = types[value.DESCRIPTOR.full_name], value.SerializeToString()
+            parsed_fully(kind, data)  # the class may be newer than the schema
+            return position + data
+        except (json_format.ParseError, EncodeError, DecodeError) as error:
             raise ValueError(" ".join(str(error).split())) from None
 
     return write
@@ -67,6 +72,11 @@ def _message(descriptor: Any, value: Any, path: str) -> Any:
         return (value if value.utcoffset() is not None else value.astimezone(UTC)).isoformat()
     if descriptor.full_name == "google.protobuf.Duration" and isinstance(value, timedelta):
         return f"{Decimal(value // timedelta(microseconds=1)).scaleb(-6):f}s"
+    if descriptor.full_name == "google.protobuf.Duration" and isinstance(value, Mapping):  # as it is decoded
+        if value.keys() == {"seconds", "nanos"} and all(type(each) is int for each in value.values()):
+            return f"{Decimal(value['seconds'] * 10**9 + value['nanos']).scaleb(-9):f}s"
+    if descriptor.full_name == "google.protobuf.FieldMask" and isinstance(value, Mapping) and value.keys() == {"paths"}:
+        return json_format.MessageToDict(FieldMask(paths=value["paths"]))
     if descriptor.full_name == "confluent.type.Decimal" and isinstance(value, Decimal):
         return _decimal(value, path)
     if descriptor.full_name.startswith("google.protobuf."):  # their JSON forms are plain values

@@ -5,13 +5,15 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, overload
 
 from nebula.client.core.building import Message
-from nebula.client.core.models import instance_of
+from nebula.client.core.instances import classes_of, instance_of, parsed_json
 from nebula.client.core.values import refused
 from nebula.errors.client import InvalidRecord, SchemaRefused, UndecodableRecord
+from nebula.records.branches import BRANCH_KEY
 
 if TYPE_CHECKING:
     from nebula.client.serialization.registry import Reference, RegistryClient
@@ -99,12 +101,38 @@ class SchemaRegistrar:
         if isinstance(schema, type) and hasattr(schema, "DESCRIPTOR"):
             body = self._generated(schema.DESCRIPTOR.file)
             message = message or schema.DESCRIPTOR.full_name
+        elif isinstance(schema, type) and hasattr(schema, "model_json_schema") and kind in (None, "json"):
+            return self._of_model(subject, schema, _checked_references(references), message)
         else:
             body = {**_schema_body(schema, kind), "references": _checked_references(references)}
+        return self._of_body(subject, body, message, self._register)
+
+    def _of_model(self, subject: str, model: Any, references: list[Reference], message: str | None) -> Serializer:
+        """A serializer for a pydantic model's JSON Schema, closed to other properties: only then may a later version add one.
+
+        A subject that has the open schema, or accepts only that, keeps it.
+        """
+        schema = model.model_json_schema(mode="serialization")
+        is_open, closed = (
+            {"schemaType": "JSON", "schema": json.dumps(each), "references": references}
+            for each in (schema, _closed(schema))
+        )
+        with suppress(SchemaRefused):
+            return self._of_body(subject, is_open, message, False)
+        try:
+            return self._of_body(subject, closed, message, self._register)
+        except SchemaRefused:
+            if not self._register:
+                raise
+            with suppress(SchemaRefused):
+                return self._of_body(subject, is_open, message, True)
+            raise
+
+    def _of_body(self, subject: str, body: Mapping[str, Any], message: str | None, register: bool) -> Serializer:
         write = writer_of(
             self._registry, body, message, self._deadline
         )  # first, so that nothing unusable is registered
-        if self._register:
+        if register:
             return Serializer(subject, self._registry.register(subject, body, self._deadline), write)
         return Serializer(subject, self._registry.look_up(subject, body, self._deadline)[0], write)
 
@@ -124,10 +152,14 @@ class SchemaRegistrar:
         }
 
 
+def _closed(schema: dict[str, Any]) -> dict[str, Any]:
+    """A model's JSON Schema in which it and the models within it allow no other properties, unless they say so themselves."""
+    inner = {"$defs": {name: _closed(each) for name, each in schema["$defs"].items()}} if "$defs" in schema else {}
+    return ({"additionalProperties": False} if "properties" in schema else {}) | schema | inner
+
+
 def _schema_body(schema: Any, kind: str | None) -> dict[str, Any]:
-    """The type and text of a schema that is given as text, as parsed JSON, or as a pydantic model."""
-    if isinstance(schema, type) and hasattr(schema, "model_json_schema") and kind in (None, "json"):
-        return {"schemaType": "JSON", "schema": json.dumps(schema.model_json_schema(mode="serialization"))}
+    """The type and text of a schema that is given as text or as parsed JSON."""
     if isinstance(schema, dict | list):
         schema = json.dumps(schema)
     if not isinstance(schema, str):
@@ -167,32 +199,38 @@ def _checked_references(references: Any) -> list[Reference]:
     return [dict(each) for each in references]
 
 
-def decode(record: Message, part: str, schema: Any, payload: bytes, into: Any) -> Any:
+def decode(record: Message, part: str, schema: Any, payload: bytes, into: Any, reader: Any = None) -> Any:
     """The key or value of a record as an instance of `into`, or as plain values if that is None.
 
     :param schema: the parsed schema that `payload` was written with; None if it is plain JSON.
+    :param reader: the parsed Avro schema whose aliases and defaults apply.
     :raises UndecodableRecord: the payload does not fit the schema, or the value does not fit `into`.
     """
+    classes = [] if into is None else classes_of(into)
     try:
-        if hasattr(into, "DESCRIPTOR"):
-            return _protobuf_message(schema, payload, into)
-        plain = json.loads(payload) if schema is None else schema.decode(payload)
+        if classes and hasattr(classes[0], "DESCRIPTOR"):
+            return _protobuf_message(schema, payload, classes)
+        plain = parsed_json(payload, into) if schema is None else schema.decode(payload)
+        if schema is not None and isinstance(plain, dict) and classes[1:] and (name := schema.type_name(payload)):
+            plain = {BRANCH_KEY: name} | plain
     except Exception as error:  # each library raises its own errors as well as Python's
         reason = "does not refer to a schema and is not JSON" if schema is None else "does not match its schema"
         raise undecodable(record, f"the {part} {reason}: {error}") from None
     try:
+        plain = plain if reader is None else reader.resolved(plain)
         return plain if into is None else instance_of(into, plain, part)
     except ValueError as error:
         raise undecodable(record, str(error)) from error
 
 
-def _protobuf_message(schema: Any, payload: bytes, cls: Any) -> Any:
+def _protobuf_message(schema: Any, payload: bytes, classes: Sequence[Any]) -> Any:
     if not hasattr(schema, "message_type"):
-        raise ValueError(f"{cls.__name__} needs a Protobuf record")
+        raise ValueError(f"{classes[0].__name__} needs a Protobuf record")
     written, start = schema.message_type(payload)
-    if written.full_name != cls.DESCRIPTOR.full_name:
-        raise ValueError(f"it is a {written.full_name}, not a {cls.DESCRIPTOR.full_name}")
-    return cls.FromString(payload[start:])
+    by_name = {each.DESCRIPTOR.full_name: each for each in classes}
+    if written.full_name not in by_name:
+        raise ValueError(f"it is a {written.full_name}, not a {' or '.join(by_name)}")
+    return by_name[written.full_name].FromString(payload[start:])
 
 
 def undecodable(record: Message, reason: str) -> UndecodableRecord:

@@ -1,0 +1,25 @@
+"""How a decoded record says which of several types it has, as in an Avro union of records."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+BRANCH_KEY = "-type"
+"""The key under which such a record has its full name. fastavro's writer selects the branch by it too."""
+
+
+class BranchName(str):
+    """The full name of a union's record, which also knows the names of the union's other records."""
+
+    others: frozenset[str] = frozenset()
+    """Those names, without their namespaces."""
+
+    def among(self, names: Iterable[str]) -> BranchName:
+        """Note the full names of all records in the union, and return this name."""
+        self.others = frozenset(map(short_name, names)) - {short_name(self)}
+        return self
+
+
+def short_name(name: str) -> str:
+    """A type's name without its namespace or package."""
+    return name.rpartition(".")[2]

@@ -1,0 +1,152 @@
+"""The contract of the serializers: whatever is published decodes to an equal value of the same class, and can be published again.
+
+Classes, their schemas and their values are generated together. `longtests.client.test_serialization` does the same with pydantic's models.
+"""
+
+from __future__ import annotations
+
+from dataclasses import make_dataclass
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from functools import reduce
+from io import BytesIO
+from ipaddress import IPv4Address
+from itertools import count
+from operator import or_
+from typing import Any, NamedTuple
+from uuid import UUID
+
+import fastavro
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.client.core.building import encoded
+from tests.client.test_serialization import Codec, Status, record_of
+
+PROTO_HEAD = """syntax = "proto3"; import "google/protobuf/timestamp.proto"; import "google/protobuf/duration.proto";
+import "confluent/type/decimal.proto"; enum Status { NEW = 0; PAID = 1; }"""
+EXAMPLES = settings(max_examples=30, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+
+
+class Shape(NamedTuple):
+    """A type in each notation, and its values."""
+
+    hint: Any
+    values: Any
+    avro: Any
+    proto: str
+
+
+def logical(kind, name, **more):
+    return {"type": kind, "logicalType": name, **more}
+
+
+SCALARS = [
+    Shape(int, st.integers(-(2**63), 2**63 - 1), "long", "int64"),
+    Shape(float, st.floats(allow_nan=False, allow_infinity=False), "double", "double"),
+    Shape(bool, st.booleans(), "boolean", "bool"),
+    Shape(str, st.text(max_size=70), "string", "string"),
+    Shape(UUID, st.uuids(), logical("string", "uuid"), "string"),
+    Shape(date, st.dates(), logical("int", "date"), "string"),
+    Shape(datetime, st.datetimes(timezones=st.just(UTC)), logical("long", "timestamp-micros"), "google.protobuf.Timestamp"),
+    Shape(timedelta, st.timedeltas(timedelta(-9999), timedelta(9999)), "string", "google.protobuf.Duration"),
+    Shape(Decimal, st.decimals(-(10**20), 10**20, places=4), logical("bytes", "decimal", precision=25, scale=4), "confluent.type.Decimal"),
+    Shape(IPv4Address, st.ip_addresses(v=4), "string", "string"),
+    Shape(Status, st.sampled_from(Status), None, "Status"),
+]  # fmt: skip
+
+
+class Shapes:
+    """Draws the classes of one example."""
+
+    def __init__(self, draw, make_class, unions):
+        self.draw, self.make_class, self.unions = draw, make_class, unions
+        self.numbers = count()
+        self.messages = []
+
+    def record(self, fields):
+        name = f"R{next(self.numbers)}"
+        members = {f"f{at}": each for at, each in enumerate(fields)}
+        cls = self.make_class(name, {key: each.hint for key, each in members.items()})
+        avro = {"type": "record", "name": name, "fields": [{"name": k, "type": v.avro} for k, v in members.items()]}
+        lines = (f"{each.proto} f{at} = {at + 1};" for at, each in enumerate(fields))
+        self.messages.append(f"message {name} {{ {' '.join(lines)} }}")
+        return Shape(cls, st.builds(cls, **{key: each.values for key, each in members.items()}), avro, name)
+
+    def nested(self, depth):
+        return self.record([self.field(depth) for _ in range(self.draw(st.integers(1, 3)))])
+
+    def scalar(self):
+        shape = self.draw(st.sampled_from(SCALARS))
+        enum = {"type": "enum", "name": f"E{next(self.numbers)}", "symbols": ["NEW", "PAID"]}
+        return shape._replace(avro=shape.avro or enum)
+
+    def item(self, depth):
+        kind = self.draw(st.sampled_from(["scalar", "record", "twins"][: 1 + bool(depth) * (1 + self.unions)]))
+        if kind != "twins":
+            return self.scalar() if kind == "scalar" else self.nested(depth - 1)
+        field = self.draw(st.sampled_from(SCALARS[:-1]))
+        twins = [self.record([field]) for _ in range(2)] + [self.nested(depth - 1)]
+        hint = reduce(or_, (each.hint for each in twins))
+        return Shape(hint, st.one_of(each.values for each in twins), [each.avro for each in twins], "")
+
+    def field(self, depth):
+        hint, values, avro, proto = shape = self.item(depth)
+        lists = st.lists(values, max_size=2)
+        array, branches = {"type": "array", "items": avro}, avro if isinstance(avro, list) else [avro]
+        maps = st.dictionaries(st.uuids(), values, max_size=2)
+        return self.draw(st.sampled_from([
+            shape,
+            Shape(hint | None, st.none() | values, ["null", *branches], f"optional {proto}"),
+            Shape(list[hint], lists, array, f"repeated {proto}"),
+            Shape(tuple[hint, ...], lists.map(tuple), array, f"repeated {proto}"),
+            Shape(dict[UUID, hint], maps, {"type": "map", "values": avro}, f"map<string, {proto}>"),
+        ]))  # fmt: skip
+
+
+class RoundTrips:
+    """The property, for the classes that `make_class` makes."""
+
+    def check(self, kind, unions=False):
+        @EXAMPLES
+        @given(st.data())
+        def holds(data):
+            shapes = Shapes(data.draw, self.make_class, unions)
+            shape = shapes.nested(2)
+            codec = {
+                "AVRO": lambda: Codec(kind, shape.avro),
+                "PROTOBUF": lambda: Codec(kind, PROTO_HEAD + " ".join(shapes.messages), shape.proto),
+                "JSON": lambda: Codec(kind, {"type": "object"}),
+            }[kind]()
+            value = data.draw(shape.values)
+            written = codec.encode(value)
+            self.assertEqual(codec.decode(written, shape.hint), value)
+            self.assertEqual(codec.decode(codec.encode(codec.decode(written)), shape.hint), value)
+            if kind == "AVRO":
+                plain = fastavro.schemaless_reader(BytesIO(written[5:]), shape.avro, return_named_type=True)
+                fastavro.schemaless_writer(theirs := BytesIO(), shape.avro, plain)
+                self.assertEqual(codec.decode(written[:5] + theirs.getvalue(), shape.hint), value)
+            if kind == "JSON":
+                self.assertEqual(record_of(encoded(value, "value")).json(shape.hint), value)
+
+        holds()
+
+    def test_avro(self):
+        """If this failed, a value would be stored or read as another one, such as a refund as a payment."""
+        self.check("AVRO", unions=True)
+
+    def test_protobuf(self):
+        """If this failed, the serializer would write a message that `decode` refuses or changes."""
+        self.check("PROTOBUF")
+
+    def test_json(self):
+        """If this failed, the client could not read its own JSON, with or without a schema."""
+        self.check("JSON")
+
+
+class DataclassTests(RoundTrips, SynchronousTestCase):
+    """Dataclasses."""
+
+    def make_class(self, name, fields):
+        return make_dataclass(name, list(fields.items()))
