@@ -151,6 +151,12 @@ def _ssl_context(name: str, value: Any) -> Any:
     return value
 
 
+def _serializer(name: str, value: Any) -> Any:
+    if not hasattr(value, "schema_id"):
+        raise refused(name, value, "the result of `serializer`")
+    return value
+
+
 def _tracing(name: str, value: Any) -> Any:
     if not isinstance(value, bool) and not hasattr(value, "get_tracer"):
         raise refused(name, value, "True, False, or an OpenTelemetry TracerProvider")
@@ -177,6 +183,7 @@ CHECKS: dict[str, Check] = {
     "GroupProtocol": _one_of("classic", "consumer", "share"), "Isolation": _one_of("read_committed", "read_uncommitted"),
     "Mechanism": _one_of("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"),
     "SchemaKind": _one_of("avro", "json", "protobuf"), "RegistryUrls": _urls, "SSLContext": _ssl_context, "Tracing": _tracing,
+    "Serializer": _serializer,
 }  # fmt: skip
 """The check for each annotation. Floats are seconds."""
 

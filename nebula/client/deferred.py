@@ -207,6 +207,7 @@ class ReactorHost(ClientHost):
         self.reactor = reactor
         self._clock = clock_of(reactor)
         self.loop = Loop(self._clock())
+        self.loop.new_lock = threading.Lock  # there is one thread, but a lock is faster than the default
         self.loop.on_error = lambda error: self.log.error("a bug in the client: {error}", error=error, exc_info=error)
         self._tls = tls
         self.secure = tls is not None

@@ -52,7 +52,7 @@ class IOThread:
     def __init__(self, tls: ssl.SSLContext | None = None, on_start: Callable[[], object] = int) -> None:
         """`on_start` is called when the thread starts, which is with the first call."""
         self.loop = Loop(time.monotonic())
-        self.loop.on_error = self._bug
+        self.loop.on_error, self.loop.new_lock = self._bug, threading.Lock
         self.selector: selectors.BaseSelector
         self.turn = threading.Lock()
         """Held during each loop iteration, so that its holder sees the core between iterations."""

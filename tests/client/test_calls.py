@@ -238,8 +238,8 @@ class JSONTests(SynchronousTestCase):
 
     def test_what_cannot_be_json(self) -> None:
         """Broken: a person would not learn which value, key or record is at fault."""
-        with self.assertRaisesRegex(InvalidRecord, "cannot be encoded as JSON: Object of type set"):
-            encoded({"a": {1}}, "value")
+        with self.assertRaisesRegex(InvalidRecord, "cannot be encoded as JSON: Object of type range"):
+            encoded({"a": range(1)}, "value")
         with self.assertRaisesRegex(
             InvalidRecord, "the unsupported type int; a value that is a dict or list is stored as JSON"
         ):

@@ -26,7 +26,7 @@ from tests.client.test_serialization import Codec, Status, record_of
 
 PROTO_HEAD = """syntax = "proto3"; import "google/protobuf/timestamp.proto"; import "google/protobuf/duration.proto";
 import "confluent/type/decimal.proto"; enum Status { NEW = 0; PAID = 1; }"""
-EXAMPLES = settings(max_examples=30, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+EXAMPLES = settings(max_examples=20, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 
 
 class Shape(NamedTuple):

@@ -99,7 +99,11 @@ class Consumer:
         for place, each in self.positions.items():
             if place not in kept:
                 each.token += 1
-        fresh = {place: ReadPosition(place, start) for place, start in starts.items() if place not in kept}
+        fresh = {
+            place: ReadPosition(place, start, self._loop.new_lock())
+            for place, start in starts.items()
+            if place not in kept
+        }
         self._fetcher.positions = {**kept, **fresh}
         self.outage.keep(self.positions)
         self._fetcher.pump_soon()

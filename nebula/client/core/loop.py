@@ -9,11 +9,14 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Generic, TypeVar
 
 from nebula.errors.client import CancelledByCaller, ClientClosed
 
 T = TypeVar("T")
+Guard = AbstractContextManager[Any]
+"""A lock, of which the core needs only ``with``."""
 
 
 class LoopTimer:
@@ -42,6 +45,8 @@ class Loop:
         """Seconds on the host's monotonic clock, as of this iteration."""
         self.on_error: Callable[[BaseException], object] = lambda _error: None
         """Called with the error if a background task or a queued call fails. That is always a bug."""
+        self.new_lock: Callable[[], Guard] = nullcontext
+        """Makes a lock for the little state that the program's threads share with the core. A host that has threads replaces it."""
         self._ready: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._timers: list[tuple[float, int, LoopTimer]] = []
         self._serial = 0

@@ -70,7 +70,7 @@ def _with_classes(value: Any, dumped: Any) -> Any:
         found.cls = value.__class__
         for key, each in dumped.items():
             if each.__class__ in (dict, list, tuple):
-                found[key] = _with_classes(getattr(value, names.get(key, key), None), each)
+                found[key] = _with_classes(getattr(value, names.get(key) or str(key), None), each)
         return found
     if isinstance(dumped, dict) and isinstance(value, Mapping):
         return {key: _with_classes(value.get(key), each) for key, each in dumped.items()}

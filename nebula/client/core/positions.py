@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import deque
-from threading import Lock
 from typing import NamedTuple
 
 from nebula.client.core.building import Message, read
+from nebula.client.core.loop import Guard
 from nebula.client.core.starts import Start
 from nebula.errors.client import ClientError, CorruptRecords
 from nebula.model import InvalidBatch, TopicPartition
@@ -56,7 +56,7 @@ class ReadPosition:
         "token", "tries",
     )  # fmt: skip
 
-    def __init__(self, place: TopicPartition, start: Start) -> None:
+    def __init__(self, place: TopicPartition, start: Start, lock: Guard) -> None:
         self.place = place
         self.start: Start = start
         self.fetch_at = _known(start)
@@ -81,7 +81,7 @@ class ReadPosition:
         """Grows with every seek, and when a rebalance takes the partition away. Records fetched under an older token are dropped."""
         self.limit = NO_LIMIT
         """An iterator gives the program no records from this offset on, because they go to other members."""
-        self.lock = Lock()
+        self.lock = lock
         """Makes an iterator's check of `limit` and its change of `handed` one step: it may run in another thread than the core."""
         self.paused = False
         self.fetching = False

@@ -21,7 +21,7 @@ from nebula.client.core.group import REST_S
 from nebula.client.core.groups import GroupCalls
 from nebula.client.core.loop import Promise
 from nebula.client.core.positions import ReadPosition
-from nebula.client.core.share_sessions import MAX_RECORDS_AT_ONCE, REJECT, RELEASE, ShareFetcher, SharePosition
+from nebula.client.core.share_sessions import MAX_RECORDS_AT_ONCE, REJECT, RELEASE, ShareFetcher
 from nebula.client.core.starts import Start
 from nebula.client.core.values import refused
 from nebula.errors.client import CancelledByCaller, ClientError, CommitFailed, UnsupportedByBroker
@@ -37,6 +37,8 @@ BACKLOG_TIMEOUT_S = 2.0
 class ShareGroupConsumer(CoordinatedGroupConsumer):
     """A share group member, which reads its assigned partitions together with other members."""
 
+    fetcher_class = ShareFetcher
+
     def __init__(self, cluster: Cluster, name: str, group: str, topics: Sequence[str], **given: Any) -> None:
         coordinator = Coordinator(cluster, group, name)
         membership = CoordinatedMembership(cluster, coordinator, topics, None, None, SHARE_HEARTBEAT)
@@ -44,7 +46,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         self._known_topics: set[str] | None = None
         """Topics that the group had begun before this member joined; None if no backlog is to be logged."""
         super().__init__(cluster, name, group, topics, membership=membership, **given)
-        self._shares = ShareFetcher(cluster, name, group, membership, self._wake, self.outage)
+        self._shares = self.fetcher_class(cluster, name, group, membership, self._wake, self.outage)
         self._fetcher: Any = self._shares
 
     async def _live(self) -> None:
@@ -139,7 +141,8 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
                 self._shares.lost = self._shares.lost or each.has_unacknowledged
                 each.token += 1
         self._shares.positions = {
-            place: before.get(place) or SharePosition(place, identities[place]) for place in places
+            place: before.get(place) or self._shares.position_class(place, identities[place], self._loop.new_lock())
+            for place in places
         }
         for each in self._shares.positions.values():
             each.leaving = False

@@ -13,7 +13,7 @@ from nebula.client.core.apis import SHARE_ACKNOWLEDGE, SHARE_FETCH
 from nebula.client.core.building import delivered
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.coordinated_group import CoordinatedMembership, IdentifiedPartition
-from nebula.client.core.loop import Alarm, Promise
+from nebula.client.core.loop import Alarm, Guard, Promise
 from nebula.client.core.outage import Outage
 from nebula.client.core.positions import NO_LIMIT, Chunk, ReadPosition
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, ServerError, from_kafka
@@ -44,8 +44,8 @@ Acknowledgements = dict[IdentifiedPartition, list[dict[str, Any]]]
 class SharePosition(ReadPosition):
     """The records of one partition that this member has acquired."""
 
-    def __init__(self, place: TopicPartition, identity: IdentifiedPartition) -> None:
-        super().__init__(place, 0)
+    def __init__(self, place: TopicPartition, identity: IdentifiedPartition, lock: Guard) -> None:
+        super().__init__(place, 0, lock)
         self.identity = identity
         self.out: list[tuple[Offset, Offset]] = []
         """The unacknowledged records, as ranges of offsets with exclusive ends."""
@@ -138,6 +138,8 @@ class LeaderSession:
 
 class ShareFetcher:
     """The `Fetcher` of a share group. It fetches only when the program has no records left."""
+
+    position_class = SharePosition
 
     def __init__(
         self,

@@ -23,7 +23,7 @@ from nebula.records.branches import BRANCH_KEY, short_name
 from nebula.schemas import SchemaText
 
 Write = Callable[[Any, bytearray], None]
-"""Appends the encoding of a value. It raises `Mismatch` if the value does not fit."""
+"""Appends the encoding of a value. It raises `AvroMismatch` if the value does not fit."""
 RECORDS = "record", "error"
 NAMED = *RECORDS, "enum", "fixed"
 PYTHON_TYPES: dict[str, Any] = {
@@ -37,23 +37,23 @@ TIMESTAMP_UNITS = {"timestamp-millis": timedelta(milliseconds=1), "timestamp-mic
 ABSENT: Any = object()
 
 
-class Mismatch(ValueError):
+class AvroMismatch(ValueError):
     """A value does not fit its type. The path to the value is added while the error passes through the enclosing types."""
 
     def __init__(self, *problems: str) -> None:
         """Each problem continues a path, as in ".total is missing". A union has one for each branch."""
         self.problems = problems
 
-    def within(self, step: str) -> Mismatch:
-        return Mismatch(*(step + each for each in self.problems))
+    def within(self, step: str) -> AvroMismatch:
+        return AvroMismatch(*(step + each for each in self.problems))
 
     def __str__(self) -> str:
         return "; or ".join(f"value{each}" for each in self.problems)
 
 
-def _wrong_type(schema: Any, value: Any) -> Mismatch:
+def _wrong_type(schema: Any, value: Any) -> AvroMismatch:
     wanted = schema.get("logicalType") or schema.get("name") or schema["type"]
-    return Mismatch(f" is {value!r:.60}, and should be of type {wanted}")
+    return AvroMismatch(f" is {value!r:.60}, and should be of type {wanted}")
 
 
 def _put_long(number: int, out: bytearray) -> None:
@@ -147,13 +147,13 @@ class AvroWriter:
                         used -= 1
                     else:
                         put(member, out)
-            except Mismatch as wrong:
+            except AvroMismatch as wrong:
                 raise wrong.within(f".{name}") from None
             if used != len(members):
                 if get(BRANCH_KEY, names[0]) not in names:
-                    raise Mismatch(f" is a {get(BRANCH_KEY)!s:.60}, not a {names[0]}")
+                    raise AvroMismatch(f" is a {get(BRANCH_KEY)!s:.60}, not a {names[0]}")
                 if unknown := members.keys() - by_name.keys() - {BRANCH_KEY}:
-                    raise Mismatch(f" has fields that {names[1]} lacks: {', '.join(sorted(map(str, unknown)))}")
+                    raise AvroMismatch(f" has fields that {names[1]} lacks: {', '.join(sorted(map(str, unknown)))}")
 
         self._records[id(schema)] = write
         fields += [(name, self.compiled(field["type"])) for name, field in by_name.items()]
@@ -166,12 +166,12 @@ class AvroWriter:
     def _default(self, field: Any) -> bytes:
         """The encoding of a field's default."""
         if "default" not in field:
-            raise Mismatch(" is missing, and has no default")
+            raise AvroMismatch(" is missing, and has no default")
         out = bytearray()
         try:
             self._default_writer.compiled(field["type"])(field["default"], out)
-        except Mismatch:
-            raise Mismatch(" is missing, and its default does not fit its type") from None
+        except AvroMismatch:
+            raise AvroMismatch(" is missing, and its default does not fit its type") from None
         return bytes(out)
 
 
@@ -202,19 +202,20 @@ class AvroUnion:
             order, unique = [self._by_name[str(value[BRANCH_KEY])]], False
         else:
             order, unique = self._ranked(value.cls if cls is ModelFields else cls)
-        start, problems = len(out), ()
+        start = len(out)
+        problems: tuple[str, ...] = ()
         for at in order:
             _put_long(at, out)
             try:
                 self._writers[at](value, out)
-            except Mismatch as wrong:
+            except AvroMismatch as wrong:
                 del out[start:]
                 problems += wrong.problems
             else:
                 if unique:
                     self._refuse_twins(value, at)
                 return
-        raise Mismatch(*problems or (" should be None",))
+        raise AvroMismatch(*problems or (" should be None",))
 
     def _rank(self, cls: type) -> tuple[list[int], bool]:
         """The branches to try for a class, and whether only one record may fit."""
@@ -239,14 +240,14 @@ class AvroUnion:
         return sorted(possible, key=rank), is_model and len(self._records) > 1
 
     def _refuse_twins(self, value: Any, chosen: int) -> None:
-        """:raises Mismatch: an instance fits a second record too, so the choice would be a guess."""
+        """:raises AvroMismatch: an instance fits a second record too, so the choice would be a guess."""
         for at in (each for each in self._records if each > chosen and chosen in self._records):
             try:
                 self._writers[at](value, bytearray())
-            except Mismatch:
+            except AvroMismatch:
                 continue
             cls = value.cls if isinstance(value, ModelFields) else type(value)
-            raise Mismatch(
+            raise AvroMismatch(
                 f" is a {cls.__name__}, which fits both {self._names[chosen]} and {self._names[at]}: name the class as its record"
             )
 
@@ -260,7 +261,7 @@ def _array(schema: Any, put: Write) -> Write:
             for at, each in enumerate(value):
                 try:
                     put(each, out)
-                except Mismatch as wrong:
+                except AvroMismatch as wrong:
                     raise wrong.within(f"[{at}]") from None
         out.append(0)
 
@@ -278,11 +279,11 @@ def _map(schema: Any, put: Write) -> Write:
             for key, each in value.items():
                 try:
                     put_key(key, out)
-                except Mismatch:
-                    raise Mismatch(f" has the key {key!r:.60}, which should be of type string") from None
+                except AvroMismatch:
+                    raise AvroMismatch(f" has the key {key!r:.60}, which should be of type string") from None
                 try:
                     put(each, out)
-                except Mismatch as wrong:
+                except AvroMismatch as wrong:
                     raise wrong.within(f"[{key!r}]") from None
         out.append(0)
 
@@ -328,7 +329,7 @@ def _floating(schema: Any) -> Write:
         try:
             out += pack(value if value.__class__ is float else _scalar(schema, value))
         except (OverflowError, StructError):
-            raise Mismatch(f" is {value!r:.60}, which exceeds the type {schema['type']}") from None
+            raise AvroMismatch(f" is {value!r:.60}, which exceeds the type {schema['type']}") from None
 
     return write
 
@@ -338,7 +339,7 @@ def _string(schema: Any) -> Write:
         try:
             data = (value if value.__class__ is str else _scalar(schema, value)).encode()
         except UnicodeEncodeError:
-            raise Mismatch(f" is {value!r:.60}, which cannot be encoded as UTF-8") from None
+            raise AvroMismatch(f" is {value!r:.60}, which cannot be encoded as UTF-8") from None
         size = len(data)
         if size < 64:
             out.append(size << 1)
@@ -369,7 +370,7 @@ def _enum(schema: Any) -> Write:
         for symbol in (value.value, value.name) if value.__class__ is not str and isinstance(value, Enum) else (value,):
             if isinstance(symbol, str) and symbol in indexes:
                 return _put_long(indexes[symbol], out)
-        raise Mismatch(f" is {value!r:.60}, and should be one of {', '.join(indexes)}")
+        raise AvroMismatch(f" is {value!r:.60}, and should be one of {', '.join(indexes)}")
 
     return write
 
@@ -381,15 +382,15 @@ SCALARS: dict[str, Callable[[Any], Write]] = {
 
 
 def _scalar(schema: Any, value: Any) -> Any:
-    """A value as the Python type that stores it. :raises Mismatch: it does not fit."""
+    """A value as the Python type that stores it. :raises AvroMismatch: it does not fit."""
     kind = schema["type"]
     datum = _underlying(schema, value.value if isinstance(value, Enum) else value)
     if not isinstance(datum, PYTHON_TYPES[kind]) or (kind != "boolean" and isinstance(datum, bool)):
         raise _wrong_type(schema, value)
     if kind in BITS and not -(1 << BITS[kind] - 1) <= datum < 1 << BITS[kind] - 1:
-        raise Mismatch(f" is {datum}, which exceeds the {BITS[kind]} bits of the type {kind}")
+        raise AvroMismatch(f" is {datum}, which exceeds the {BITS[kind]} bits of the type {kind}")
     if kind == "fixed" and len(datum) != schema["size"]:
-        raise Mismatch(f" has {len(datum)} bytes, and should have {schema['size']}")
+        raise AvroMismatch(f" has {len(datum)} bytes, and should have {schema['size']}")
     return datum
 
 
@@ -430,7 +431,7 @@ def _decimal_bytes(schema: Any, value: Decimal) -> bytes:
         if not rest:
             size = schema.get("size") or (unscaled + (unscaled < 0)).bit_length() // 8 + 1
             return unscaled.to_bytes(size, signed=True)  # type: ignore[no-any-return]
-    raise Mismatch(f" is {value}, which does not fit a decimal of precision {precision} and scale {scale}")
+    raise AvroMismatch(f" is {value}, which does not fit a decimal of precision {precision} and scale {scale}")
 
 
 def _duration_bytes(text: str) -> bytes | str:

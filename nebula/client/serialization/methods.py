@@ -130,7 +130,7 @@ class SchemaMethods:
             raise undecodable(record, f"the {part} refers to schema {schema_id}, which the registry does not have")
         if reader is None:
             return decode(record, part, schema, payload, into)
-        known = await self._schema(reader.schema_id, timeout) if isinstance(reader, Serializer) else None
+        known = await self._schema(reader.schema_id, timeout)
         if not hasattr(known, "resolved"):
             raise refused("reader", reader, "the result of `serializer` for an Avro schema")
         return decode(record, part, schema, payload, into, known)
