@@ -15,7 +15,7 @@ from typing import Any, Generic, TypeVar
 from nebula.errors.client import CancelledByCaller, ClientClosed
 
 T = TypeVar("T")
-Guard = AbstractContextManager[Any]
+HostLock = AbstractContextManager[Any]
 """A lock, of which the core needs only ``with``."""
 
 
@@ -45,7 +45,7 @@ class Loop:
         """Seconds on the host's monotonic clock, as of this iteration."""
         self.on_error: Callable[[BaseException], object] = lambda _error: None
         """Called with the error if a background task or a queued call fails. That is always a bug."""
-        self.new_lock: Callable[[], Guard] = nullcontext
+        self.new_lock: Callable[[], HostLock] = nullcontext
         """Makes a lock for the little state that the program's threads share with the core. A host that has threads replaces it."""
         self._ready: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._timers: list[tuple[float, int, LoopTimer]] = []

@@ -6,7 +6,7 @@ from collections import deque
 from typing import NamedTuple
 
 from nebula.client.core.building import Message, read
-from nebula.client.core.loop import Guard
+from nebula.client.core.loop import HostLock
 from nebula.client.core.starts import Start
 from nebula.errors.client import ClientError, CorruptRecords
 from nebula.model import InvalidBatch, TopicPartition
@@ -56,7 +56,7 @@ class ReadPosition:
         "token", "tries",
     )  # fmt: skip
 
-    def __init__(self, place: TopicPartition, start: Start, lock: Guard) -> None:
+    def __init__(self, place: TopicPartition, start: Start, lock: HostLock) -> None:
         self.place = place
         self.start: Start = start
         self.fetch_at = _known(start)

@@ -13,7 +13,7 @@ from nebula.client.core.apis import SHARE_ACKNOWLEDGE, SHARE_FETCH
 from nebula.client.core.building import delivered
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.coordinated_group import CoordinatedMembership, IdentifiedPartition
-from nebula.client.core.loop import Alarm, Guard, Promise
+from nebula.client.core.loop import Alarm, HostLock, Promise
 from nebula.client.core.outage import Outage
 from nebula.client.core.positions import NO_LIMIT, Chunk, ReadPosition
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, ServerError, from_kafka
@@ -44,7 +44,7 @@ Acknowledgements = dict[IdentifiedPartition, list[dict[str, Any]]]
 class SharePosition(ReadPosition):
     """The records of one partition that this member has acquired."""
 
-    def __init__(self, place: TopicPartition, identity: IdentifiedPartition, lock: Guard) -> None:
+    def __init__(self, place: TopicPartition, identity: IdentifiedPartition, lock: HostLock) -> None:
         super().__init__(place, 0, lock)
         self.identity = identity
         self.out: list[tuple[Offset, Offset]] = []
