@@ -87,7 +87,8 @@ class ForeignPeers:
             self._record("NEB-1205", hello, Rejection(name, text, todo))
         else:
             text = f"{_located(hello)} was rejected: it belongs to cluster {theirs}, and not to {mine}."
-            self._record("NEB-1205", hello, Rejection(name, text, f"Check --peers and --data-dir of {name}."))
+            about = _located(hello) if name == self._me else name  # another cluster may use the same names
+            self._record("NEB-1205", hello, Rejection(about, text, f"Check --peers and --data-dir of {about}."))
             self._found_at(dialled, mine, theirs)
 
     def problems(self) -> Iterator[Rejection]:
