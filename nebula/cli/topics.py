@@ -13,6 +13,7 @@ from nebula.cli.cluster import brokers_option, cluster_report, connect, fetch_re
 from nebula.cli.output import counted, output_option, show, show_one
 from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cli.tier import COLUMNS, tier_columns
+from nebula.cluster.config_deletions import deletion_warning
 from nebula.cluster.config_units import in_words, plain_number
 from nebula.cluster.configs import BadConfig
 from nebula.errors.client import ClientError, OffsetOutOfRange
@@ -179,16 +180,35 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
 @click.option("--unset", multiple=True, metavar="NAME", help="Reset a config to its default; may be repeated.")
 @brokers_option
 def alter(name: str, partitions: int | None, configs: tuple[str, ...], unset: tuple[str, ...], brokers: Any) -> None:
-    """Change the configs of the topic NAME, or add partitions. Adding partitions can change which partition a key maps to."""
+    """Change the configs of the topic NAME, or add partitions. Adding partitions can change which partition a key maps to.
+
+    The change takes effect without --yes. If it deletes records, as a shorter retention does, the command prints a warning.
+    """
     changes: dict[str, str | None] = {**parse_configs(configs), **dict.fromkeys(unset)}
     if not changes and partitions is None:
         raise click.UsageError("nothing to change: give -c NAME=VALUE, --unset NAME or -p NUMBER")
     with connect(brokers) as client:
         if changes:
-            client.alter_topic_configs(name, changes)
+            _alter_configs(client, name, changes)
         if partitions is not None:
             client.add_partitions(name, partitions)
     click.echo(f"changed {name}", err=True)
+
+
+def _alter_configs(client: Any, name: str, changes: Mapping[str, str | None]) -> None:
+    """Change configs. If that deletes records, say so, and how to undo it."""
+    before = client.topic_configs(name)
+    client.alter_topic_configs(name, changes)
+    old = {key: each.value for key, each in before.items() if each.value is not None}
+    # Only the cluster knows the default to which a config returns.
+    now = client.topic_configs(name) if None in changes.values() else before
+    new = {key: each.value for key, each in now.items() if each.value is not None}
+    warning = deletion_warning(old, new | {key: value for key, value in changes.items() if value is not None})
+    if warning:
+        known = [before[key] for key in changes if key in before]
+        undo = [("--unset", each.name) if each.default else ("-c", f"{each.name}={each.value}") for each in known]
+        command = shlex.join(["nebula", "topic", "alter", name, *(word for pair in undo for word in pair)])
+        click.echo(f"warning: {warning}\nIf this was a mistake, run at once: {command}", err=True)
 
 
 @click.command()

@@ -14,7 +14,8 @@ from typing import NamedTuple
 
 from crc32c import crc32c
 
-from nebula.cluster.configs import DEFINITIONS, effective
+from nebula.cluster.configs import DEFINITIONS, allows_shortcut, effective
+from nebula.model import NebulaError
 from nebula.records.batch import (
     CODEC_MASK,
     CRC_FROM,
@@ -31,17 +32,11 @@ from nebula.records.compression import compress_to_fit, decompress
 from nebula.records.record import MAX_RECORDS_BYTES, keys_and_times
 from nebula.wire import bodies
 
-PLAIN = {
-    "message.timestamp.type": "CreateTime",
-    "compression.type": "producer",
-    "cleanup.policy": "delete",
-    "min.insync.replicas": "1",
-    "nebula.restoring": "false",
-    "nebula.mirror": "",
-    "confluent.key.schema.validation": "false",
-    "confluent.value.schema.validation": "false",
-}
-"""The configs of topics whose batches are stored unchanged and acknowledged by a majority."""
+
+class TopicNotWritable(NebulaError):
+    """The topic's configs forbid writes by producers at present."""
+
+    code = "NEB-1112"
 
 
 class Admission(NamedTuple):
@@ -50,7 +45,7 @@ class Admission(NamedTuple):
     configs: Mapping[str, str]
     """The configs from which these rules were parsed."""
     plain: bool = False
-    """Whether a valid batch is stored unchanged."""
+    """Whether `ProduceShortcut` may append a valid batch without calling `check` and `take`."""
     max_bytes: int = 0
     before_ms: int = 0
     after_ms: int = 0
@@ -67,15 +62,15 @@ class Admission(NamedTuple):
     """Whether only batches from a backup are accepted."""
     schema_parts: tuple[str, ...] = ()
     """Which of "key" and "value" must name a registered schema."""
-    mirrored: bool = False
-    """Whether a mirror fills the topic, so that no producer's batch is accepted."""
+    refusal: str = ""
+    """Why no producer's batch is accepted, as a sentence without its subject; empty if they are."""
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> Admission:
         compression = effective(configs, "compression.type")
         return cls(
             configs,
-            all(effective(configs, name) == value for name, value in PLAIN.items()),
+            allows_shortcut(configs),
             int(effective(configs, "max.message.bytes")),
             int(effective(configs, "message.timestamp.before.max.ms")),
             int(effective(configs, "message.timestamp.after.max.ms")),
@@ -83,18 +78,20 @@ class Admission(NamedTuple):
             effective(configs, "message.timestamp.type") == "LogAppendTime",
             CODECS.get(compression),
             _level(configs, compression),
-            effective(configs, "nebula.restoring") == "true",
+            effective(configs, "nebula.restoring") == "true" and not effective(configs, "nebula.mirror"),
             tuple(
                 part for part in ("key", "value") if effective(configs, f"confluent.{part}.schema.validation") == "true"
             ),
-            bool(effective(configs, "nebula.mirror")),
+            _refusal(configs),
         )
 
-    def check(self, batch: memoryview) -> Header:
-        """The batch's header, if the batch is whole and not too large.
+    def check(self, place: str, batch: memoryview) -> Header:
+        """The batch's header, if the partition `place` accepts writes, and the batch is whole and not too large.
 
-        :raises RefusedBatch: with the reason.
+        :raises TopicNotWritable: the writer should retry later. :raises RefusedBatch: with the reason.
         """
+        if self.refusal:
+            raise TopicNotWritable(f"{place} {self.refusal}")
         return check_produced(batch, max_bytes=self.max_bytes)
 
     def take(self, place: str, batch: memoryview, header: Header, now_ms: int) -> tuple[memoryview, Header]:
@@ -107,6 +104,14 @@ class Admission(NamedTuple):
         if self.codec is None or self.codec == header.codec:
             return batch, header
         return recompressed(batch, header, self.codec, self.level, self.max_bytes)
+
+
+def _refusal(configs: Mapping[str, str]) -> str:
+    if effective(configs, "nebula.mirror"):
+        return "is a mirror of another cluster. It accepts records after `nebula mirror promote`"
+    if effective(configs, "nebula.restoring") == "true":
+        return "is being restored from a backup; try again when the restore has finished"
+    return ""
 
 
 def _level(configs: Mapping[str, str], compression: str) -> int | None:

@@ -20,62 +20,25 @@ from nebula.cluster.configs import (
     validate_together,
 )
 from nebula.cluster.group_configs import SHARE_DEFAULTS
-from nebula.levels import Level
+from nebula.levels import FIRST, SECOND, THIRD, Level
 
 Edit = tuple[str, str, str | None]
 """A config's name, an operation of `OPERATIONS`, and the value; None for a deletion."""
 OPERATIONS = ("set", "delete", "append", "subtract")
 """The operations of IncrementalAlterConfigs, in the order of their numbers."""
 
-TOPIC_NAMES: dict[str, str] = {
-    "compression.gzip.level": "compression.gzip.level",
-    "compression.lz4.level": "compression.lz4.level",
-    "compression.type": "compression.type",
-    "compression.zstd.level": "compression.zstd.level",
-    "log.cleaner.delete.retention.ms": "delete.retention.ms",
-    "log.cleaner.max.compaction.lag.ms": "max.compaction.lag.ms",
-    "log.cleaner.min.cleanable.ratio": "min.cleanable.dirty.ratio",
-    "log.cleaner.min.compaction.lag.ms": "min.compaction.lag.ms",
-    "log.cleanup.policy": "cleanup.policy",
-    "log.flush.interval.messages": "flush.messages",
-    "log.flush.interval.ms": "flush.ms",
-    "log.index.interval.bytes": "index.interval.bytes",
-    "log.index.size.max.bytes": "segment.index.bytes",
-    "log.message.timestamp.after.max.ms": "message.timestamp.after.max.ms",
-    "log.message.timestamp.before.max.ms": "message.timestamp.before.max.ms",
-    "log.message.timestamp.type": "message.timestamp.type",
-    "log.preallocate": "preallocate",
-    "log.retention.bytes": "retention.bytes",
-    "log.retention.ms": "retention.ms",
-    "log.roll.jitter.ms": "segment.jitter.ms",
-    "log.roll.ms": "segment.ms",
-    "log.segment.bytes": "segment.bytes",
-    "log.segment.delete.delay.ms": "file.delete.delay.ms",
-    "message.max.bytes": "max.message.bytes",
-    "min.insync.replicas": "min.insync.replicas",
-    "unclean.leader.election.enable": "unclean.leader.election.enable",
-}
+TOPIC_NAMES = {each.broker: name for name, each in DEFINITIONS.items() if each.broker}
 """Broker config -> the topic config that it gives the default of."""
-BROKER_NAMES: dict[str, str] = {topic: broker for broker, topic in TOPIC_NAMES.items()}
-INHERITED = (
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.message.bytes",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-)
-"""Configs that decide which records a topic keeps and accepts. If a topic has one from a default that is not copied with it, such as
-a line in Kafka's server.properties, the value becomes the topic's own."""
+INHERITED = tuple(sorted(name for name, each in DEFINITIONS.items() if each.copied))
+"""The configs that are copied with a topic even if it has them from a default, such as a line in Kafka's server.properties."""
 
 PRODUCER_EXPIRATION = Definition(
-    name="producer.id.expiration.ms", type="int", default="86400000", low=1, high=INT32_MAX,
+    name="producer.id.expiration.ms", type="int", default="86400000", low=1, high=INT32_MAX, since=SECOND,
     doc="How long a partition keeps the state of an idle idempotent producer. "
     "If producer state would exceed 64 MiB on a node, the longest-idle producers expire earlier.",
 )  # fmt: skip
 LETTER_TOPICS = Definition(
-    name="errors.deadletterqueue.auto.create.topics.enable", type="boolean", default="false", choices=("true", "false"),
+    name="errors.deadletterqueue.auto.create.topics.enable", type="boolean", default="false", choices=("true", "false"), since=THIRD,
     doc="Whether a share group's dead-letter topic is created automatically.",
 )  # fmt: skip
 CLUSTER_ALONE: dict[str, Definition] = {each.name: each for each in (PRODUCER_EXPIRATION, LETTER_TOPICS)}
@@ -85,14 +48,14 @@ _NO_THROTTLE = (
     "A replica that is catching up has at most 4 MiB in flight, on a connection separate from votes and heartbeats."
 )
 CLEANER_BACKOFF = Definition(
-    name="log.cleaner.backoff.ms", type="long", default="15000",
+    name="log.cleaner.backoff.ms", type="long", default="15000", since=SECOND,
     doc="Interval between checks for logs to compact. The effective value is at least about one second, and at most the interval "
     "between retention checks.",
 )  # fmt: skip
 BROKER: dict[str, Definition] = {
     CLEANER_BACKOFF.name: CLEANER_BACKOFF,
     **{
-        name: Definition(name=name, type="long", default="9223372036854775807", low=0, doc=_NO_THROTTLE)
+        name: Definition(name=name, type="long", default="9223372036854775807", since=FIRST, doc=_NO_THROTTLE)
         for name in (
             "follower.replication.throttled.rate",
             "leader.replication.throttled.rate",
@@ -103,15 +66,15 @@ BROKER: dict[str, Definition] = {
 """Configs that can be set for one broker, and for all brokers that have no value of their own."""
 CLUSTER: dict[str, Definition] = {
     **{
-        broker: replace(DEFINITIONS[topic], name=broker)
-        for broker, topic in TOPIC_NAMES.items()
-        if topic in DEFINITIONS
+        each.broker: replace(each, name=each.broker, since=max(each.since, each.broker_since))
+        for each in DEFINITIONS.values()
+        if each.broker
     },
     **CLUSTER_ALONE,
     **SHARE_DEFAULTS,
-    **BROKER,
+    **{name: replace(each, since=max(each.since, SECOND)) for name, each in BROKER.items()},
 }
-"""Configs that can be set for the whole cluster."""
+"""Configs that can be set for the whole cluster. The first release had no defaults for those of brokers."""
 
 
 def edited(

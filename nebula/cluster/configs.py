@@ -12,8 +12,9 @@ import difflib
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from typing import Any
 
-from nebula.levels import FIFTH, FIRST, FOURTH, THIRD, Level
+from nebula.levels import FIRST, Level
 from nebula.model import NebulaError
 
 INT32_MAX, INT64_MAX = 2**31 - 1, 2**63 - 1
@@ -45,8 +46,20 @@ class Definition:
     choices: tuple[str, ...] = ()
     check: Callable[[str], bool] | None = None
     """Returns whether a value outside `choices` is valid. It may raise a ValueError with the reason."""
-    since: Level = FIRST
+    since: Level
     """The level of the first release that knows it. Older nodes could not apply a command that names it."""
+    shortcuts: str = "none"
+    """Which shortcuts a topic may take if this config does not have its default: none, fast_path, or both (the fast path and
+    `ProduceShortcut`). They do not call `Admission`, so allow one only if it implements the config, or writes do not need it."""
+    broker: str = ""
+    """Kafka's broker config that sets the cluster's default for this topic config; empty if there is none."""
+    broker_since: Level = FIRST
+    """The level of the first release that knows `broker`, if that is later than `since`."""
+    copied: bool = False
+    """Whether a backup or mirror copies the value even if the topic has it from a default. Such configs decide which records a topic
+    keeps and accepts."""
+    deletes: str = ""
+    """The cleanup policy under which lowering this limit deletes records; empty if it deletes none."""
 
     def parse(self, text: str) -> ConfigValue:
         """`text` as a value of this config's type.
@@ -124,129 +137,138 @@ _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {
 }
 
 # `NAME TYPE` and the other fields of `Definition` open an entry, and its doc follows. An int goes up to 2**31 - 1 unless it says otherwise,
-# a boolean may be false or true, and `max` is the largest long.
+# a boolean may be false or true, and `max` is the largest long. `default` and `since` are required.
 _TABLE = f"""
-segment.bytes int default=8388608 low=1024
+segment.bytes int default=8388608 low=1024 since=1 shortcuts=both broker=log.segment.bytes
   Size at which the log rolls to a new segment file. Retention deletes whole segments.
-segment.ms long default=604800000 low=1
+segment.ms long default=604800000 low=1 since=1 shortcuts=both broker=log.roll.ms
   Age at which the log rolls to a new segment file, even if the current one is not full.
-retention.ms long default=604800000 low=-1
+retention.ms long default=604800000 low=-1 since=1 shortcuts=both broker=log.retention.ms copied=true deletes=delete
   How long records are retained; -1 means forever. Records that an active consumer group has not consumed are retained longer.
-retention.bytes long default=-1 low=-1
+retention.bytes long default=-1 low=-1 since=1 shortcuts=both broker=log.retention.bytes copied=true deletes=delete
   Approximate maximum size of each partition; -1 means no limit. Only whole segments are deleted.
-nebula.retention.segments long default=-1 low=-1
+nebula.retention.segments long default=-1 low=-1 since=1 shortcuts=both deletes=delete
   Maximum number of segment files per partition, including the active one; -1 or 0 means no limit.
-nebula.retention.groups boolean default=true
+nebula.retention.groups boolean default=true since=1 shortcuts=both
   Whether to retain records that an active consumer group has not consumed, regardless of their age. This applies to each partition in which
   the group has committed an offset.
-nebula.retention.group.bytes long default=1073741824 low=-1
+nebula.retention.group.bytes long default=1073741824 low=-1 since=1 shortcuts=both
   Maximum number of bytes per partition that are retained only because a group has not consumed them; -1 means no limit. The oldest are
   deleted first.
-nebula.retention.group.idle.ms long default=604800000
+nebula.retention.group.idle.ms long default=604800000 since=1 shortcuts=both
   How long after its last commit a group without members still counts as active.
-nebula.retention.consumed boolean default=false
+nebula.retention.consumed boolean default=false since=1 shortcuts=both
   Whether to delete records once every group that commits offsets for the partition has consumed them, without waiting for retention.ms or
   retention.bytes.
-max.message.bytes int default=1048588 high={MAX_BATCH}
+max.message.bytes int default=1048588 high={MAX_BATCH} since=1 shortcuts=both broker=message.max.bytes copied=true
   Maximum size of a record batch, after compression.
-min.insync.replicas int default=1 low=1
+min.insync.replicas int default=1 low=1 since=1 shortcuts=fast_path broker=min.insync.replicas
   Minimum number of replicas that must have a write on disk before it is acknowledged, regardless of acks. The effective value is at least a
   quorum, and at most the replication factor. If too few replicas are reachable, the write is rejected.
-message.timestamp.type string default=CreateTime choices=CreateTime,LogAppendTime
+message.timestamp.type string default=CreateTime choices=CreateTime,LogAppendTime since=1 broker=log.message.timestamp.type copied=true
   Whether a record's timestamp is set by the producer (CreateTime) or by the broker (LogAppendTime).
-message.timestamp.before.max.ms long default=max
+message.timestamp.before.max.ms long default=max since=1 shortcuts=both broker=log.message.timestamp.before.max.ms
   How far a producer's timestamp may be behind the broker's clock.
-message.timestamp.after.max.ms long default=3600000
+message.timestamp.after.max.ms long default=3600000 since=1 shortcuts=both broker=log.message.timestamp.after.max.ms
   How far a producer's timestamp may be ahead of the broker's clock.
-compression.type string default=producer choices=producer,uncompressed,gzip,snappy,lz4,zstd
+compression.type string default=producer choices=producer,uncompressed,gzip,snappy,lz4,zstd since=1 broker=compression.type
   The codec in which batches are stored. `producer` keeps the producer's codec; with any other value, the leader recompresses batches that
   use a different codec.
-cleanup.policy list default=delete choices=compact,delete
+cleanup.policy list default=delete choices=compact,delete since=1 shortcuts=fast_path broker=log.cleanup.policy copied=true
   `delete` deletes old records. `compact` keeps the latest record of each key, so every record needs a key. Both can be combined; with
   neither, records are kept forever.
-delete.retention.ms long default=86400000
+delete.retention.ms long default=86400000 since=1 shortcuts=both broker=log.cleaner.delete.retention.ms copied=true deletes=compact
   How long compaction keeps a tombstone (a record without a value, which deletes its key) after its first pass.
-min.cleanable.dirty.ratio double default=0.5 high=1
+min.cleanable.dirty.ratio double default=0.5 high=1 since=1 shortcuts=both broker=log.cleaner.min.cleanable.ratio
   The fraction of a log that must be uncompacted before the log is compacted again.
-min.compaction.lag.ms long default=0
+min.compaction.lag.ms long default=0 since=1 shortcuts=both broker=log.cleaner.min.compaction.lag.ms copied=true deletes=compact
   Minimum time for which a record stays uncompacted.
-max.compaction.lag.ms long default=max low=1
+max.compaction.lag.ms long default=max low=1 since=1 shortcuts=both broker=log.cleaner.max.compaction.lag.ms
   Maximum time for which a record stays uncompacted. When a record reaches this age, its segment is rolled and the log is compacted
   regardless of min.cleanable.dirty.ratio. It cannot be less than min.compaction.lag.ms.
-unclean.leader.election.enable boolean default=false choices=false
+unclean.leader.election.enable boolean default=false choices=false since=1 shortcuts=both broker=unclean.leader.election.enable
   Must be false: a replica that lacks committed records can never be elected.
-write.caching boolean default=false
+write.caching boolean default=false since=1 shortcuts=both
   If true, a write is acknowledged once a quorum has it in the page cache, about a second before it is on disk. If a quorum loses power at
   once, acknowledged records may be lost, and the high watermark moves back. It is never used for internal topics.
-remote.storage.enable boolean default=false
+remote.storage.enable boolean default=false since=1 shortcuts=both
   Whether committed records are uploaded to the bucket that the nodes name with --tier. Not for compacted topics, or with write.caching.
-local.retention.ms long default=-2 low=-2 since={FOURTH}
+local.retention.ms long default=-2 low=-2 since=4 shortcuts=both
   With tiered storage, how long uploaded records also stay on the nodes' disks; -2 for the value of retention.ms.
-local.retention.bytes long default=-2 low=-2 since={FOURTH}
+local.retention.bytes long default=-2 low=-2 since=4 shortcuts=both
   With tiered storage, about how many bytes of each partition stay on the nodes' disks; -2 for the value of retention.bytes. Records that
   are not uploaded yet stay in any case.
-nebula.tier.upload.ms long default=3600000 since={FIFTH}
+nebula.tier.upload.ms long default=3600000 since=5 shortcuts=both
   With tiered storage, how long a committed record may wait for its upload. Full segments are uploaded at once.
-remote.log.copy.disable boolean default=false since={FOURTH}
+remote.log.copy.disable boolean default=false since=4 shortcuts=both
   Stop uploads and local retention. The records in the bucket stay readable until they expire.
-remote.log.delete.on.disable boolean default=false since={FOURTH}
+remote.log.delete.on.disable boolean default=false since=4 shortcuts=both
   Must be true to set remote.storage.enable back to false, which deletes the records that are only in the bucket.
-nebula.restoring boolean default=false since={THIRD}
+nebula.restoring boolean default=false since=3
   Set by `nebula backup restore` while it fills the topic. The topic then accepts only batches from a backup, at their original offsets.
   Producers retry until the restore is finished.
-nebula.mirror string default= since={FIFTH}
+nebula.mirror string default= since=5
   Set by `nebula mirror create` and removed by `nebula mirror promote`: the mirror that fills the topic, and the id of the source's topic.
   Producers get a retriable error meanwhile.
-errors.deadletterqueue.group.enable boolean default=false choices=true,false since={THIRD}
+errors.deadletterqueue.group.enable boolean default=false choices=true,false since=3 shortcuts=both
   Whether share groups may write their dead letters to the topic.
-confluent.key.schema.validation boolean default=false choices=true,false since={FOURTH}
+confluent.key.schema.validation boolean default=false choices=true,false since=4
   Whether each non-null key must refer to a schema of the subject TOPIC-key in the registry.
-confluent.value.schema.validation boolean default=false choices=true,false since={FOURTH}
+confluent.value.schema.validation boolean default=false choices=true,false since=4
   Whether each non-null value must refer to a schema of the subject TOPIC-value in the registry.
 """
 _FOR_TOOLS = """
-compression.gzip.level int default=-1 low=-1 high=9
+compression.gzip.level int default=-1 low=-1 high=9 since=1 shortcuts=both broker=compression.gzip.level broker_since=2
   The gzip level used when the leader compresses; -1 means the library's default.
-compression.lz4.level int default=9 low=1 high=17
+compression.lz4.level int default=9 low=1 high=17 since=1 shortcuts=both broker=compression.lz4.level broker_since=2
   The lz4 level used when the leader compresses.
-compression.zstd.level int default=3 low=-131072 high=22
+compression.zstd.level int default=3 low=-131072 high=22 since=1 shortcuts=both broker=compression.zstd.level broker_since=2
   The zstd level used when the leader compresses.
-file.delete.delay.ms long default=60000
+file.delete.delay.ms long default=60000 since=1 shortcuts=both broker=log.segment.delete.delay.ms broker_since=2
   No effect: files are removed immediately, and readers keep them open. In Kafka, the delay before a deleted file is removed.
-flush.messages long default=max low=1
+flush.messages long default=max low=1 since=1 shortcuts=both broker=log.flush.interval.messages broker_since=2
   No effect: a write is acknowledged only after a quorum has fsynced it. In Kafka, the number of messages between fsyncs.
-flush.ms long default=max
+flush.ms long default=max since=1 shortcuts=both broker=log.flush.interval.ms broker_since=2
   No effect: a write is acknowledged only after a quorum has fsynced it. In Kafka, the time between fsyncs.
-follower.replication.throttled.replicas list default=
+follower.replication.throttled.replicas list default= since=1 shortcuts=both
   No effect: a window limits the data in flight to a replica that is catching up. Accepted because kafka-reassign-partitions sets it.
-leader.replication.throttled.replicas list default=
+leader.replication.throttled.replicas list default= since=1 shortcuts=both
   No effect: a window limits the data in flight to a replica that is catching up. Accepted because kafka-reassign-partitions sets it.
-index.interval.bytes int default=4096
+index.interval.bytes int default=4096 since=1 shortcuts=both broker=log.index.interval.bytes broker_since=2
   No effect: the log's index has its own spacing. In Kafka, the number of bytes between index entries.
-preallocate boolean default=false
+preallocate boolean default=false since=1 shortcuts=both broker=log.preallocate broker_since=2
   No effect: Nebula always preallocates a partition's segments, except the first.
-segment.index.bytes int default=10485760 low=4
+segment.index.bytes int default=10485760 low=4 since=1 shortcuts=both broker=log.index.size.max.bytes broker_since=2
   No effect: indexes grow as needed. In Kafka, the size of an index file.
-segment.jitter.ms long default=0
+segment.jitter.ms long default=0 since=1 shortcuts=both broker=log.roll.jitter.ms
   No effect: a segment rolls when a batch arrives, so partitions do not all roll at once. In Kafka, a random variation of segment.ms.
 """
 """Configs that tools and frameworks set or copy by themselves."""
+
+
+_FIELD_PARSERS: dict[str, Callable[[str], object]] = {
+    **dict.fromkeys(("low", "high", "since", "broker_since"), int),
+    **dict.fromkeys(("shortcuts", "broker", "deletes"), str),
+    "copied": "true".__eq__,
+}
 
 
 def _defined(entry: str) -> Definition:
     head, *doc = entry.split("\n  ")
     name, kind, *rest = head.split()
     said = dict(each.split("=") for each in rest)
-    choices = said.get("choices", "false,true" if kind == "boolean" else "")
+    if not {"default", "since"} <= said.keys():
+        raise ValueError(f"the config {name} needs default= and since=")
+    default, choices = said.pop("default"), said.pop("choices", "false,true" if kind == "boolean" else "")
+    fields: dict[str, Any] = {"high": INT32_MAX if kind == "int" else INT64_MAX}
+    fields |= {key: _FIELD_PARSERS[key](text) for key, text in said.items()}
     return Definition(
         name=name,
         type=kind,
-        default=str(INT64_MAX) if said["default"] == "max" else said["default"],
+        default=str(INT64_MAX) if default == "max" else default,
         doc=" ".join(doc),
-        low=int(said.get("low", 0)),
-        high=int(said.get("high", INT32_MAX if kind == "int" else INT64_MAX)),
         choices=tuple(choices.split(",")) if choices else (),
-        since=int(said.get("since", FIRST)),
+        **fields,
     )
 
 
@@ -317,6 +339,16 @@ def validate_together(configs: Mapping[str, str]) -> None:
 def effective(configs: Mapping[str, str], name: str) -> str:
     """The value in force, as text: the topic's own or the default."""
     return configs.get(name, DEFINITIONS[name].default)
+
+
+def allows_shortcut(configs: Mapping[str, str], fast_path: bool = False) -> bool:
+    """Whether produce requests for a topic with these configs may take `ProduceShortcut` or, with `fast_path`, the fast path."""
+    allowed = ("both", "fast_path") if fast_path else ("both",)
+    return all(
+        definition is None or definition.shortcuts in allowed or text == definition.default
+        for name, text in configs.items()
+        for definition in [DEFINITIONS.get(name)]
+    )
 
 
 def is_tiered(configs: Mapping[str, str]) -> bool:

@@ -51,11 +51,11 @@ SESSION = Definition(
 )  # fmt: skip
 HEARTBEAT = Definition(
     name="share.heartbeat.interval.ms", type="int", default="5000", low=100, high=600_000, since=SHARE_GROUPS,
-    doc="Heartbeat interval for members with `group.protocol=consumer`.",
+    doc="Heartbeat interval for share group members.",
 )  # fmt: skip
 INTERVAL = Definition(
     name="share.assignment.interval.ms", type="int", default="0", low=0, high=15_000, since=FOURTH,
-    doc="Minimum interval between two partition assignments for members with `group.protocol=consumer`.",
+    doc="Minimum interval between two partition assignments in a share group.",
 )  # fmt: skip
 LOCK = Definition(
     name="share.record.lock.duration.ms", type="int", default="30000", low=1_000, high=3_600_000, since=SHARE_GROUPS,

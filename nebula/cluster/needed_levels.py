@@ -6,7 +6,7 @@ clusters. So whoever submits a command asks here first.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from nebula.cluster.access.register import AccessCommand
 from nebula.cluster.access.tokens import JoinTokenCommand
@@ -21,23 +21,15 @@ from nebula.cluster.commands import (
     SetConfigs,
     SetDrained,
 )
+from nebula.cluster.config_edits import BROKER, CLUSTER
 from nebula.cluster.configs import DEFINITIONS
-from nebula.cluster.group_configs import GROUPS, SHARE_DEFAULTS
+from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.mirrors import MirrorCommand
 from nebula.levels import CONSUMER_PROTOCOL, FIFTH, FIRST, FOURTH, SECOND, THIRD, TIERS, Level
 from nebula.wire.scram import USUAL_SALT
 
-NEWER_CONFIGS: Mapping[str, Mapping[str, Level]] = {
-    "topic": {name: definition.since for name, definition in DEFINITIONS.items()},
-    "broker": {"log.cleaner.backoff.ms": SECOND},
-    "cluster": {"errors.deadletterqueue.auto.create.topics.enable": THIRD} | dict.fromkeys(SHARE_DEFAULTS, FOURTH) | dict.fromkeys((
-        "compression.gzip.level", "compression.lz4.level", "compression.zstd.level", "follower.replication.throttled.rate",
-        "leader.replication.throttled.rate", "log.cleaner.backoff.ms", "log.flush.interval.messages", "log.flush.interval.ms",
-        "log.index.interval.bytes", "log.index.size.max.bytes", "log.preallocate", "log.segment.delete.delay.ms",
-        "producer.id.expiration.ms", "replica.alter.log.dirs.io.max.bytes.per.second",
-    ), SECOND),
-}  # fmt: skip
-"""The configs added after the first release, by resource type, each with the level that introduced it."""
+SCOPES = {"topic": DEFINITIONS, "broker": BROKER, "cluster": CLUSTER}
+"""The configs of each resource type other than groups."""
 
 
 def needed_level(command: Command) -> Level:
@@ -87,5 +79,5 @@ def _keeps_for_ever(command: Command) -> bool:
 
 def level_of_configs(scope: str, names: Iterable[str]) -> Level:
     """The lowest level at which all nodes know these configs. `scope` is that of `EditConfigs`."""
-    newer = NEWER_CONFIGS.get(scope, {})
-    return max((newer.get(name, FIRST) for name in names), default=FIRST)
+    known = SCOPES.get(scope, {})
+    return max((known[name].since for name in names if name in known), default=FIRST)

@@ -78,6 +78,9 @@ NEB-1110 LeaderNotMoved kafka 80 83 84 again
 NEB-1111 OlderNodes
   what: The change requires a newer release of Nebula on all nodes, and the cluster's upgrade is not finalized.
   do: Upgrade all nodes, then run `nebula upgrade`. `nebula doctor` lists the nodes that still run an older release.
+NEB-1112 TopicNotWritable again
+  what: The topic accepts no records from producers, because it is a mirror or is being restored. Clients get NOT_ENOUGH_REPLICAS.
+  do: Wait until the restore has finished, or promote the mirror with `nebula mirror promote`.
 NEB-1120 MirrorRefused
   what: A mirror cannot be created, promoted or kept up to date.
   do: Read the reason in the message. `nebula mirror status NAME` shows the state of each topic.

@@ -52,7 +52,7 @@ def _records(data: bytes) -> None:
     batch = bytearray(data)
     batch[8:12] = struct.pack(">i", len(batch) - LENGTH_FROM)
     batch[17:21] = struct.pack(">I", crc32c(memoryview(batch)[CRC_FROM:]))
-    header = COMPACTED.check(memoryview(batch))
+    header = COMPACTED.check("t-0", memoryview(batch))
     COMPACTED.take("t-0", memoryview(batch), header, 1000)
     read_records(batch, max_bytes=LIMIT)
 

@@ -19,7 +19,7 @@ from nebula.broker.kafka.apis.produce import checked
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.replicas.replicas import Replicas
-from nebula.cluster.admission import Admission
+from nebula.cluster.admission import Admission, TopicNotWritable
 from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.configs import effective
 from nebula.cluster.group_configs import LETTERS_ALLOWED
@@ -98,9 +98,8 @@ class InProcessPublisher:
                     raise  # it would be refused again
                 except NebulaError as refused:
                     error = refused
-                    with suppress(
-                        Overloaded
-                    ):  # a peer's refusal arrives as text, so check whether the batch is at fault
+                    # A peer's refusal arrives as text, so check whether the batch is at fault.
+                    with suppress(Overloaded, TopicNotWritable):
                         self._admitted(Admission.of(known.configs), TopicPartition(topic, index), bytearray(batch))
             elif self._cluster.state.nodes:
                 error = await self._topics.first_use(topic) or error
@@ -135,17 +134,13 @@ class InProcessPublisher:
         if known is None or replica is None:
             raise NotLeading(f"{topic}-{index} is not on this node")
         admission = replica.admit(known.configs)
-        if admission.mirrored:
-            raise NotLeading(f"{replica.name} is a mirror of another cluster")
-        if admission.restoring:
-            raise NotLeading(f"{replica.name} is being restored from a backup")
         records, header = self._admitted(admission, TopicPartition(topic, index), batch)
         return {"partition": index, "offset": await replica.append(records, header)}
 
     def _admitted(self, admission: Admission, place: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
         """The batch as it is to be stored. :raises InvalidBatch: the topic refuses it."""
         records = memoryview(batch)
-        records, header = admission.take(str(place), records, checked(admission, records), self._wall_ms())
+        records, header = admission.take(str(place), records, checked(admission, str(place), records), self._wall_ms())
         if admission.schema_parts:
             self._schemas.check(place.topic, admission.schema_parts, records)
         return records, header

@@ -11,6 +11,7 @@ from nebula.broker.control import change_refusals
 from nebula.broker.control.controller import ControllerUnreachable
 from nebula.broker.network.peers import PeerGone
 from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable, TooManyWaits
+from nebula.cluster.admission import TopicNotWritable
 from nebula.cluster.configs import BadConfig
 from nebula.cluster.groups import GroupError
 from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch, SequenceGap, TransactionMismatch
@@ -43,6 +44,7 @@ CODES: dict[type[BaseException], int] = {
     NotLeading: errors.NOT_LEADER_OR_FOLLOWER,
     Overloaded: errors.NOT_ENOUGH_REPLICAS,
     ReplicasUnreachable: errors.NOT_ENOUGH_REPLICAS,
+    TopicNotWritable: errors.NOT_ENOUGH_REPLICAS,
     ReplicasLost: errors.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
     PublishOverdue: errors.REQUEST_TIMED_OUT,
     TooManyWaits: errors.REQUEST_TIMED_OUT,

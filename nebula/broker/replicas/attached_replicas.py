@@ -22,8 +22,7 @@ from nebula.broker.disk.files import RealFile
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.cluster.admission import PLAIN
-from nebula.cluster.configs import effective
+from nebula.cluster.configs import allows_shortcut
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.model import GroupID, InvariantBroken, Offset, Position, Term, Voter
 from nebula.native.boundary import (
@@ -42,8 +41,6 @@ from nebula.records.entries import Run
 from nebula.storage.disk import is_full
 from nebula.storage.segment import LastBatch
 
-SUPPORTED_CONFIGS = ("cleanup.policy", "min.insync.replicas")
-"""The configs that keep a topic off Python's shortcut, but that the fast path supports with any value."""
 MAX_ATTACHED_AT_ONCE = 256
 """Replicas that are attached before one wait: a few milliseconds. After a node's failure there may be thousands."""
 REFRESH_INTERVAL_S, FEW_STALE, MAX_STALE_S = 0.1, 4, 5.0
@@ -71,9 +68,7 @@ class FastPathTopic(NamedTuple):
     def of(cls, topic: Topic | None) -> FastPathTopic:
         if topic is None:
             return cls()
-        is_plain = all(
-            key in SUPPORTED_CONFIGS or effective(topic.configs, key) == value for key, value in PLAIN.items()
-        )
+        is_plain = allows_shortcut(topic.configs, fast_path=True)
         groups = tuple(each.group for each in topic.partitions)
         return cls(topic.topic_id, topic.configs, groups, is_plain and topic.name not in INTERNAL)
 

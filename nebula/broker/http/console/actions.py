@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import shlex
 import time
 from collections.abc import Awaitable, Callable, Mapping
@@ -22,7 +21,8 @@ from nebula.broker.kafka.apis.configs import BROKERS, ORDER
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.monitoring.health_checks import HANGS_S
 from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, describe_rule
-from nebula.cluster.config_units import in_words, plain_number
+from nebula.cluster.config_deletions import deletion_warning, lowered
+from nebula.cluster.config_units import plain_number
 from nebula.cluster.configs import DEFINITIONS, BadConfig
 from nebula.cluster.placement import drained
 from nebula.cluster.topics import Topic
@@ -36,16 +36,6 @@ TIMEOUT_MS = 10_000
 TOPICS, GROUPS = 2, 32
 """Kafka's numbers for the resources that have configs."""
 MAX_COUNTED_PARTITIONS = 200
-CONSUMED = "nebula.retention.consumed"
-GROUP_IDLE = "nebula.retention.group.idle.ms"
-DELETING_CONFIGS = {
-    "retention.ms": "delete",
-    "retention.bytes": "delete",
-    "nebula.retention.segments": "delete",
-    "min.compaction.lag.ms": "compact",
-    "delete.retention.ms": "compact",
-}
-"""Configs that delete more when they are lowered, each with the cleanup policy under which it applies."""
 SHOWN = 500
 """The maximum number of changes listed in one response."""
 AskSpan = Callable[[str, int, int, int], Awaitable[tuple[Offset, Offset, int]]]
@@ -120,7 +110,10 @@ class Actions:
         defaults = {key: each.default for key, each in DEFINITIONS.items()} | dict(self._snapshot.state.topics.defaults)
         before = defaults | dict(topic.own)
         after = defaults | _edited(topic.own, configs)
-        warning = await self._deletion_warning(topic, before, after)
+        expiring = (
+            await self._older(topic, int(after["retention.ms"])) if "retention.ms" in lowered(before, after) else ""
+        )
+        warning = deletion_warning(before, after, expiring)
         if doing:
             await self._alter_configs(TOPICS, name, configs, reader, doing)
         return _configured("topic", name, configs, before, after, doing)._replace(warning=warning)
@@ -132,28 +125,6 @@ class Actions:
         resource = {"resource_type": kind, "resource_name": name, "configs": rows}
         request = {"resources": [resource], "validate_only": not doing}
         await self._internal_calls.run("IncrementalAlterConfigs", request, reader, "responses")
-
-    async def _deletion_warning(self, topic: Topic, before: Mapping[str, str], after: Mapping[str, str]) -> str | None:
-        """Which records these configs delete that the present ones keep."""
-        old, new = _limits(before), _limits(after)
-        sentences = []
-        if new["retention.ms"] < old["retention.ms"]:
-            age = in_words("retention.ms", after["retention.ms"]) or f"{after['retention.ms']} ms"
-            sentences.append(f"This deletes records older than {age}{await self._older(topic, new['retention.ms'])}.")
-        if new["retention.bytes"] < old["retention.bytes"]:
-            size = in_words("retention.bytes", after["retention.bytes"]) or f"{after['retention.bytes']} bytes"
-            sentences.append(f"This deletes the oldest records of each partition that exceeds {size}.")
-        if new["nebula.retention.segments"] < old["nebula.retention.segments"]:
-            sentences.append("This deletes the oldest segments of each partition that exceeds the limit.")
-        if _protected_bytes(after) < _protected_bytes(before) or int(after[GROUP_IDLE]) < int(before[GROUP_IDLE]):
-            sentences.append("This deletes expired records that are kept only because a group has not consumed them.")
-        if new["min.compaction.lag.ms"] < old["min.compaction.lag.ms"]:
-            sentences.append("Compaction will delete records whose key has a newer record.")
-        if new["delete.retention.ms"] < old["delete.retention.ms"] < math.inf:
-            sentences.append("Compaction will delete tombstones earlier.")
-        if after[CONSUMED] != before[CONSUMED] and after[CONSUMED].lower() == "true":
-            sentences.append("This deletes records as soon as all consumer groups of the topic have consumed them.")
-        return " ".join([*sentences, "Deleted records cannot be recovered."]) if sentences else None
 
     async def _older(self, topic: Topic, age_ms: float) -> str:
         """How many records are older than this, as the end of a sentence. Empty if counting would take long."""
@@ -284,22 +255,6 @@ def _plain(body: ActionBody) -> dict[str, str | None]:
 
 def _edited(own: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
     return {name: value for name, value in {**own, **changes}.items() if value is not None}
-
-
-def _limits(configs: Mapping[str, str]) -> dict[str, float]:
-    """The configs that delete a topic's records. Infinite if there is no limit, or if the cleanup policy ignores it."""
-    policy = configs["cleanup.policy"].lower()
-    limits: dict[str, float] = {}
-    for name, needed in DELETING_CONFIGS.items():
-        lowest = 1 if name.endswith(".segments") else 0
-        limits[name] = int(configs[name]) if needed in policy and int(configs[name]) >= lowest else math.inf
-    return limits
-
-
-def _protected_bytes(configs: Mapping[str, str]) -> float:
-    """The bytes that a partition keeps beyond its retention for groups that have not read them."""
-    limit = int(configs["nebula.retention.group.bytes"])
-    return 0 if configs["nebula.retention.groups"].lower() != "true" else limit if limit >= 0 else math.inf
 
 
 def _configured(

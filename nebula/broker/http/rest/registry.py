@@ -302,7 +302,7 @@ class SchemaRegistry:
                 if (schemas.store, replica.end.offset) != (store, offset):
                     raise NotLeading(f"another change was written, {NOT_ON_DISK}")
                 batch = memoryview(build_batch((key, value, (), self._clock.wall_ms()) for key, value in call.records))
-                written = replica.append(batch, replica.admit(self._configs()).check(batch))
+                written = replica.append(batch, replica.admit(self._configs()).check(replica.name, batch))
             except RegistryRefusal as refused:
                 return {"number": refused.number, "text": str(refused)}
             except RefusedBatch as refused:

@@ -30,13 +30,14 @@ from nebula.cluster.access.acls import CLUSTER_NAME, Operation
 from nebula.cluster.access.acls import Resource as Resource
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.commands import EditConfigs
-from nebula.cluster.config_edits import BROKER, BROKER_NAMES, CLUSTER, OPERATIONS, Edit, edited, validate_topic
+from nebula.cluster.config_edits import BROKER, CLUSTER, OPERATIONS, Edit, edited, validate_topic
 from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
 from nebula.cluster.group_configs import GROUPS, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import validate_name
+from nebula.levels import FIRST
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
 from nebula.wire.scram import HASHES, ITERATIONS, MAX_ITERATIONS
@@ -52,6 +53,7 @@ CarryOutOrder = Callable[[str, str, Caller], Awaitable[None]]
 """Executes an operator's order on this node, given its name and value."""
 PORTRAIT = Definition(
     name="nebula.portrait",
+    since=FIRST,
     type="string",
     default="",
     doc="The coordinator's view of this group, as JSON: its members and rebalances.",
@@ -472,7 +474,7 @@ def topic_configs(
 ) -> Iterable[bodies.DescribeConfigsResponseConfigs]:
     """All configs of a topic: its own, the cluster's default, the built-in one."""
     for name, definition in sorted(DEFINITIONS.items()):
-        broker_name = BROKER_NAMES.get(name, name)
+        broker_name = definition.broker or name
         chain = [_link(name, own[name], SOURCE_TOPIC)] if name in own else []
         if broker_name in cluster:
             chain.append(_link(broker_name, cluster[broker_name], SOURCE_CLUSTER))
@@ -493,7 +495,7 @@ def _static_row(static: StaticConfig) -> bodies.DescribeConfigsResponseConfigs:
 
 
 def _definition(name: str, kind: str, default: str, doc: str = "Derived from the node's other settings.") -> Definition:
-    return Definition(name=name, type=kind, default=default, doc=doc)
+    return Definition(name=name, type=kind, default=default, doc=doc, since=FIRST)
 
 
 def _kind(name: str, value: Any) -> str:

@@ -224,15 +224,10 @@ class ProduceApi:
             records = part["records"]
             if records is None:
                 raise InvalidBatch("the produce request has no records")
-            if admission.mirrored:
-                text = (
-                    f"{replica.name} is a mirror of another cluster. It accepts records after `nebula mirror promote`"
-                )
-                raise CallRefused(errors.NOT_ENOUGH_REPLICAS, text)
-            if admission.restoring:
+            if admission.restoring and is_from_backup(records):
                 restore(replica, records, lambda header: call.waiter(replica, row, header))
                 return
-            header = checked(admission, records, version, call.body["transactional_id"])
+            header = checked(admission, replica.name, records, version, call.body["transactional_id"])
             now = self.wall_ms()
             if admission.schema_parts or inspects_records(admission, header, now):
                 call.count_inspected(header.count)
@@ -338,10 +333,14 @@ def _close_if_refused(responses: list[bodies.ProduceResponseResponses]) -> None:
 
 
 def checked(
-    admission: Admission, records: memoryview, version: int = ZSTD_SINCE, transactional_id: str | None = None
+    admission: Admission,
+    place: str,
+    records: memoryview,
+    version: int = ZSTD_SINCE,
+    transactional_id: str | None = None,
 ) -> Header:
     """Validate a client's batch and return its header. :raises InvalidBatch: it must not enter the log."""
-    header = admission.check(records)
+    header = admission.check(place, records)
     if header.is_transactional and not transactional_id:
         raise RefusedBatch("no_transaction", "the batch is transactional, but the request has no transactional id")
     if header.codec == ZSTD and version < ZSTD_SINCE:  # gotcha 18
@@ -359,17 +358,17 @@ def _refuse(row: bodies.ProduceResponsePartitionResponses, error: Exception, ver
     row["error_code"], row["error_message"] = known_code("Produce", version, code_of(error)), str(error) or None
 
 
+def is_from_backup(records: memoryview) -> bool:
+    """Whether all these batches carry the offsets that they have in a backup."""
+    return {header.base_offset < 0 for _at, header in walk(records)} == {True}
+
+
 def restore(replica: Replica, records: memoryview, waiter: Callable[[Header], CommitCallback]) -> None:
     """Append backup batches at their original offsets. `waiter` creates the callback for the last one's commit.
 
-    :raises CallRefused: a producer sent them, or the log has their offsets already. :raises RefusedBatch: they are not valid.
+    :raises CallRefused: the log has their offsets already. :raises RefusedBatch: they are not valid.
     """
     batches = [(at, header._replace(base_offset=~header.base_offset)) for at, header in walk(records)]
-    if not batches or any(header.base_offset < 0 for _at, header in batches):
-        raise CallRefused(
-            errors.NOT_ENOUGH_REPLICAS,
-            f"{replica.name} is being restored from a backup; try again when the restore has finished",
-        )
     end = replica.end.offset
     for at, header in batches:
         _check_restored(header, records[at : at + header.size], end)

@@ -1,0 +1,71 @@
+"""The warning for a change of topic configs that deletes records. The console and `nebula topic alter` both show it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+
+from nebula.cluster.config_units import in_words
+from nebula.cluster.configs import DEFINITIONS, effective
+
+Configs = Mapping[str, str]
+
+
+def deletion_warning(before: Configs, after: Configs, expiring: str = "") -> str | None:
+    """Describe the records that the configs `after` delete and `before` keep; None if there are none.
+
+    :param expiring: how many records a lower retention.ms deletes, as the end of a sentence.
+    """
+    sentences = [_describe(name, effective(after, name), expiring) for name in lowered(before, after)]
+    sentences += _other_deletions(before, after)
+    return " ".join([*sentences, "Deleted records cannot be recovered."]) if sentences else None
+
+
+def lowered(before: Configs, after: Configs) -> list[str]:
+    """The limits that delete more records after a change, which may be a change of cleanup.policy."""
+    names = [name for name, each in DEFINITIONS.items() if each.deletes and _limit(after, name) < _limit(before, name)]
+    # The warning for a topic that becomes compacted covers its tombstones.
+    return [name for name in names if name != "delete.retention.ms" or _limit(before, name) < math.inf]
+
+
+def _limit(configs: Configs, name: str) -> float:
+    """A limit in force. Infinite if there is none, or if the cleanup policy ignores it."""
+    value, lowest = int(effective(configs, name)), 1 if name.endswith(".segments") else 0
+    applies = DEFINITIONS[name].deletes in effective(configs, "cleanup.policy").lower()
+    return value if applies and value >= lowest else math.inf
+
+
+def _describe(name: str, value: str, expiring: str) -> str:
+    match name:
+        case "retention.ms":
+            return f"This deletes records older than {in_words(name, value) or f'{value} ms'}{expiring}."
+        case "retention.bytes":
+            size = in_words(name, value) or f"{value} bytes"
+            return f"This deletes the oldest records of each partition that exceeds {size}."
+        case "nebula.retention.segments":
+            return "This deletes the oldest segments of each partition that exceeds the limit."
+        case "min.compaction.lag.ms":
+            return "Compaction will delete records whose key has a newer record."
+        case "delete.retention.ms":
+            return "Compaction will delete tombstones earlier."
+    return f"A lower {name} deletes more records."
+
+
+def _other_deletions(before: Configs, after: Configs) -> Iterator[str]:
+    old_idle, new_idle = (int(effective(each, "nebula.retention.group.idle.ms")) for each in (before, after))
+    if _protected_bytes(after) < _protected_bytes(before) or new_idle < old_idle:
+        yield "This deletes expired records that are kept only because a group has not consumed them."
+    if _is_on(after, "nebula.retention.consumed") and not _is_on(before, "nebula.retention.consumed"):
+        yield "This deletes records as soon as all consumer groups of the topic have consumed them."
+    if _is_on(before, "remote.storage.enable") and not _is_on(after, "remote.storage.enable"):
+        yield "This deletes the records that are only in the bucket."
+
+
+def _protected_bytes(configs: Configs) -> float:
+    """The bytes that a partition keeps beyond its retention for groups that have not read them."""
+    limit = int(effective(configs, "nebula.retention.group.bytes"))
+    return 0 if not _is_on(configs, "nebula.retention.groups") else limit if limit >= 0 else math.inf
+
+
+def _is_on(configs: Configs, name: str) -> bool:
+    return effective(configs, name).strip().lower() == "true"

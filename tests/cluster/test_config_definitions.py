@@ -1,0 +1,62 @@
+"""What follows from the definition of a topic config."""
+
+from unittest import mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.cluster import configs
+from nebula.cluster.admission import Admission, TopicNotWritable
+from nebula.cluster.config_deletions import deletion_warning
+from nebula.cluster.configs import DEFINITIONS, allows_shortcut
+from nebula.records.record import build_batch
+
+
+class DefinitionTests(SynchronousTestCase):
+    def define(self, head):
+        definition = configs._defined(f"{head}\n  A new config.")
+        self.enterContext(mock.patch.dict(DEFINITIONS, {definition.name: definition}))
+
+    def test_a_new_config_keeps_a_topic_off_both_shortcuts(self):
+        """Broken: a new config has no effect on most produce requests, because they never reach the code that implements it."""
+        self.define("nebula.frozen boolean default=false since=6")
+        for value, allowed in (("true", False), ("false", True)):
+            given = {"nebula.frozen": value}
+            self.assertEqual([Admission.of(given).plain, allows_shortcut(given, fast_path=True)], [allowed] * 2)
+
+    def test_a_definition_can_allow_the_shortcuts(self):
+        """Broken: a topic loses the fast path for a config that does not affect writes, or keeps a shortcut that ignores one."""
+        for name, value, python, fast_path in (
+            ("retention.ms", "5", True, True),
+            ("cleanup.policy", "compact", False, True),
+            ("min.insync.replicas", "3", False, True),
+            ("compression.type", "lz4", False, False),
+            ("nebula.mirror", "old", False, False),
+        ):
+            found = allows_shortcut({name: value}), allows_shortcut({name: value}, fast_path=True)
+            self.assertEqual(found, (python, fast_path), name)
+
+    def test_a_config_needs_a_level(self):
+        """Broken: a config without a level is accepted while older nodes cannot apply it, or a misspelled field is ignored."""
+        self.assertRaises(ValueError, self.define, "nebula.frozen boolean default=false")
+        self.assertRaises(KeyError, self.define, "nebula.frozen boolean default=false since=6 shortcut=both")
+        self.assertEqual({each.shortcuts for each in DEFINITIONS.values()}, {"none", "fast_path", "both"})
+
+    def test_every_writer_gets_the_refusal(self):
+        """Broken: a writer other than the Produce API takes offsets of a mirrored or restoring topic."""
+        batch = memoryview(build_batch([(b"k", b"v", (), 0)]))
+        for given in ({"nebula.mirror": "old"}, {"nebula.restoring": "true"}):
+            self.assertRaises(TopicNotWritable, Admission.of(given).check, "t-0", batch)
+
+    def test_a_change_that_deletes_records_has_a_warning(self):
+        """Broken: records are deleted without a warning, or a harmless change has one."""
+        self.define("nebula.retention.records long default=-1 low=-1 since=6 deletes=delete")
+        for before, after, words in (
+            ({}, {"retention.ms": "7"}, "older than 7 ms"),
+            ({}, {"nebula.retention.records": "5"}, "A lower nebula.retention.records"),
+            ({"cleanup.policy": "compact"}, {}, "older than"),
+            ({"remote.storage.enable": "true"}, {}, "only in the bucket"),
+        ):
+            self.assertIn(words, deletion_warning(before, after))
+        compact = {"cleanup.policy": "compact"}
+        for before, after in (({}, {"retention.ms": "-1"}), (compact, compact | {"retention.ms": "7"})):
+            self.assertIsNone(deletion_warning(before, after))
