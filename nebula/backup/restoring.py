@@ -113,7 +113,8 @@ class Restorer:
         self._include_tier({wish.name for wish in wishes})
         if taken and not (opening and self._are_full(wishes)):
             raise BackupFailed(
-                f"the cluster already has a topic {taken[0].into!r}. Delete it, or restore this topic under another name"
+                f"the cluster already has a topic {taken[0].into!r}. Restore it under another name or, if the existing "
+                "topic's records are not needed, delete that topic"
             )
         self._opened = {wish.into for wish in taken}
         names = {wish.name for wish in wishes}
@@ -234,7 +235,8 @@ class Restorer:
         for offset, content in found.items():
             if offset >= end or wanted.get(offset, content) != content:
                 raise BackupFailed(
-                    f"{place} has a record at offset {offset} that this backup does not have. Delete the topic, and restore it again"
+                    f"{place} has a record at offset {offset} that this backup does not have. Restore it under another name, "
+                    "or delete the topic with all its records and restore it again"
                 )
         for offset in sorted(wanted.keys() - found.keys()):
             why = "a replica change has used the offset; delete the topic, and restore it again"

@@ -315,7 +315,10 @@ def _security(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:
         if report and "stage" in report
     }
     if reports:
-        yield how_secured(reports)
+        finding, silent = how_secured(reports), sorted({node["node"] for node in nodes} - reports.keys())
+        if silent and finding.status == "ok":
+            finding = finding._replace(status="unknown", text=f"{finding.text}; no report from {listed(silent)}")
+        yield finding
 
 
 def _node(
@@ -332,10 +335,7 @@ def _node(
         return
     yield Finding("ok", "address", name, "reachable at its advertised address")
     yield _ready(client, node)
-    sync, stall = node["sync_ms"] or 0.0, node["stall_ms"] or 0.0
-    syncs = "no recent fsyncs" if node["sync_ms"] is None else f"fsync p99 {sync:.1f} ms"
-    text = f"{syncs}; longest recent stall {stall:.0f} ms"
-    yield Finding("ok" if sync < SLOW_SYNC_MS and stall < SLOW_MS else "unknown", "pace", name, text)
+    yield _pace(node)
     if node.get("long_turns"):
         turns = (
             f"the event loop stalled for more than 50 ms {counted(node['long_turns'], 'time')} in the last ten minutes"
@@ -346,6 +346,15 @@ def _node(
         "can be stopped safely" if node["may_stop"] else "must not be stopped now: partitions would lose their quorum"
     )
     yield Finding("ok" if node["may_stop"] else "unknown", "stopping", name, stop)
+
+
+def _pace(node: dict[str, Any]) -> Finding:
+    """How long the node's syncs and stalls take."""
+    sync, stall = node["sync_ms"], node["stall_ms"]
+    syncs = "no recent fsyncs" if sync is None else f"fsync p99 {sync:.1f} ms"
+    stalls = "stalls unknown" if stall is None else f"longest recent stall {stall:.0f} ms"
+    is_quick = (sync is None or sync < SLOW_SYNC_MS) and stall is not None and stall < SLOW_MS
+    return Finding("ok" if is_quick else "unknown", "pace", node["node"], f"{syncs}; {stalls}")
 
 
 def _unreached(name: str, why: ClientError) -> Finding:
@@ -417,7 +426,7 @@ def how_secured(reports: Mapping[str, Any]) -> Finding:
         if len(known) > 1:
             return _warn(
                 "the nodes have different secrets, so the cluster is not secured",
-                f"Give {listed(unsecured)} the same secret file as the other nodes, and restart.",
+                f"Give {listed(unsecured)} the same secret file as the other nodes, and restart one node at a time.",
             )
         text = f"the cluster is not secured yet, because {listed(unsecured)} may have no secret"
         return _warn(
@@ -448,7 +457,7 @@ def _open(reports: Mapping[str, Any]) -> Finding:
         return _warn(text, f"To secure the cluster without downtime, see {PAGE}")
     if any(each["guarded"] for each in reports.values()):
         text = "clients must authenticate, but any user of this machine has full access through the inter-node port"
-        return _warn(text, "Restart each node with --secret-file.")
+        return _warn(text, "Restart each node with --secret-file, one at a time.")
     return Finding("ok", "security", None, "not secured, but reachable only from this machine")
 
 
@@ -462,7 +471,8 @@ def _clients(reports: Mapping[str, Any]) -> Finding:
         at = listed(sorted({address for name in lax for address in reports[name]["from"]})[:3])
         text = f"the nodes are secured, but {counted(bare, 'client connection')} from {at} {'is' if bare == 1 else 'are'} not"
         return _warn(
-            text, f"Configure TLS and credentials on these clients ({PAGE}), then restart each node with --auth on."
+            text,
+            f"Configure TLS and credentials on these clients ({PAGE}), then restart the nodes with --auth on, one at a time.",
         )
     return _warn("the nodes are secured, but clients do not have to authenticate", f"Restart {lax[0]} with --auth on.")
 

@@ -168,7 +168,8 @@ def _held_up(client: Any, place: TopicPartition) -> Iterator[str]:
             state = f"transaction {name} has been open for {span(age(each))}, and times out after {span(each.timeout_ms / 1000)}"
         else:
             state = f"a transaction of producer {name} is hanging, and no coordinator will end it"
-        yield f"read_committed consumers are blocked at offset {first}: {state}. To abort it now, run `nebula txn abort {name} --yes`."
+        abort = f"To abort it now, which discards its records, run `nebula txn abort {name} --yes`."
+        yield f"read_committed consumers are blocked at offset {first}: {state}. {abort}"
 
 
 def _lost(client: Any, name: str) -> str:
@@ -199,7 +200,7 @@ def _leaderless(each: Any, nodes: list[Any], needed: int, ours: bool, called: _N
             f"Start {called[silent]}: a quorum needs {needed} of {len(each.replicas)} replicas, and too few respond. "
             "If these nodes are running, run `nebula doctor`."
         )
-    return "A quorum of its nodes responds, so an election is in progress. If it does not end within seconds, run `nebula doctor`."
+    return "A quorum of its nodes responds, so it should elect a leader within seconds. If it does not, run `nebula doctor`."
 
 
 def _group(client: Any, name: str) -> Iterator[str]:
@@ -232,9 +233,12 @@ def _group(client: Any, name: str) -> Iterator[str]:
         yield f"Its total lag is {counted(total, 'record')}" + (
             f", and the highest lag is in {worst.topic}-{worst.partition} ({worst.lag})." if total else "."
         )
+        if len(known) < len(lags):
+            yield f"That leaves out {counted(len(lags) - len(known), 'partition')} without a committed offset."
         waiting = max((each.seconds or 0.0 for each in known), default=0.0)
         if waiting:
-            yield f"The oldest record that it has not consumed was published {span(waiting)} ago."
+            bound = "at least " if any(each.lag and each.seconds is None for each in known) else ""
+            yield f"The oldest record that it has not consumed was published {bound}{span(waiting)} ago."
         read = {
             place for member in info.members for place in member.assignment
         }  # members of a share group have them together

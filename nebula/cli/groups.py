@@ -166,9 +166,13 @@ def _measured(client: Any, wanted: int) -> list[dict[str, Any]]:
 
 def _sum(client: Any, name: str) -> dict[str, Any]:
     """The lag of a whole group."""
-    rows = [each for each in client.group_lag(name, seconds=True) if each.lag >= 0]
-    oldest = max((each.seconds or 0.0 for each in rows), default=0.0)
-    return {"group": name, "lag": sum(each.lag for each in rows), "seconds": round(oldest, 1), "partitions": len(rows)}
+    partitions = client.group_lag(name, seconds=True)
+    rows = [each for each in partitions if each.lag >= 0]
+    if partitions and not rows:  # its members have committed nothing yet
+        return {"group": name, "lag": None, "seconds": None, "partitions": 0}
+    ages = [each.seconds for each in rows if each.lag]
+    oldest = None if None in ages else round(max(ages, default=0.0), 1)
+    return {"group": name, "lag": sum(each.lag for each in rows), "seconds": oldest, "partitions": len(rows)}
 
 
 def _lags(client: Any, name: str) -> list[dict[str, Any]]:

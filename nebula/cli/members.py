@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
+from collections.abc import Collection
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -143,7 +144,8 @@ def _moves_off(client: Any, known: list[NamedNode], which: NamedNode, fewer: boo
         more = f" and {len(stuck) - 3:,} more" if len(stuck) > 3 else ""
         raise click.ClickException(
             f"{counted(len(stuck), 'partition')} of {which.name} cannot move, because every other running node is drained or already has "
-            f"a replica: {', '.join(map(str, stuck[:3]))}{more}. Start another node first, or add --fewer"
+            f"a replica: {', '.join(map(str, stuck[:3]))}{more}. Start another node first. "
+            "Or add --fewer, which leaves them with one replica less"
         )
     return moves
 
@@ -234,29 +236,44 @@ def balance(throttle: int | None, max_moves: int, yes: bool, brokers: Any, outpu
         moves = replica_moves.balancing(client, known, now)
         copied = _bytes_to_copy(client, now, moves)
         show(_balance_rows(known, now, now | moves), output)
-        plan = f"move {counted(len(copied), 'partition')} ({sum(copied.values()) / (1 << 20):,.1f} MiB)"
+        plan = f"move {counted(len(copied), 'partition')} ({_size(copied.values())})"
         plan += (
             f" and change the preferred leader of {len(moves) - len(copied):,} more" if len(moves) > len(copied) else ""
         )
         if moves:
             click.echo(f"will {plan}" if yes else f"would {plan}; add --yes to do it", err=True)
         if yes:
-            replica_moves.run_paced(client, moves, copied, replica_moves.Pacer(max_moves, throttle))
+            replica_moves.run_paced(
+                client,
+                moves,
+                {place: size or 0 for place, size in copied.items()},
+                replica_moves.Pacer(max_moves, throttle),
+            )
     if yes or not moves:
         click.echo("the cluster is balanced" + ("; the leaders will change within seconds" if moves else ""), err=True)
 
 
-def _bytes_to_copy(client: Any, now: WantedReplicas, moves: WantedReplicas) -> dict[TopicPartition, int]:
-    """Estimate what each move copies. Moves that only reorder replicas are left out."""
+def _bytes_to_copy(client: Any, now: WantedReplicas, moves: WantedReplicas) -> dict[TopicPartition, int | None]:
+    """Estimate what each move copies; None if its size is unknown. Moves that only reorder replicas are left out."""
     added = {place: len(set(goal) - set(now[place])) for place, goal in moves.items()}
     topics = sorted({place.topic for place in moves if added[place]})
     reports = together(lambda topic: fetch_report(client, f"topics/{topic}", timeout=None) or {}, topics)
     sizes = {
-        (topic, row["partition"]): row["bytes"] or 0
+        (topic, row["partition"]): row["bytes"]
         for topic, report in zip(topics, reports, strict=True)
         for row in report.get("partitions", ())
     }
-    return {place: count * sizes.get(place, 0) for place, count in added.items() if count}
+    return {
+        place: None if sizes.get(place) is None else count * sizes[place] for place, count in added.items() if count
+    }
+
+
+def _size(sizes: Collection[int | None]) -> str:
+    known = [size for size in sizes if size is not None]
+    total = f"{sum(known) / (1 << 20):,.1f} MiB"
+    if len(known) == len(sizes):
+        return total
+    return f"{total}, and {len(sizes) - len(known):,} of unknown size" if known else "size unknown"
 
 
 def _balance_rows(known: list[NamedNode], before: WantedReplicas, after: WantedReplicas) -> list[dict[str, Any]]:

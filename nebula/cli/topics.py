@@ -340,7 +340,7 @@ def recreate(name: str, yes: bool, brokers: Any) -> int:
         lost = [number for number in numbers if partition in (None, number) and f"{topic}-{number}" in empty]
         if not lost:
             raise click.ClickException(
-                f"no partition of {name} has lost all its replicas. If a node's disk is gone, start the node with an empty directory first"
+                f"no partition of {name} has lost all its replicas. If a node's disk is gone, start the node on a new disk first"
             )
         shown = ", ".join(f"{topic}-{number}" for number in lost)
         if not yes:

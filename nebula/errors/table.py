@@ -56,13 +56,13 @@ NEB-1103 InvalidTopic kafka 17
   do: Choose a name of 1 to 249 letters, digits, '.', '_' or '-', other than '.' and '..'.
 NEB-1104 TopicExists kafka 36
   what: A topic with this name already exists.
-  do: Use the existing topic, or delete it first with `nebula topic delete TOPIC --yes`.
+  do: Use the existing topic, or choose another name. `nebula topic delete TOPIC --yes` frees the name, but deletes all its records.
 NEB-1105 InvalidPartitions kafka 37
   what: The partition count is below 1, exceeds the limit of the topic or the cluster, or is not higher than the current count.
   do: Choose a count within the range in the message. The partition count of an existing topic can only be increased.
 NEB-1106 InvalidReplication kafka 38 39
-  what: The replication factor exceeds the number of nodes, or the replica assignment names a node that does not exist.
-  do: Lower the replication factor, omit it to use the default, or start more nodes. `nebula members` lists the nodes.
+  what: The replication factor exceeds the number of nodes, or the replica assignment names a node that does not exist or is drained.
+  do: Choose nodes that exist and are not drained (see `nebula members`), start more nodes, or lower the replication factor.
 NEB-1107 NoSuchTopic kafka 3 100 103 again
   what: The topic or partition does not exist, or this broker does not have its metadata yet.
   do: Check the name and the partition count with `nebula topic list`. To create the topic, run `nebula topic create`.
@@ -98,7 +98,7 @@ NEB-1203 WrongDirectory
   do: Start the node with the id in the message, or choose another --data-dir.
 NEB-1204 IdentityLost
   what: The data directory contains partitions, but identity.json, which identifies their node, is missing.
-  do: Restore identity.json from a backup, or start with an empty directory. The node then replicates its data from the other nodes.
+  do: Restore identity.json. Otherwise give the node a new --data-dir, and keep the old one: it may have the only copy of a partition.
 NEB-1205 ForeignCluster
   what: A peer belongs to a different cluster. A node does not start if all its peers do, or if it runs alone and is a member of theirs.
   do: Check --peers and --data-dir on both nodes. To move a node to another cluster, give it a new --data-dir, and keep the old one.
@@ -110,13 +110,13 @@ NEB-1207 DirectoryInUse
   do: Stop that process first, or give this node its own directory with --data-dir.
 NEB-1208 NoRoomToStart
   what: The data directory's disk is too full for the node to save its Raft votes.
-  do: Free a few MiB on that disk, then start the node again.
+  do: Enlarge that disk, or free a few MiB outside the data directory. Then start the node again.
 NEB-1209 NotSecured
   what: The cluster secret is missing, is readable by other users, or is too weak.
-  do: Generate a secret with `openssl rand -hex 32`, save it in a file with mode 600, and pass the file to all nodes with --secret-file.
+  do: Give the node its cluster's secret (--secret-file, mode 600) or a token (--join). For a new cluster: `openssl rand -hex 32`.
 NEB-1210 DuplicateNodeId
   what: Another process is running with this node's id, and the other nodes are connected to that process.
-  do: Give each node a unique --id. If this data directory is a copy of the other process's directory, delete the copy.
+  do: Stop one of the two, and give each node a unique --id and its own --data-dir. Never run a copy of another node's directory.
 NEB-1211 NewerData
   what: The data directory was written by a newer release of Nebula, and its cluster uses features that this release does not support.
   do: Start the node with the newer release. A rollback is not possible after `nebula upgrade`.
@@ -146,7 +146,7 @@ NEB-1305 NotALog
   do: Specify a node's --data-dir, or one of the directories in its `partitions` subdirectory.
 NEB-1306 DiskFull again
   what: The partition leader's disk is full. Produce requests are rejected; reads and elections continue.
-  do: Free disk space on that node, or shorten retention. Writes resume automatically once space is available.
+  do: Enlarge that node's disk, or remove unrelated files; writes then resume. A shorter retention also helps, but deletes records.
 NEB-1307 CachedRecordsLost
   what: A power failure lost records of a topic with write.caching=true, because a quorum had them only in memory.
   do: The records cannot be recovered; publish them again if you can. Set write.caching=false on topics that must not lose records.
@@ -209,7 +209,7 @@ NEB-2110 TooManyWaits
   do: Wait for the earlier requests to complete. If they do not, check for nodes that are down with `nebula members`.
 NEB-2111 ReplicasUnreachable
   what: Fewer replicas are reachable than the topic's min.insync.replicas requires. The records were not stored.
-  do: Start the nodes that are down (see `nebula members`), or lower the topic's min.insync.replicas.
+  do: Start the nodes that are down (see `nebula members`). A lower min.insync.replicas also helps, but leaves records with fewer copies.
 NEB-2112 ReplicasLost
   what: A quorum stored the record, but fewer replicas than min.insync.replicas requires, because other replicas went down.
   do: An idempotent producer retries and gets the same offset, so no action is needed. Other producers may store the record twice.
@@ -227,7 +227,7 @@ NEB-2301 ControllerUnavailable kafka 41 again
   do: Retry. If the error persists, too many nodes are down for a quorum; check them with `nebula members`.
 NEB-2302 PublishFailed
   what: No leader acknowledged the record in time. It may or may not have been stored.
-  do: Check the nodes with `nebula members`, then publish the record again.
+  do: Check the nodes with `nebula members`. Before you publish the record again, check whether it is in the topic.
 NEB-2401 BadRequest
   what: A request to the console API names a resource that does not exist, or has an invalid parameter.
   do: Correct the request as the message says. The page "Console API" in the manual lists the paths and their parameters.
@@ -355,8 +355,8 @@ NEB-3204 BufferFull again
   what: The send buffer is full: the unsent records exceed buffer_bytes.
   do: Wait for buffer space with `client.room()`, reduce the publish rate, or raise buffer_bytes.
 NEB-3205 NotEnoughReplicas kafka 19 20 again
-  what: Fewer replicas are in sync than min.insync.replicas requires. The record was not acknowledged.
-  do: Start the nodes that are down (see `nebula members`), or lower min.insync.replicas.
+  what: The record was not acknowledged: too few replicas are in sync, or the topic is a mirror or is being restored.
+  do: Read the reason in the message. If nodes are down (see `nebula members`), start them.
 NEB-3206 InvalidRecord
   what: A record's key, value, header, timestamp or partition has an unsupported type, or does not match its schema.
   do: Correct the part of the record that the message names. If it is right and its schema is outdated, register a new version.
@@ -371,7 +371,7 @@ NEB-3209 TransactionMisuse
   do: Publish inside `with client.transaction():`. For non-transactional records, create another client without transactional_id.
 NEB-3301 OffsetOutOfRange kafka 1
   what: The offset is before the partition's log start offset or after its end. The message gives the valid range.
-  do: Seek to an offset in that range, or to "earliest" or "latest". Retention may have deleted the records, or the topic was recreated.
+  do: Retention may have deleted the records, or the topic was recreated. Seek to an offset in the range; "latest" skips unread records.
 NEB-3302 NotAssigned
   what: The partition is not assigned to this consumer.
   do: Assign the partition, or use only the partitions that `assignment()` returns. In a group, rebalances change the assignment.
@@ -389,7 +389,7 @@ NEB-3501 TablesMissing
   do: Install the `tables` extra. The error message has the command for this environment.
 NEB-3502 RecordSchemaMismatch
   what: A record does not match the columns of its table.
-  do: Skip such records (on_invalid="skip", --on-invalid skip), keep them ("keep"), or specify the field's type (types=, --type).
+  do: Specify the field's type (types=, --type), or keep such records (on_invalid="keep", --on-invalid keep). "skip" leaves them out.
 NEB-3601 SchemaRefused
   what: The schema registry rejected a request from the client, or the client cannot use the schema.
   do: Correct what the message names. `nebula schema check` explains why a schema is incompatible with its subject.

@@ -21,6 +21,11 @@ def upgrade_in_progress(older: Sequence[str]) -> str:
 
 
 NEXT_UPGRADE_STEP = "Upgrade the next node once /readyz of the last one returns 200."
+MAKE_DISK_SPACE = (
+    "Enlarge the disk, or remove unrelated files; no restart is needed. "
+    "A shorter retention also frees space, but deletes records."
+)
+ABORT_TRANSACTION = "Find it with `nebula txn list`. `nebula txn abort` ends it, and discards its records."
 
 
 def lost_advice(name: str, new_disks: Sequence[str], empty: bool, more: int = 0) -> tuple[str, str]:
@@ -30,7 +35,8 @@ def lost_advice(name: str, new_disks: Sequence[str], empty: bool, more: int = 0)
     if empty:
         return (
             f"Every replica of {name} is lost: {disks}.{others}",
-            f"Put the old disk back if you have it. Otherwise let the partition continue empty: nebula topic recreate {name} --yes",
+            "Put the old disk back if you have it. "
+            f"Otherwise give up its records for good, and let the partition continue empty: nebula topic recreate {name} --yes",
         )
     return (
         f"{'The controller' if name == 'controller' else name} cannot elect a leader: {disks}, so no quorum is left.{others}",

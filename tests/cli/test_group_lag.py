@@ -36,6 +36,22 @@ class Cluster:
         return [SimpleNamespace(lag=7, seconds=2.0)]
 
 
+class UnknownLagTests(SynchronousTestCase):
+    def test_an_unknown_figure_is_not_zero(self):
+        """Broken: a group whose lag or age could not be determined looks up to date."""
+        for partitions, expected in (
+            ([(-1, None)], (None, None)),
+            ([(7, None), (1, 2.0)], (8, None)),
+            ([(0, None)], (0, 0.0)),
+        ):
+            cluster = Cluster(1)
+            cluster.group_lag = lambda *_, rows=partitions, **__: [
+                SimpleNamespace(lag=lag, seconds=age) for lag, age in rows
+            ]
+            (row,) = sums(cluster)
+            self.assertEqual((row["lag"], row["seconds"]), expected)
+
+
 class AlterTests(SynchronousTestCase):
     """`nebula group alter`, at a real broker."""
 

@@ -9,6 +9,7 @@ from kio.schema.errors import ErrorCode
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import errors
+from nebula.cli.generate.prometheus import ALERTS
 from nebula.errors.client import ClientError, DeliveryError, from_kafka
 from nebula.errors.reference import page
 from nebula.errors.registry import BY_KAFKA, REGISTRY, find, parse
@@ -116,3 +117,21 @@ class ExceptionTests(SynchronousTestCase):
         """If this failed, `except nebula.errors.RecordTooLarge` would not be possible."""
         self.assertTrue(issubclass(errors.DeliveryUnknown, DeliveryError))
         self.assertTrue(issubclass(errors.RecordTooLarge, ClientError))
+
+
+class AdviceTests(SynchronousTestCase):
+    """The remedies of errors and the texts of alerts."""
+
+    def test_advice_that_deletes_data_says_so_and_comes_last(self):
+        """Broken: an operator follows the first suggestion, and loses records without having been told."""
+        destructive = re.compile(
+            r"topic (delete|trim|recreate)|group delete|txn abort|shorte\w+ retention|empty (--)?data", re.I
+        )
+        found = 0
+        for advice in (*(entry.remedy for entry in REGISTRY.values()), *(alert[-1] for alert in ALERTS)):
+            *earlier, last = re.split(r"(?<=\.) ", advice)
+            self.assertIsNone(destructive.search(" ".join(earlier)), advice)
+            if destructive.search(last):
+                found += 1
+                self.assertTrue(earlier and re.search("deletes|discards", last), advice)
+        self.assertGreater(found, 2)

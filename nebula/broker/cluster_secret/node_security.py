@@ -293,7 +293,8 @@ class DistrustCheck:
             self._clients.close_all()
             self.log.critical(
                 "this node is not serving clients: the secret was rotated, so the other nodes do not trust it. "
-                "Give it the current secret (--secret-file), or an empty --data-dir and a token (--join)"
+                "Give it the current secret (--secret-file). Otherwise restart it with a token (--join) and a new --data-dir, "
+                "and keep the old one until the node has caught up"
             )
 
 

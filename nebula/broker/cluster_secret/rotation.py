@@ -287,9 +287,7 @@ class RotationOrder:
         if self._leaves:
             return  # a duplicate notification
         self._leaves = True
-        text = (
-            "{me} was expelled from its cluster, and is stopping. To rejoin, it needs an empty --data-dir and a token"
-        )
+        text = "{me} was expelled from its cluster, and is stopping. To rejoin, it needs a new --data-dir and a token"
         self.log.critical(text, me=self._me)
         self._clock.callLater(0, self._stop)
 

@@ -63,8 +63,8 @@ class Identity:
         if not disk.exists(path):
             if disk.exists(layout.partitions):
                 raise StartRefused(
-                    f"NEB-1204 {directory} contains partitions but no identity.json. Restore that file, or use an empty --data-dir. "
-                    "Nothing was changed."
+                    f"NEB-1204 {directory} contains partitions but no identity.json. Restore that file. Otherwise use a new --data-dir, "
+                    "and keep this one: it may have the only copy of a partition. Nothing was changed."
                 )
             identity = cls(disk, path, node, "%032x" % rng.getrandbits(128))
             identity.save()

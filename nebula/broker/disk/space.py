@@ -14,6 +14,7 @@ from typing import ParamSpec, Protocol, TypeVar
 
 from twisted.logger import Logger
 
+from nebula.errors.words import MAKE_DISK_SPACE
 from nebula.model import StartRefused
 from nebula.storage.disk import Disk, has_none_left, is_full
 from nebula.storage.layout import NodeLayout
@@ -91,7 +92,7 @@ class Space:
                 raise
             raise StartRefused(
                 f"NEB-1208 the disk of {self._directory} is too full even for Raft votes. "
-                f"Free {self._ballast + self._room >> 20} MiB there, then start the node again. Nothing was changed."
+                f"Free {self._ballast + self._room >> 20} MiB outside that directory, then start the node again. Nothing was changed."
             ) from None
         finally:
             self._release()
@@ -130,7 +131,7 @@ class Space:
             self.full = True
             self.log.critical(
                 "NEB-1306 the disk of {dir} is full: produce requests are rejected until {need} MiB are free. "
-                "Reads and elections continue. Free disk space, or shorten retention; no restart is needed.",
+                "Reads and elections continue. " + MAKE_DISK_SPACE,
                 dir=self._directory, need=(self._ballast + self._room) >> 20,
             )  # fmt: skip
 

@@ -32,7 +32,7 @@ from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.tiers.health import TierHealth
 from nebula.broker.trust.own_certificates import SOON, OwnCertificates, name_of
-from nebula.errors.words import counted, span
+from nebula.errors.words import ABORT_TRANSACTION, MAKE_DISK_SPACE, counted, span
 from nebula.model import NodeName, Offset, TopicPartition
 
 MAX_PROBLEMS_PER_KIND = 20
@@ -67,7 +67,7 @@ def filling(node: NodeName, free: int, size: int, full_in_s: float = FULL_SOON_S
     if used >= FILLS or full_in_s < FULL_SOON_S:
         pace = f": at this rate it will be full in {span(full_in_s)}" if full_in_s < FULL_SOON_S else ""
         text = f"The disk of {node} ({used:.0%}) is filling up{pace}."
-        yield _problem("disk", node, text, "Free disk space, or shorten retention, before the disk is full.")
+        yield _problem("disk", node, text, MAKE_DISK_SPACE)
 
 
 def rejected_peers(rejections: Iterable[tuple[NodeName, str, str]]) -> Iterator[HealthProblem]:
@@ -230,7 +230,7 @@ class HealthChecks:
             if topic.own.get("nebula.restoring") == "true":
                 todo = (
                     "If `nebula backup restore` is still running, wait; otherwise rerun it. "
-                    f"To abandon the restore, run `nebula topic delete {name} --yes`."
+                    f"To abandon the restore, and delete the records restored so far, run `nebula topic delete {name} --yes`."
                 )
                 yield _problem(
                     "restore", name, f"The topic {name} accepts no records until its restore is finished.", todo
@@ -243,8 +243,7 @@ class HealthChecks:
                     f"A transaction of producer {producer_id} has been hanging for {span(seconds)}: read_committed consumers are blocked "
                     f"in {place} at offset {first}."
                 )
-                todo = "Find it with `nebula txn list`, and end it with `nebula txn abort`."
-                yield _problem("transaction", str(place), text, todo)
+                yield _problem("transaction", str(place), text, ABORT_TRANSACTION)
 
     def _dead_letters(self) -> Iterator[HealthProblem]:
         for led in self._shares.blocked_dead_letters():
@@ -298,7 +297,10 @@ class HealthChecks:
         for shard in self._groups.shards():
             for name in sorted(lags.keys() & shard.groups.keys()):
                 if text := unread(shard.groups[name], lags[name], now_ms):
-                    todo = f"Start its consumers. If the group is no longer needed, run `nebula group delete {quote(name)} --yes`."
+                    todo = (
+                        f"Start its consumers. If the group is no longer needed, `nebula group delete {quote(name)} --yes` deletes its "
+                        "offsets, and lets retention delete the records that it has not read."
+                    )
                     yield _problem("group", name, f"The group {name} is stalled, with {text}.", todo)
 
     def _standing(self) -> Iterator[HealthProblem]:
@@ -309,5 +311,5 @@ class HealthChecks:
                 "turn",
                 self._me,
                 text,
-                "Please report this message. If it recurs, reduce the size of the requests that cause it.",
+                "Check that the node has enough CPU time and memory. If it has, please report this message.",
             )

@@ -72,7 +72,7 @@ class DuplicateNames:
             self._refuse(
                 StartRefused(
                     f"NEB-1210 another process is running as {self._node}, at {twin}, and {by} is connected to it. "
-                    "If this is a different node, give it a unique --id and an empty --data-dir. "
-                    f"If {self._data_dir} is a copy of the directory of {self._node}, delete the copy. This node is stopping."
+                    "If this is a different node, give it a unique --id and a new --data-dir. "
+                    f"If {self._data_dir} is a copy of the directory of {self._node}, run only the newer of the two. This node is stopping."
                 )
             )

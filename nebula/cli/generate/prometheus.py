@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
+from nebula.errors.words import ABORT_TRANSACTION
+
 SCRAPE = """\
 rule_files: ["nebula-alerts*.yml"]  # nebula generate prometheus --alerts > nebula-alerts.yml
 scrape_configs:
@@ -35,7 +37,8 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
     ("NebulaDiskFull", "nebula_disk_full == 1", "1m",
      "A disk is full, so the node rejects produce requests for the partitions that it leads. Free disk space."),
     ("NebulaDiskFillsUp", 'nebula_trouble{kind="disk"}', "15m",
-     "The disk of {{ $labels.about }} is 90% full, or will be full within 12 hours. Shorten retention, or add disk space."),
+     "The disk of {{ $labels.about }} is 90% full, or will be full within 12 hours. Add disk space. "
+     "A shorter retention also helps, but deletes records."),
     ("NebulaObjectStoreFails", 'nebula_trouble{kind="store"}', "5m",
      "{{ $labels.about }} cannot use the object store, so records stay on its disk. `nebula doctor` shows how long the disk will last."),
     ("NebulaTierDiskFillsUp", "nebula_tier_disk_full_seconds < 86400", "5m",
@@ -55,10 +58,10 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
     ("NebulaMirrorProblem", _health_problem("mirror"), "1m",
      "The mirror of {{ $labels.about }} is stopped, is far behind, or has missed records. Run `nebula mirror status`."),
     ("NebulaGroupUnread", _health_problem("group"), "10m",
-     "The group {{ $labels.about }} has lag but no active consumers. Start its consumers, or delete the group."),
+     "The group {{ $labels.about }} has lag but no active consumers. Start its consumers, or see `nebula doctor`."),
     ("NebulaTransactionHangs", _health_problem("transaction"), "1m",
      "A hanging transaction is blocking consumers of {{ $labels.about }}. "
-     "Find it with `nebula txn list`, and end it with `nebula txn abort`."),
+     + ABORT_TRANSACTION),
     ("NebulaDeadLettersBlocked", _health_problem("dead_letter"), "1m",
      "Share group {{ $labels.about }} cannot write to its dead-letter topic. Run `nebula doctor` for the reason."),
     ("NebulaLongTurns", 'nebula_trouble{kind="turn"}', "1m",

@@ -142,13 +142,14 @@ class Actions:
         if topic is None:
             raise no_topic(name, self._snapshot)
         health = self._snapshot.of_topic(topic)
-        records = sum((each.commit or 0) - (each.start or 0) for each in health)
+        counts = [each.commit - each.start for each in health if each.commit is not None and each.start is not None]
+        records = f"its {sum(counts):,} records" if len(counts) == len(health) else "an unknown number of records"
         if doing:
             ask = {"topic_names": [name], "timeout_ms": TIMEOUT_MS}
             await self._internal_calls.run("DeleteTopics", ask, reader, "responses")
         said = "were" if doing else "would be"
         return ActionOutcome(
-            f"{name} and its {records:,} records {said} deleted.",
+            f"{name} and {records} {said} deleted.",
             shlex.join(["nebula", "topic", "delete", name, "--yes"]),
         )
 

@@ -30,7 +30,7 @@ from nebula.broker.monitoring.health_checks import filling
 from nebula.broker.monitoring.types import HealthProblem, VerdictStatus
 from nebula.broker.settings import ALIASES
 from nebula.cluster.topics import INTERNAL
-from nebula.errors.words import NEXT_UPGRADE_STEP, counted, listed, lost_advice, upgrade_in_progress
+from nebula.errors.words import MAKE_DISK_SPACE, NEXT_UPGRADE_STEP, counted, listed, lost_advice, upgrade_in_progress
 from nebula.levels import FIRST, NEWEST, level_of
 from nebula.model import NodeName
 
@@ -50,7 +50,10 @@ class ClusterHandlers:
         """The nodes of the cluster, and whether they are there."""
         snapshot = self._snapshot  # its news may be of before a node was removed
         names = [name for name in snapshot.news if name in snapshot.state.nodes or name == snapshot.me]
-        rejected = {each["about"]: each["todo"] for each in self._problems() if each["kind"] == "peer"}
+        problems = (
+            each for name in names if name in snapshot.heard for each in snapshot.news[name].now.get("troubles", ())
+        )
+        rejected = {each["about"]: each["todo"] for each in problems if each["kind"] == "peer"}
         return [
             self._one(name)._replace(drained=name in snapshot.state.drained, if_rejected=rejected.get(name, ""))
             for name in names
@@ -289,7 +292,9 @@ def verdict(
     if dead:
         text = f"{some(dead)} {'have' if len(dead) > 1 else 'has'} no leader, and cannot accept writes."
         return _verdict(
-            "bad", f"{text} {gone}." if gone else text, start or "Wait a few seconds: a leader is being elected."
+            "bad",
+            f"{text} {gone}." if gone else text,
+            start or "Wait a few seconds for an election. If this lasts, run `nebula explain PARTITION`.",
         )
     if full:
         rest = (
@@ -302,7 +307,7 @@ def verdict(
             if len(full) > 1
             else f"The disk of {full[0]} is full: {rest}."
         )
-        return _verdict("bad", text, "Free disk space there, or shorten retention. No restart is needed.")
+        return _verdict("bad", text, MAKE_DISK_SPACE)
     problem = next((each for each in problems if each["kind"] not in MINOR_PROBLEMS), None)
     if problem is not None and (problem["status"] == "bad" or not missing):
         works = "Everything works. " if problem["kind"] == "disk" else ""
