@@ -48,6 +48,8 @@ STEADY_GROUPS: Level = FIFTH
 """Raft groups send no heartbeats while records flow; per-node peer calls replace them."""
 MEMBERS_IN_MARKERS: Level = FIFTH
 """A term marker may carry a membership change, which earlier releases would overlook."""
+TRANSACTION_PARTITIONS: Level = SIXTH
+"""The peer call that verifies a transaction's batch and returns all partitions of the transaction."""
 
 
 class FinalizedLevel:

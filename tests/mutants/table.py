@@ -57,6 +57,7 @@ from nebula.storage.log import Compaction, LogStart
 from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan
 from tests.mutants.catchers import Seeds, Test
+from tests.mutants.coordinators import COORDINATORS
 from tests.mutants.journal import JOURNAL
 from tests.mutants.markers import MEMBERS_IN_MARKERS
 from tests.mutants.mutation import Mutant
@@ -486,5 +487,6 @@ MUTANTS = (
     *READERS,
     *GROUPS,
     *TRANSACTIONS,
+    *COORDINATORS,
     *OTHERS,
 )

@@ -9,6 +9,9 @@ it when it loses leadership.
 - `consumer_groups`: the groups that this node coordinates; the entry point of the group APIs.
 - `transaction_coordinators`: the state machine of transactional IDs (`nebula.cluster.transactions`); the entry point of
   the transaction APIs. It sends transaction markers to partition leaders, and writes them to this node's partitions.
+- `transaction_shard`: one shard of transactional IDs, and which of their changes are logged.
+- `verified_partitions`: what coordinators have told this node about open transactions.
+- `coalescing`: one commit or peer call for many concurrent requests.
 - `share_states`: the share partition state that survives leader changes.
 - `led_share_partitions`: the partitions that this node leads, as share groups read them (`nebula.cluster.shares`), and
   delivery to members.

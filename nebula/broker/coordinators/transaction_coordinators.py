@@ -2,26 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 from itertools import islice
 from typing import Any, Protocol
 
-from twisted.internet.defer import Deferred, TimeoutError, fail, succeed
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from nebula.broker.control.links import Links
 from nebula.broker.control.producer_ids import ProducerIds
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, Shard, Shards
-from nebula.broker.process.clock import Clock, DatedClock, pause, within
+from nebula.broker.coordinators.coalescing import Coalescer
+from nebula.broker.coordinators.shard import CoordinatedTopic, Shards
+from nebula.broker.coordinators.transaction_shard import TransactionShard
+from nebula.broker.coordinators.verified_partitions import VerifiedPartitions
+from nebula.broker.process.clock import Clock, DatedClock, pause
+from nebula.broker.process.turns import turn_end
 from nebula.broker.replicas.environment import ServeCall
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.commands import AllocateProducerIds
 from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch
-from nebula.cluster.topics import Topic
+from nebula.cluster.topics import INTERNAL, Topic
 from nebula.cluster.transactions import (
     ProducerEpoch,
     Transaction,
@@ -30,175 +33,19 @@ from nebula.cluster.transactions import (
     TransactionStatus,
     transitions,
 )
-from nebula.cluster.transactions import records as formats
 from nebula.cluster.transactions.records import TOPIC
+from nebula.cluster.transactions.reservations import Partitions
 from nebula.cluster.transactions.transitions import NO_ID, ProducerIdNeeded
+from nebula.levels import TRANSACTION_PARTITIONS
 from nebula.model import NebulaError, NodeName, NotLeading, Offset, TopicPartition
 from nebula.records.control import TransactionEnd, end_batch
 from nebula.wire import errors
 
-ROW, PLACE = 900, 150
-"""Bytes of memory that an id takes beside its name, and each partition of its transaction."""
-MAX_SHARD_BYTES = 256 << 20
-"""The maximum memory for one shard's transactional IDs, about 250,000. New ones are then rejected; unused ones expire after a week."""
-MAX_TRANSACTION_PARTITIONS = 10_000
-"""Partitions of one transaction: as many as a topic may have."""
-COMPLETE_S = 0.01
-"""Seconds for which the record of a complete transaction waits for another one, with which it shares a commit."""
-Transition = Callable[[Transaction | None], Transaction]
-
-
-class TransactionShard(Shard):
-    """The transactional ids of one partition of ``__transaction_state``.
-
-    A row changes once its record is committed; until then, other changes of it are refused. Only `complete` does not wait.
-    """
-
-    def __init__(self, index: int, replica: Replica, clock: DatedClock) -> None:
-        super().__init__(index, replica, clock.wall_ms)
-        self._clock = clock
-        self._unwritten: list[KeyedRow] = []
-        """Records of complete transactions. They go in front of the next record."""
-        self.rows: dict[str, Transaction] = {}
-        self.ongoing: dict[str, float] = {}
-        """The IDs with an open transaction, and when each times out. While this node coordinates, the wall clock is not
-        used, since it may be set.
-        """
-        self.ending: set[str] = set()
-        """Ids whose transactions still need markers."""
-        self._changing: set[str] = set()
-        self._waiting: dict[str, list[Deferred[None]]] = {}
-        """Callers waiting for each ID to settle."""
-        self.nbytes = 0
-        """Approximate memory use of the rows, in bytes."""
-
-    def take_up(self, key: bytes, value: bytes) -> None:
-        self._keep(formats.read_key(key), formats.read_value(value))
-
-    def take_up_open(self, producer_id: int, key: bytes, value: bytes | None) -> None:
-        """Do nothing: this topic has no transactional writes."""
-
-    def abandon(self) -> None:
-        self.ending.clear()
-        for name in list(self._waiting):
-            self._notify_settled(name)
-
-    def _keep(self, name: str, row: Transaction | None) -> None:
-        before = self.rows.pop(name, None)
-        self.nbytes -= _size(name, before)
-        self.ending.discard(name)
-        until = self.ongoing.pop(name, None)
-        if row is not None:
-            self.rows[name] = row
-            self.nbytes += _size(name, row)
-            if row.status is TransactionStatus.ONGOING:
-                self.ongoing[name] = until if until is not None else self._clock.seconds() + self._left_ms(row) / 1000
-            elif row.status.ending:
-                self.ending.add(name)
-
-    def _left_ms(self, row: Transaction) -> int:
-        """The time left until a transaction times out, whether this coordinator loaded it or saw it begin."""
-        return row.timeout_ms - min(max(self.wall_ms() - row.started_ms, 0), row.timeout_ms)
-
-    def change(self, name: str, transition: Transition) -> Deferred[Transaction]:
-        """Make a transition of one id; fires with its new row once that is committed.
-
-        :raises ProducerIdNeeded: by the transition; nothing was changed. :raises TransactionRefused: (as failure) the
-        transition refuses, another change is in progress, or the log does not take it now.
-        """
-        before = self.rows.get(name)
-        if name in self._changing:
-            return fail(
-                TransactionRefused(
-                    errors.CONCURRENT_TRANSACTIONS, "another request for this transactional id is in progress"
-                )
-            )
-        if before is None and self.nbytes > MAX_SHARD_BYTES:
-            return fail(TransactionRefused(errors.POLICY_VIOLATION, "there are too many transactional ids"))
-        try:
-            row = transition(before)
-        except TransactionRefused as refused:
-            return fail(refused)
-        if row is before:
-            return succeed(row)
-        if len(row.partitions) > MAX_TRANSACTION_PARTITIONS:
-            text = f"a transaction can include at most {MAX_TRANSACTION_PARTITIONS} partitions"
-            return fail(TransactionRefused(errors.POLICY_VIOLATION, text))
-        return self._store(name, row).addCallback(lambda _none: row)
-
-    def complete(self, name: str) -> None:
-        """Complete a transaction whose partitions all have their markers.
-
-        This takes effect immediately. If its record is lost, so are all later ones for the ID, and the next coordinator
-        merely resends the markers.
-        """
-        row = transitions.complete(self.rows[name], self.wall_ms())
-        if not self._unwritten:
-            self._clock.callLater(COMPLETE_S, self._write_complete, self._unwritten)
-        self._unwritten.append(_record(name, row))
-        self._keep(name, row)
-        self._notify_settled(name)
-
-    def _write_complete(self, records: list[KeyedRow]) -> None:
-        if records is self._unwritten:
-            self._unwritten = []
-            self.write(records, lambda _code: None)
-
-    async def settle(self, name: str) -> None:
-        """Wait, at most `SETTLED_S`, until the ID has no change in progress and its last transaction has all its markers."""
-        if name in self._changing or name in self.ending:
-            done: Deferred[None] = Deferred()
-            self._waiting.setdefault(name, []).append(done)
-            with suppress(TimeoutError):
-                await within(self._clock, SETTLED_S, done)
-
-    def _notify_settled(self, name: str) -> None:
-        for done in self._waiting.pop(name, ()):
-            if not done.called:
-                done.callback(None)
-
-    def _store(self, name: str, row: Transaction | None) -> Deferred[None]:
-        done: Deferred[None] = Deferred()
-        self._changing.add(name)
-
-        def stored(code: int) -> None:
-            self._changing.discard(name)
-            if code:
-                done.errback(TransactionRefused(code))
-            else:
-                self._keep(name, row)
-                done.callback(None)
-            if name in self._waiting and name not in self.ending and name not in self._changing:
-                self._notify_settled(name)
-
-        records, self._unwritten = self._unwritten, []
-        self.write([*records, _record(name, row)], stored)
-        return done
-
-    def forget(self, names: Iterable[str], before_ms: int) -> None:
-        """Delete those of these IDs that are unused since `before_ms` (wall clock). Any that cannot be deleted now wait for the next
-        sweep."""
-        for name in names:
-            row = self.rows.get(name)
-            if row is not None and row.expired(before_ms) and name not in self._changing:
-                self._store(name, None).addErrback(lambda failure: failure.trap(TransactionRefused) and None)
-
-
-def _record(name: str, row: Transaction | None) -> KeyedRow:
-    return formats.transaction_key(name), None if row is None else formats.transaction_value(row)
-
-
-def _size(name: str, row: Transaction | None) -> int:
-    return 0 if row is None else ROW + len(name) + PLACE * len(row.partitions)
-
-
-ENTER_CALL = "enter_transaction"
+ENTER_CALL, VERIFY_CALL = "enter_transaction", "verify_transaction"
 ENTER_S, ENTER_AGAIN_S = 2.0, 0.02
 """Seconds for which an unready coordinator is retried, and the interval between attempts."""
 LOADING_S = 1.0
 """Seconds that a producer's request waits for its shard to load. After a retriable error, clients would wait at least half a second."""
-SETTLED_S = 0.5
-"""Seconds that a new transaction waits for the previous one to complete, before its client gets a retriable error."""
 TRIES = 5
 """The maximum number of verifications of one batch while markers keep arriving."""
 AGAIN = frozenset((
@@ -207,6 +54,8 @@ AGAIN = frozenset((
 """The retriable error codes."""
 MAX_TRANSACTION_TIMEOUT_MS = 900_000
 """transaction.max.timeout.ms: no transaction may be open for longer."""
+NamedProducer = tuple[str, ProducerEpoch]
+"""A transactional ID, and the producer that claims it."""
 
 
 class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
@@ -215,18 +64,30 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
     def __init__(
         self, cluster: ClusterView, replicas: Replicas, links: Links, clock: DatedClock, offsets: TransactionalOffsets
     ) -> None:
-        self.markers = MarkerWriter(replicas, offsets, clock, clock.wall_ms, cluster.topic)
+        self._verified = VerifiedPartitions()
+        replicas.listen(self._verified)
+        self.markers = MarkerWriter(replicas, offsets, clock, clock.wall_ms, cluster.topic, self._verified.forget)
         """Ends transactions in this node's partitions."""
         self._sender = MarkerSender(cluster, links, clock, self.markers.write)
-        super().__init__(TOPIC, TransactionRefused, TransactionShards(clock, self._sender), cluster, replicas)
+        shards = TransactionShards(clock, self._sender, self._reservable)
+        super().__init__(TOPIC, TransactionRefused, shards, cluster, replicas)
         self._links = links
         self._clock = clock
         self._producer_ids = ProducerIds(lambda count: cluster.submit(AllocateProducerIds(cluster.me.node, count)))
+        self._additions = Coalescer(lambda key: self.shard(key[0]).settle(key[0]), self._add_all)
+        """As coordinator: one change for all partitions that arrive while the ID's previous change is in progress."""
+        self._entries = Coalescer(lambda _key: turn_end(clock), self._enter_all)
+        """As partition leader: one call for all first batches of a reactor turn, or that arrive during the previous call."""
 
     def serve_peers(self, serve: ServeCall) -> None:
         """Register the peer calls: markers from other coordinators, and verifications from other partition leaders."""
         serve(MARKERS_CALL, self.markers.write, [MARKER_FORM])
         serve(ENTER_CALL, self._entered, (str, int, int, [(str, int)], bool))
+        serve(VERIFY_CALL, self._answer, (str, int, int, [(str, int)]))
+
+    def _reservable(self, name: str) -> int:
+        topic = self._cluster.topic(name)
+        return len(topic.partitions) if topic is not None and name not in INTERNAL else 0
 
     def shard(self, name: str) -> TransactionShard:
         """The loaded shard of a transactional id. :raises TransactionRefused: not this node's, not loaded yet, or no name."""
@@ -259,38 +120,49 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
 
     async def add(self, name: str, asker: ProducerEpoch, places: Iterable[TransactionPartition]) -> Transaction:
         """Add partitions to the transaction. Fast producers send this while their previous transaction is still getting its markers."""
-        await self.shard(name).settle(name)
-        now_ms = self._clock.wall_ms()
+        return await self._additions.submit((name, asker), places)
+
+    async def _add_all(self, key: NamedProducer, places: list[TransactionPartition]) -> Transaction:
+        (name, asker), now_ms = key, self._clock.wall_ms()
         return await self._change(name, lambda row, _id: transitions.add(row, asker, places, now_ms))
 
-    async def verify(self, name: str, asker: ProducerEpoch, places: Iterable[TransactionPartition]) -> None:
-        """Check that the transaction is open and has these partitions. :raises TransactionRefused: it has not."""
+    async def verify(self, name: str, asker: ProducerEpoch, places: Iterable[TransactionPartition]) -> Partitions:
+        """Return all partitions of the open transaction. :raises TransactionRefused: none is open, or it lacks one of `places`."""
         shard = self.shard(name)
         try:
             transitions.verify(shard.rows.get(name), asker, places)
+            return shard.rows[name].partitions
         finally:
             await self._confirm(shard)
 
     async def end(self, name: str, asker: ProducerEpoch, commit: bool, next_epoch: bool) -> Transaction:
         """Handle EndTxn: commit or abort. The outcome is then final, and the markers are sent to the partitions."""
         now_ms = self._clock.wall_ms()
-        return await self._change(
+        shard = self.shard(name)
+        ended = await self._change(
             name, lambda row, fresh: transitions.end(row, asker, commit, now_ms, fresh, next_epoch=next_epoch)
         )
+        if next_epoch:
+            shard.note_next_epoch(name, ended.producer)
+        return ended
 
     # ── what partitions ask ─────────────────────────────────────────────────────────────────────────────────────────
 
-    async def enter(self, name: str, asker: ProducerEpoch, places: list[TransactionPartition], add: bool) -> None:
+    async def enter(
+        self, name: str, asker: ProducerEpoch, places: list[TransactionPartition], add: bool
+    ) -> Collection[TransactionPartition]:
         """Ask the id's coordinator, wherever it is, whether its producer may write to these partitions now.
+
+        Returns these partitions, and any others of the transaction that the coordinator names.
 
         :param add: add them to the transaction, for clients that leave that to the partitions (KIP-890).
         :raises TransactionRefused: it may not; or the coordinator could not be asked, and the client has to try again.
         """
         until = self._clock.seconds() + ENTER_S
         while True:
-            code = await self._ask(name, asker, places, add)
+            code, listed = await self._ask(name, asker, places, add)
             if not code:
-                return
+                return listed or places
             if code not in AGAIN or self._clock.seconds() >= until:
                 raise TransactionRefused(code)
             await pause(self._clock, ENTER_AGAIN_S)
@@ -306,42 +178,73 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         :raises TransactionRefused: see `enter`.
         """
         ends = replica.producers.state.transactions.last_ends
+        wanted = [(place.topic, place.partition)]
+        if not replica.serving:  # it may be so new a leader that the change has not been announced
+            self._verified.forget(asker.producer_id)
+        if not add and wanted[0] in self._verified.of(name, asker):
+            return
         for _ in range(TRIES):
             before = ends.get(asker.producer_id)
-            await self.enter(name, asker, [(place.topic, place.partition)], add)
+            if not await self._entries.submit(((name, asker), add), wanted):
+                await self.enter(name, asker, wanted, add)
             if ends.get(asker.producer_id) == before:
                 return
         raise TransactionRefused(
             errors.CONCURRENT_TRANSACTIONS, "the producer's transactions end faster than they begin"
         )
 
-    async def _ask(self, name: str, asker: ProducerEpoch, places: list[TransactionPartition], add: bool) -> int:
+    async def _enter_all(self, key: tuple[NamedProducer, bool], places: list[TransactionPartition]) -> bool:
+        """Enter several partitions at once. Return False if only some may be in the transaction, so that each has to ask."""
+        (name, asker), add = key
+        if add:
+            await self.enter(name, asker, places, add)
+        elif not all(place in self._verified.of(name, asker) for place in places):
+            try:
+                await self._verified.learn(name, asker, partial(self.enter, name, asker, places, add))
+            except TransactionRefused as refused:
+                if refused.kafka_code != errors.TRANSACTION_ABORTABLE or len(places) == 1:
+                    raise
+                return False
+        return True
+
+    async def _ask(
+        self, name: str, asker: ProducerEpoch, places: list[TransactionPartition], add: bool
+    ) -> tuple[int, list[TransactionPartition]]:
+        """Ask the coordinator once. Return its error code, and the transaction's partitions if it lists them."""
         place = self.place_of(name)
         leader = self._cluster.live_leader(place[1])[0] if place is not None else None
         if leader is None:
-            return errors.COORDINATOR_NOT_AVAILABLE
+            return errors.COORDINATOR_NOT_AVAILABLE, []
         if leader == self._cluster.me.node:
-            return await self._entered(name, *asker, places, add)
+            return await self._answer(name, *asker, places, add)
         try:
-            return int(await self._links.call(leader, ENTER_CALL, (name, *asker, places, add)))
+            if add or not self._cluster.finalized(TRANSACTION_PARTITIONS):
+                return int(await self._links.call(leader, ENTER_CALL, (name, *asker, places, add))), []
+            code, listed = await self._links.call(leader, VERIFY_CALL, (name, *asker, places))
         except NebulaError:
-            return errors.COORDINATOR_NOT_AVAILABLE
+            return errors.COORDINATOR_NOT_AVAILABLE, []
+        return code, [(topic, index) for topic, index in listed]
 
     def _entered(
         self, name: str, producer_id: int, epoch: int, places: list[TransactionPartition], add: bool
     ) -> Deferred[int]:
-        """Handle a peer's verification request, and return a Kafka error code."""
+        """Handle a peer's request to add or verify partitions, and return a Kafka error code."""
+        return self._answer(name, producer_id, epoch, places, add).addCallback(lambda answer: answer[0])
 
-        async def answer() -> int:
+    def _answer(
+        self, name: str, producer_id: int, epoch: int, places: list[TransactionPartition], add: bool = False
+    ) -> Deferred[tuple[int, list[TransactionPartition]]]:
+        """Add or verify partitions. Return a Kafka error code and, after a verification, all partitions of the transaction."""
+
+        async def answer() -> tuple[int, list[TransactionPartition]]:
             asker, wanted = ProducerEpoch(producer_id, epoch), [(topic, index) for topic, index in places]
             try:
-                if add:
-                    await self.add(name, asker, wanted)
-                else:
-                    await self.verify(name, asker, wanted)
+                if not add:
+                    return 0, sorted(await self.verify(name, asker, wanted))
+                await self.add(name, asker, wanted)
             except TransactionRefused as refused:
-                return refused.kafka_code
-            return 0
+                return refused.kafka_code, []
+            return 0, []
 
         return Deferred.fromCoroutine(answer())
 
@@ -368,13 +271,15 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
             except ProducerIdNeeded:
                 fresh_id = await self._producer_ids.take()
                 continue
+            written = not done.called
             try:
                 row = await done
             except TransactionRefused as refused:
                 if refused.kafka_code not in AGAIN:
                     await self._confirm(shard)
                 raise
-            if row is before:
+            # A reserved partition gets its marker from any coordinator. If that has a higher epoch, no late batch can follow it.
+            if not written and (row is before or not shard.ends_in_next_epoch(name, row.producer)):
                 await self._confirm(shard)
             if row.status.ending:
                 self._sender.send(shard, (name,))
@@ -549,8 +454,8 @@ class TransactionShards(Shards[TransactionShard]):
     `sender` ends their transactions in the partitions.
     """
 
-    def __init__(self, clock: DatedClock, sender: MarkerSender) -> None:
-        super().__init__(lambda index, replica: TransactionShard(index, replica, clock), clock)
+    def __init__(self, clock: DatedClock, sender: MarkerSender, size: Callable[[str], int]) -> None:
+        super().__init__(lambda index, replica: TransactionShard(index, replica, clock, size), clock)
         self._wall_ms, self._doubt_ms = clock.wall_ms, clock.doubt_ms
         self._sender = sender
         self._late_at = self._expiry_at = 0.0
@@ -564,6 +469,7 @@ class TransactionShards(Shards[TransactionShard]):
             self._late_at = now + LATE_S
             for shard in self.all():
                 self._abort_late(shard, now)
+                shard.expire_reservations(now)
         for shard in [each for each in self._shards.values() if each.ending]:
             if shard.alive and shard.loaded:
                 self._sender.send(shard, shard.ending)
@@ -628,7 +534,10 @@ class MarkerWriter:
         clock: Clock,
         wall_ms: Callable[[], int],
         topic: Callable[[str], Topic | None],
+        ending: Callable[[int], None],
     ) -> None:
+        """`ending` is called with the producer ID before each marker is written."""
+        self._ending = ending
         self._topic = topic
         self._replicas = replicas
         self._offsets = offsets
@@ -651,6 +560,7 @@ class MarkerWriter:
 
     def _append(self, row: MarkerRow) -> None:
         topic, index, producer_id, epoch, committed, coordinator_epoch = row
+        self._ending(producer_id)
         place = TopicPartition(topic, index)
         replica = self._replicas.by_name.get(place)
         if replica is None or not replica.serving:

@@ -67,6 +67,13 @@ def at_turn_end(reactor: Clock, call: Callable[[], object]) -> None:
         reactor.callLater(0, call)
 
 
+def turn_end(reactor: Clock) -> Deferred[None]:
+    """Fires at the end of the current turn of `reactor`."""
+    done: Deferred[None] = Deferred()
+    at_turn_end(reactor, lambda: done.callback(None))
+    return done
+
+
 class Once:
     """A deferred call that runs once, however often it is requested until then. `later` schedules it, as `Turns.soon` does."""
 

@@ -15,6 +15,7 @@ producer keeps its epoch over many transactions. In the newer one (KIP-890) each
 late batch of one transaction cannot enter the next.
 
 - `records`: the records of that topic.
+- `reservations`: how an open transaction gains partitions without a record for each.
 - `transitions`: one row as a value, and what each request makes of it, or why it is refused.
 
 Rules:

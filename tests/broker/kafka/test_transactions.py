@@ -26,12 +26,13 @@ class TransactionTestCase(SynchronousTestCase):
     """A node with the topic t of two partitions, and one producer with a transactional id. Calls have the older dialect's versions."""
 
     newer = False
+    partitions = 2
 
     def setUp(self) -> None:
         self.wall = 1000
         self.patch(TurnClock, "wall_ms", lambda _clock: self.wall)
         self.node = BrokerInHand()
-        self.node.create("t", 2)
+        self.node.create("t", self.partitions)
         for topic in (OFFSETS, STATES):
             self.node.create(topic, 2)
         self.sequence = 0
@@ -220,11 +221,12 @@ class OlderDialectTests(TransactionTestCase):
         answered: list[Deferred[None]] = []
         enter = self.node.transactions.enter
 
-        async def late(*asked: Any) -> None:
-            await enter(*asked)
+        async def late(*asked: Any) -> Any:
+            listed = await enter(*asked)
             answered.append(Deferred())
             if len(answered) == 1:
                 await answered[0]
+            return listed
 
         self.patch(self.node.transactions, "enter", late)
         publishing = self.node.ask("Produce", 11, self.batch(b"a"))
