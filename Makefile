@@ -46,12 +46,12 @@ release: $(VENV)/complete  ## build the packages of a release in dist, and test 
 manual: $(VENV)/complete  ## build the manual in build/docs
 	$(BIN)/sphinx-build -W docs build/docs
 
-reference: $(VENV)/complete  ## regenerate the manual's reference pages from the code
+reference: $(VENV)/complete  ## regenerate the manual's reference pages and the types of Kafka's messages
+	$(BIN)/python -m generators
 	$(BIN)/python -m nebula.cli.settings_reference > docs/settings.md
 	$(BIN)/python -m nebula.cluster.config_reference > docs/configs.md
 	$(BIN)/python -m nebula.wire.differences docs/differences.md
 	$(BIN)/python -m nebula.broker.kafka.reference docs
-	$(BIN)/python docs/generated.py
 
 pictures: $(VENV)/complete  ## regenerate the manual's images
 	$(BIN)/python docs/images/draw.py

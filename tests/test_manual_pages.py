@@ -6,9 +6,10 @@ import re
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
-from runpy import run_path
 
 from twisted.trial.unittest import SynchronousTestCase
+
+from generators import files
 
 ROOT = Path(__file__).resolve().parents[1]
 DOCS = ROOT / "docs"
@@ -53,7 +54,8 @@ class GitHostTests(SynchronousTestCase):
         self.assertEqual(with_directives, ["index.md"])
 
     def test_generated_pages(self) -> None:
-        """If this failed, the committed pages of errors, metrics or the console's API would be outdated. Run `make reference`."""
-        generated = run_path(str(DOCS / "generated.py"))["PAGES"]
-        outdated = [name for name, page in generated.items() if (DOCS / name).read_text(encoding="utf-8") != page()]
+        """If this failed, the types of messages, or the pages of commands, errors, metrics or the console's API, would be outdated."""
+        outdated = [
+            path.name for path, text in files() if not path.exists() or path.read_text(encoding="utf-8") != text
+        ]
         self.assertEqual(outdated, [], "run `make reference`")

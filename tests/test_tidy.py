@@ -23,7 +23,7 @@ TABLES = ROOT / "nebula" / "wire" / "schemas"
 """Generated from Kafka's definitions: they cite nothing of ours."""
 
 SUITES = ("tests", "longtests")
-EVERYTHING = ("nebula", *SUITES, "twisted", "examples", "benchmarks")
+EVERYTHING = ("nebula", *SUITES, "twisted", "examples", "benchmarks", "generators")
 OFFERED_TWICE = {"Client", "Records", "Entry", "Wanted"}
 """The clients for asyncio and for Twisted, what `consume` returns, and two released names: programs import them by these names."""
 CIRCLES = {

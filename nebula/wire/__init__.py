@@ -16,7 +16,6 @@ from nebula.wire import errors, schemas
 from nebula.wire.decoding import Decode, struct_decoder
 from nebula.wire.encoding import Encode, Encoded, struct_encoder
 from nebula.wire.schema import Field, Schema, parse
-from nebula.wire.versions import LOWEST, SERVED
 
 __all__ = [
     "LOWEST",
@@ -38,6 +37,14 @@ API_VERSIONS = 18
 SCHEMAS = parse(schemas.TEXT)
 NUMBERS = {schema.name: number for (direction, number), schema in SCHEMAS.items() if direction == "request"}
 """API keys by Kafka's name for the API."""
+_REQUESTS = {key: (schema, schema.served) for (_direction, key), schema in sorted(SCHEMAS.items()) if schema.served}
+SERVED = {
+    key: (low if schema.advertised_from is None else schema.advertised_from, high)
+    for key, (schema, (low, high)) in _REQUESTS.items()
+}
+"""The lowest and highest advertised version of each API."""
+LOWEST = {key: low for key, (schema, (low, _high)) in _REQUESTS.items() if schema.advertised_from is not None}
+"""The lowest version served, for APIs that advertise a lower one. Produce advertises 0 for librdkafka before 2.11.1 (gotcha 6)."""
 MAX_ELEMENTS = 100_000
 """Elements of all arrays of one request together: more than any client sends. They cost at most 50 MB and 0.1 s."""
 MAX_ANSWERED = 1_000_000

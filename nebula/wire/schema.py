@@ -36,6 +36,10 @@ class Schema:
     name: str
     flexible_from: int
     fields: list[Field] = field(default_factory=list)
+    served: Range | None = None
+    """The lowest and highest version that is served. Only a request has it."""
+    advertised_from: int | None = None
+    """The lowest version that is advertised, if that is below the served ones."""
 
 
 def _range(word: str) -> Range:
@@ -71,6 +75,9 @@ def parse(text: str) -> dict[tuple[str, int], Schema]:
         depth = (len(line) - len(line.lstrip())) // 2
         if depth == 0:
             schema = Schema(int(words[1]), words[2], int(words[3]))
+            options = dict(zip(words[4::2], words[5::2], strict=True))
+            schema.served = _range(options["served"]) if "served" in options else None
+            schema.advertised_from = int(options["advertised-from"]) if "advertised-from" in options else None
             schemas[words[0], schema.key] = schema
             stack = [schema.fields]
         else:

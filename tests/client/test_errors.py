@@ -8,10 +8,10 @@ from pathlib import Path
 from kio.schema.errors import ErrorCode
 from twisted.trial.unittest import SynchronousTestCase
 
+from generators.errors_page import page
 from nebula import errors
 from nebula.cli.generate.prometheus import ALERTS
 from nebula.errors.client import ClientError, DeliveryError, from_kafka
-from nebula.errors.reference import page
 from nebula.errors.registry import BY_KAFKA, REGISTRY, find, parse
 from nebula.wire import errors as numbers
 

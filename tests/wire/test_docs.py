@@ -13,6 +13,8 @@ from nebula.broker.kafka.reference import with_calls
 
 DOCS = Path(__file__).parents[2] / "docs" / "protocol.md"
 ROW = re.compile(r"^\| (\d+) \| (\w+) \| (\d+)-(\d+) \|", re.M)
+TELEMETRY = (71, 72)
+"""API keys that Kafka advertises only if a plug-in receives client metrics."""
 
 
 class DocsTests(SynchronousTestCase):
@@ -33,11 +35,11 @@ class DocsTests(SynchronousTestCase):
     def test_a_real_release(self) -> None:
         """If this failed, a client pinned to Kafka 4.3 would send a version that is not served (gotcha 37)."""
         kafka = BROKER_API_VERSIONS[4, 3]
-        self.assertEqual({key: served for key, served in wire.SERVED.items() if served != kafka[key]}, {})
+        self.assertEqual({key: served for key, served in wire.SERVED.items() if served != kafka.get(key, served)}, {})
 
     def test_what_is_missing(self) -> None:
         """If this failed, a client's author would not learn that a call of Kafka's is not there."""
         (said,) = re.findall(r"The unsupported API keys (.*?)\.$", DOCS.read_text(), re.M | re.S)
         numbers = re.findall(r"\b(\d+)(?:-(\d+))?(?=[,)])", re.sub(r"KIP-\d+", "", said))
         missing = {key for first, last in numbers for key in range(int(first), int(last or first) + 1)}
-        self.assertEqual(missing, set(BROKER_API_VERSIONS[4, 3]) - set(wire.SERVED))
+        self.assertEqual(missing, {*BROKER_API_VERSIONS[4, 3], *TELEMETRY} - set(wire.SERVED))

@@ -428,7 +428,9 @@ class Calls:
 
 def bound(method: CallMethod, owners: Sequence[object]) -> Callable[[Any, int, Caller], Any]:
     """Bind `method` to the owner whose class defines it. A coroutine is wrapped to return a Deferred."""
-    (owner,) = (each for each in owners if method in vars(type(each)).values())
+    owner = next((each for each in owners if method in vars(type(each)).values()), None)
+    if owner is None:
+        raise LookupError(f"{method.__qualname__} has no handler object: create one in ServiceHost._owners")
     if iscoroutinefunction(method):
         return lambda body, version, caller: Deferred.fromCoroutine(method(owner, body, version, caller))
     return partial(method, owner)

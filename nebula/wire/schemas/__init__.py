@@ -2,7 +2,7 @@
 
 ``request KEY NAME flexible-from`` opens a block; a field line is ``name type [versions] [null versions] [tag N versions]
 [= default]``; versions are ``3+``, ``0-12`` or ``7``; a type ending in ``[]`` is an array, a bare ``[]`` one of structs.
-Modules that are added to this package are found by themselves. `nebula.wire.versions` says which versions are served.
+The first line of a request ends with ``served VERSIONS``. Modules that are added to this package are found by themselves.
 """
 
 from importlib import import_module

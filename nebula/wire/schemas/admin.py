@@ -1,7 +1,7 @@
 """Messages of the calls that describe and change configs."""
 
 TEXT = """
-request 32 DescribeConfigs 4
+request 32 DescribeConfigs 4 served 1-4
   resources []
     resource_type int8
     resource_name string
@@ -28,7 +28,7 @@ response 32 DescribeConfigs 4
         source int8
       config_type int8 3+
       documentation string 3+ null 3+
-request 33 AlterConfigs 2
+request 33 AlterConfigs 2 served 0-2
   resources []
     resource_type int8
     resource_name string
@@ -43,7 +43,7 @@ response 33 AlterConfigs 2
     error_message string 0+ null 0+
     resource_type int8
     resource_name string
-request 44 IncrementalAlterConfigs 1
+request 44 IncrementalAlterConfigs 1 served 0-1
   resources []
     resource_type int8
     resource_name string

@@ -1,7 +1,7 @@
 """Messages of the consumer protocol of groups (KIP-848)."""
 
 TEXT = """
-request 68 ConsumerGroupHeartbeat 0
+request 68 ConsumerGroupHeartbeat 0 served 0-1
   group_id string
   member_id string
   member_epoch int32
@@ -25,7 +25,7 @@ response 68 ConsumerGroupHeartbeat 0
     topic_partitions []
       topic_id uuid
       partitions int32[]
-request 69 ConsumerGroupDescribe 0
+request 69 ConsumerGroupDescribe 0 served 0-1
   group_ids string[]
   include_authorized_operations bool
 response 69 ConsumerGroupDescribe 0

@@ -1,7 +1,7 @@
 """Messages of the calls that nearly every client makes: versions, metadata, publishing, fetching, offsets."""
 
 TEXT = """
-request 18 ApiVersions 3
+request 18 ApiVersions 3 served 0-4
   client_software_name string 3+
   client_software_version string 3+
 response 18 ApiVersions 3
@@ -21,7 +21,7 @@ response 18 ApiVersions 3
     max_version_level int16
     min_version_level int16
   zk_migration_ready bool 3+ tag 3 3+
-request 3 Metadata 9
+request 3 Metadata 9 served 0-13
   topics [] 0+ null 1+
     topic_id uuid 10+
     name string 0+ null 10+
@@ -53,7 +53,7 @@ response 3 Metadata 9
     topic_authorized_operations int32 8+ = -2147483648
   cluster_authorized_operations int32 8-10 = -2147483648
   error_code int16 13+
-request 0 Produce 9
+request 0 Produce 9 served 3-13 advertised-from 0
   transactional_id string 3+ null 3+
   acks int16
   timeout_ms int32
@@ -86,7 +86,7 @@ response 0 Produce 9
     host string
     port int32
     rack string 10+ null 10+
-request 1 Fetch 12
+request 1 Fetch 12 served 4-18
   cluster_id string 12+ null 12+ tag 0 12+
   replica_id int32 0-14 = -1
   replica_state {} 15+ tag 1 15+
@@ -147,7 +147,7 @@ response 1 Fetch 12
     host string
     port int32
     rack string 16+ null 16+
-request 2 ListOffsets 6
+request 2 ListOffsets 6 served 1-11
   replica_id int32 = -1
   isolation_level int8 2+
   topics []
@@ -167,7 +167,7 @@ response 2 ListOffsets 6
       timestamp int64 1+ = -1
       offset int64 1+ = -1
       leader_epoch int32 4+ = -1
-request 10 FindCoordinator 3
+request 10 FindCoordinator 3 served 0-6
   key string 0-3
   key_type int8 1+
   coordinator_keys string[] 4+
@@ -185,7 +185,7 @@ response 10 FindCoordinator 3
     port int32
     error_code int16
     error_message string 4+ null 4+
-request 22 InitProducerId 2
+request 22 InitProducerId 2 served 0-5
   transactional_id string 0+ null 0+
   transaction_timeout_ms int32
   producer_id int64 3+ = -1
@@ -195,7 +195,7 @@ response 22 InitProducerId 2
   error_code int16
   producer_id int64 = -1
   producer_epoch int16
-request 23 OffsetForLeaderEpoch 4
+request 23 OffsetForLeaderEpoch 4 served 2-4
   replica_id int32 3+ = -2
   topics []
     topic string
@@ -212,7 +212,7 @@ response 23 OffsetForLeaderEpoch 4
       partition int32
       leader_epoch int32 1+ = -1
       end_offset int64 = -1
-request 60 DescribeCluster 0
+request 60 DescribeCluster 0 served 0-2
   include_cluster_authorized_operations bool
   endpoint_type int8 1+ = 1
   include_fenced_brokers bool 2+

@@ -1,7 +1,7 @@
 """Messages that describe topics, disks, producers, configs and features, and the two that change nodes."""
 
 TEXT = """
-request 75 DescribeTopicPartitions 0
+request 75 DescribeTopicPartitions 0 served 0
   topics []
     name string
   response_partition_limit int32 = 2000
@@ -29,7 +29,7 @@ response 75 DescribeTopicPartitions 0
   next_cursor {} 0+ null 0+
     topic_name string
     partition_index int32
-request 35 DescribeLogDirs 2
+request 35 DescribeLogDirs 2 served 1-5
   topics [] 0+ null 0+
     topic string
     partitions int32[]
@@ -49,7 +49,7 @@ response 35 DescribeLogDirs 2
     total_bytes int64 4+ = -1
     usable_bytes int64 4+ = -1
     is_cordoned bool 5+
-request 34 AlterReplicaLogDirs 2
+request 34 AlterReplicaLogDirs 2 served 1-2
   dirs []
     path string
     topics []
@@ -62,7 +62,7 @@ response 34 AlterReplicaLogDirs 2
     partitions []
       partition_index int32
       error_code int16
-request 61 DescribeProducers 0
+request 61 DescribeProducers 0 served 0
   topics []
     name string
     partition_indexes int32[]
@@ -81,7 +81,7 @@ response 61 DescribeProducers 0
         last_timestamp int64 = -1
         coordinator_epoch int32
         current_txn_start_offset int64 = -1
-request 74 ListConfigResources 0
+request 74 ListConfigResources 0 served 0-1
   resource_types int8[] 1+
 response 74 ListConfigResources 0
   throttle_time_ms int32
@@ -89,7 +89,7 @@ response 74 ListConfigResources 0
   config_resources []
     resource_name string
     resource_type int8 1+ = 16
-request 57 UpdateFeatures 0
+request 57 UpdateFeatures 0 served 0-2
   timeout_ms int32 = 60000
   feature_updates []
     feature string
@@ -105,7 +105,7 @@ response 57 UpdateFeatures 0
     feature string
     error_code int16
     error_message string 0+ null 0+
-request 64 UnregisterBroker 0
+request 64 UnregisterBroker 0 served 0
   broker_id int32
 response 64 UnregisterBroker 0
   throttle_time_ms int32

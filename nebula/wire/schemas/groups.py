@@ -1,7 +1,7 @@
 """Messages about consumer groups and their offsets."""
 
 TEXT = """
-request 8 OffsetCommit 8
+request 8 OffsetCommit 8 served 2-10
   group_id string
   generation_id_or_member_epoch int32 1+ = -1
   member_id string 1+
@@ -23,7 +23,7 @@ response 8 OffsetCommit 8
     partitions []
       partition_index int32
       error_code int16
-request 9 OffsetFetch 6
+request 9 OffsetFetch 6 served 1-10
   group_id string 0-7
   topics [] 0-7 null 2-7
     name string
@@ -60,7 +60,7 @@ response 9 OffsetFetch 6
         metadata string 0+ null 0+
         error_code int16
     error_code int16
-request 11 JoinGroup 6
+request 11 JoinGroup 6 served 0-9
   group_id string
   session_timeout_ms int32
   rebalance_timeout_ms int32 1+ = -1
@@ -84,7 +84,7 @@ response 11 JoinGroup 6
     member_id string
     group_instance_id string 5+ null 5+
     metadata bytes
-request 12 Heartbeat 4
+request 12 Heartbeat 4 served 0-4
   group_id string
   generation_id int32
   member_id string
@@ -92,7 +92,7 @@ request 12 Heartbeat 4
 response 12 Heartbeat 4
   throttle_time_ms int32 1+
   error_code int16
-request 13 LeaveGroup 4
+request 13 LeaveGroup 4 served 0-5
   group_id string
   member_id string 0-2
   members [] 3+
@@ -106,7 +106,7 @@ response 13 LeaveGroup 4
     member_id string
     group_instance_id string 3+ null 3+
     error_code int16
-request 14 SyncGroup 4
+request 14 SyncGroup 4 served 0-5
   group_id string
   generation_id int32
   member_id string
@@ -122,7 +122,7 @@ response 14 SyncGroup 4
   protocol_type string 5+ null 5+
   protocol_name string 5+ null 5+
   assignment bytes
-request 15 DescribeGroups 5
+request 15 DescribeGroups 5 served 0-6
   groups string[]
   include_authorized_operations bool 3+
 response 15 DescribeGroups 5
@@ -142,7 +142,7 @@ response 15 DescribeGroups 5
       member_metadata bytes
       member_assignment bytes
     authorized_operations int32 3+ = -2147483648
-request 16 ListGroups 3
+request 16 ListGroups 3 served 0-5
   states_filter string[] 4+
   types_filter string[] 5+
 response 16 ListGroups 3
@@ -153,14 +153,14 @@ response 16 ListGroups 3
     protocol_type string
     group_state string 4+
     group_type string 5+
-request 42 DeleteGroups 2
+request 42 DeleteGroups 2 served 0-2
   groups_names string[]
 response 42 DeleteGroups 2
   throttle_time_ms int32
   results []
     group_id string
     error_code int16
-request 47 OffsetDelete 99
+request 47 OffsetDelete 99 served 0
   group_id string
   topics []
     name string

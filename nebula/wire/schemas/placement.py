@@ -1,7 +1,7 @@
 """Messages of the calls about partitions: more of them, their leaders, their replicas, the quorum."""
 
 TEXT = """
-request 37 CreatePartitions 2
+request 37 CreatePartitions 2 served 0-3
   topics []
     name string
     count int32
@@ -15,7 +15,7 @@ response 37 CreatePartitions 2
     name string
     error_code int16
     error_message string 0+ null 0+
-request 43 ElectLeaders 2
+request 43 ElectLeaders 2 served 0-2
   election_type int8 1+
   topic_partitions [] 0+ null 0+
     topic string
@@ -30,7 +30,7 @@ response 43 ElectLeaders 2
       partition_id int32
       error_code int16
       error_message string 0+ null 0+
-request 45 AlterPartitionReassignments 0
+request 45 AlterPartitionReassignments 0 served 0-1
   timeout_ms int32 = 60000
   allow_replication_factor_change bool 1+ = 1
   topics []
@@ -49,7 +49,7 @@ response 45 AlterPartitionReassignments 0
       partition_index int32
       error_code int16
       error_message string 0+ null 0+
-request 46 ListPartitionReassignments 0
+request 46 ListPartitionReassignments 0 served 0
   timeout_ms int32 = 60000
   topics [] 0+ null 0+
     name string
@@ -65,7 +65,7 @@ response 46 ListPartitionReassignments 0
       replicas int32[]
       adding_replicas int32[]
       removing_replicas int32[]
-request 55 DescribeQuorum 0
+request 55 DescribeQuorum 0 served 0-2
   topics []
     topic_name string
     partitions []

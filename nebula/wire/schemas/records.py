@@ -1,7 +1,7 @@
 """Messages of the call that deletes records."""
 
 TEXT = """
-request 21 DeleteRecords 2
+request 21 DeleteRecords 2 served 0-2
   topics []
     name string
     partitions []

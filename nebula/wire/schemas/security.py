@@ -1,7 +1,7 @@
 """The messages for ACLs, delegation tokens, quotas and SCRAM users, and for describing transactions."""
 
 TEXT = """
-request 29 DescribeAcls 2
+request 29 DescribeAcls 2 served 1-3
   resource_type_filter int8
   resource_name_filter string 0+ null 0+
   pattern_type_filter int8 = 3
@@ -22,7 +22,7 @@ response 29 DescribeAcls 2
       host string
       operation int8
       permission_type int8
-request 30 CreateAcls 2
+request 30 CreateAcls 2 served 1-3
   creations []
     resource_type int8
     resource_name string
@@ -36,7 +36,7 @@ response 30 CreateAcls 2
   results []
     error_code int16
     error_message string 0+ null 0+
-request 31 DeleteAcls 2
+request 31 DeleteAcls 2 served 1-3
   filters []
     resource_type_filter int8
     resource_name_filter string 0+ null 0+
@@ -60,7 +60,7 @@ response 31 DeleteAcls 2
       host string
       operation int8
       permission_type int8
-request 38 CreateDelegationToken 2
+request 38 CreateDelegationToken 2 served 1-3
   owner_principal_type string 3+ null 3+
   owner_principal_name string 3+ null 3+
   renewers []
@@ -79,21 +79,21 @@ response 38 CreateDelegationToken 2
   token_id string
   hmac bytes
   throttle_time_ms int32
-request 39 RenewDelegationToken 2
+request 39 RenewDelegationToken 2 served 1-2
   hmac bytes
   renew_period_ms int64
 response 39 RenewDelegationToken 2
   error_code int16
   expiry_timestamp_ms int64
   throttle_time_ms int32
-request 40 ExpireDelegationToken 2
+request 40 ExpireDelegationToken 2 served 1-2
   hmac bytes
   expiry_time_period_ms int64
 response 40 ExpireDelegationToken 2
   error_code int16
   expiry_timestamp_ms int64
   throttle_time_ms int32
-request 41 DescribeDelegationToken 2
+request 41 DescribeDelegationToken 2 served 1-3
   owners [] 0+ null 0+
     principal_type string
     principal_name string
@@ -113,7 +113,7 @@ response 41 DescribeDelegationToken 2
       principal_type string
       principal_name string
   throttle_time_ms int32
-request 48 DescribeClientQuotas 1
+request 48 DescribeClientQuotas 1 served 0-1
   components []
     entity_type string
     match_type int8
@@ -130,7 +130,7 @@ response 48 DescribeClientQuotas 1
     values []
       key string
       value float64
-request 49 AlterClientQuotas 1
+request 49 AlterClientQuotas 1 served 0-1
   entries []
     entity []
       entity_type string
@@ -148,7 +148,7 @@ response 49 AlterClientQuotas 1
     entity []
       entity_type string
       entity_name string 0+ null 0+
-request 50 DescribeUserScramCredentials 0
+request 50 DescribeUserScramCredentials 0 served 0
   users [] 0+ null 0+
     name string
 response 50 DescribeUserScramCredentials 0
@@ -162,7 +162,7 @@ response 50 DescribeUserScramCredentials 0
     credential_infos []
       mechanism int8
       iterations int32
-request 65 DescribeTransactions 0
+request 65 DescribeTransactions 0 served 0
   transactional_ids string[]
 response 65 DescribeTransactions 0
   throttle_time_ms int32
@@ -177,7 +177,7 @@ response 65 DescribeTransactions 0
     topics []
       topic string
       partitions int32[]
-request 66 ListTransactions 0
+request 66 ListTransactions 0 served 0-2
   state_filters string[]
   producer_id_filters int64[]
   duration_filter int64 1+ = -1

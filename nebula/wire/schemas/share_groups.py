@@ -10,7 +10,7 @@
 """
 
 TEXT = """
-request 76 ShareGroupHeartbeat 0
+request 76 ShareGroupHeartbeat 0 served 1
   group_id string
   member_id string
   member_epoch int32
@@ -28,7 +28,7 @@ response 76 ShareGroupHeartbeat 0
     topic_partitions []
       topic_id uuid
       partitions int32[]
-request 77 ShareGroupDescribe 0
+request 77 ShareGroupDescribe 0 served 1
   group_ids string[]
   include_authorized_operations bool
 response 77 ShareGroupDescribe 0
@@ -54,7 +54,7 @@ response 77 ShareGroupDescribe 0
           topic_name string
           partitions int32[]
     authorized_operations int32 0+ = -2147483648
-request 78 ShareFetch 0
+request 78 ShareFetch 0 served 1-2
   group_id string null 0+
   member_id string null 0+
   share_session_epoch int32
@@ -107,7 +107,7 @@ response 78 ShareFetch 0
   last_try bool 0+ tag 10000 0+
   delay_max_ms int32 0+ tag 10001 0+
   delivery_limit int16 0+ tag 10002 0+
-request 79 ShareAcknowledge 0
+request 79 ShareAcknowledge 0 served 1-2
   group_id string null 0+
   member_id string null 0+
   share_session_epoch int32
@@ -141,7 +141,7 @@ response 79 ShareAcknowledge 0
     host string
     port int32
     rack string null 0+
-request 90 DescribeShareGroupOffsets 0
+request 90 DescribeShareGroupOffsets 0 served 0-1
   groups []
     group_id string
     topics [] null 0+
@@ -166,7 +166,7 @@ response 90 DescribeShareGroupOffsets 0
     error_code int16
     error_message string null 0+
     with_spans bool 0+ tag 10000 0+
-request 91 AlterShareGroupOffsets 0
+request 91 AlterShareGroupOffsets 0 served 0
   group_id string
   topics []
     topic_name string
@@ -185,7 +185,7 @@ response 91 AlterShareGroupOffsets 0
       partition_index int32
       error_code int16
       error_message string null 0+
-request 92 DeleteShareGroupOffsets 0
+request 92 DeleteShareGroupOffsets 0 served 0
   group_id string
   topics []
     topic_name string

@@ -1,7 +1,7 @@
 """Messages of the streams protocol of groups (KIP-1071)."""
 
 TEXT = """
-request 88 StreamsGroupHeartbeat 0
+request 88 StreamsGroupHeartbeat 0 served 0
   group_id string
   member_id string
   member_epoch int32
@@ -91,7 +91,7 @@ response 88 StreamsGroupHeartbeat 0
     standby_partitions []
       topic string
       partitions int32[]
-request 89 StreamsGroupDescribe 0
+request 89 StreamsGroupDescribe 0 served 0
   group_ids string[]
   include_authorized_operations bool
 response 89 StreamsGroupDescribe 0

@@ -1,7 +1,7 @@
 """Messages of the calls that create and delete topics."""
 
 TEXT = """
-request 19 CreateTopics 5
+request 19 CreateTopics 5 served 2-7
   topics []
     name string
     num_partitions int32
@@ -30,7 +30,7 @@ response 19 CreateTopics 5
       read_only bool
       config_source int8 = -1
       is_sensitive bool
-request 20 DeleteTopics 4
+request 20 DeleteTopics 4 served 1-6
   topics [] 6+
     name string 6+ null 6+
     topic_id uuid

@@ -1,7 +1,7 @@
 """Messages of producers with transactions. AddPartitionsToTxn is for brokers from version 4 on."""
 
 TEXT = """
-request 24 AddPartitionsToTxn 3
+request 24 AddPartitionsToTxn 3 served 0-5
   transactions [] 4+
     transactional_id string
     producer_id int64
@@ -31,7 +31,7 @@ response 24 AddPartitionsToTxn 3
     results_by_partition []
       partition_index int32
       partition_error_code int16
-request 25 AddOffsetsToTxn 3
+request 25 AddOffsetsToTxn 3 served 0-4
   transactional_id string
   producer_id int64
   producer_epoch int16
@@ -39,7 +39,7 @@ request 25 AddOffsetsToTxn 3
 response 25 AddOffsetsToTxn 3
   throttle_time_ms int32
   error_code int16
-request 26 EndTxn 3
+request 26 EndTxn 3 served 0-5
   transactional_id string
   producer_id int64
   producer_epoch int16
@@ -49,7 +49,7 @@ response 26 EndTxn 3
   error_code int16
   producer_id int64 5+ = -1
   producer_epoch int16 5+ = -1
-request 28 TxnOffsetCommit 3
+request 28 TxnOffsetCommit 3 served 0-5
   transactional_id string
   group_id string
   producer_id int64
@@ -71,7 +71,7 @@ response 28 TxnOffsetCommit 3
     partitions []
       partition_index int32
       error_code int16
-request 27 WriteTxnMarkers 1
+request 27 WriteTxnMarkers 1 served 1-2
   markers []
     producer_id int64
     producer_epoch int16

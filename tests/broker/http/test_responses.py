@@ -7,8 +7,8 @@ from typing import get_type_hints
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from generators.console_api_page import answers, page
 from nebula.broker.http.console.responses.groups import ConsumerGroupRow
-from nebula.broker.http.console.responses.reference import answers, page
 from tests.broker.http.responses import misfits
 
 ROW = {

@@ -14,11 +14,11 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.testing import MemoryReactorClock, StringTransportWithDisconnection
 from twisted.trial.unittest import SynchronousTestCase
 
+from generators.metrics_page import page
 from nebula.broker.http.connections import GRACE_S, HEADER_S, MAX_CONNECTIONS, MAX_PIPELINED_REQUESTS, RESERVE
 from nebula.broker.http.events import KEEP_ALIVE_S, MAX_STREAMS, MAX_WAITING
 from nebula.broker.http.server import HttpServer
 from nebula.broker.monitoring.metrics import METRICS, by_topic, exposed
-from nebula.broker.monitoring.metrics_reference import page
 from nebula.broker.monitoring.observer import EVENTS, EventLog
 from nebula.broker.process.counters import Histogram
 

@@ -19,9 +19,8 @@ from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, Rem
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
-from nebula.wire import errors
+from nebula.wire import LOWEST, errors
 from nebula.wire.schema import Field
-from nebula.wire.versions import LOWEST
 from tests.simulator.broker import BrokerInHand, ClientInHand
 
 PAGE = Path(__file__).parents[3] / "docs/required-acls.md"

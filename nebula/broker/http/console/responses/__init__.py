@@ -1,6 +1,6 @@
 """The console's API as types: the response of each path below /api, with a line about each field.
 
-The broker's console returns these types, so that mypy holds it to them, and `reference` writes the manual's page of them.
+The broker's console returns these types, so that mypy holds it to them, and `make reference` writes the manual's page of them.
 
 - `lists`: the fields of all responses and all lists.
 - `cluster`: the overview, the nodes, what may be stopped, recent changes. `partitions`: current and past leaders.
@@ -8,7 +8,7 @@ The broker's console returns these types, so that mypy holds it to them, and `re
 - `tiers`, `mirrors`: tiered storage, and mirrors of other clusters.
 - `changes`: the responses of actions, and injected faults.
 - `events`: streams of events and of changing responses, and errors.
-- `paths`: each path's response type and parameters. `reference`: the manual's page.
+- `paths`: each path's response type and parameters.
 
 Rule: a field that was released stays, with its name and its meaning. New ones may be added. `None` means that a value is unknown.
 """

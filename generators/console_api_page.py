@@ -1,7 +1,4 @@
-"""Writes the manual's page of the console's API, when the manual is built: ``python -m
-
-nebula.broker.http.console.responses.reference`` prints it.
-"""
+"""The manual's page of the console's API."""
 
 from __future__ import annotations
 
@@ -160,7 +157,3 @@ def _parameters(takes: Mapping[str, str]) -> Iterator[str]:
 
 def page() -> str:
     return ReferencePage().text()
-
-
-if __name__ == "__main__":
-    print(page(), end="")

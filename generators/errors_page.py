@@ -1,4 +1,4 @@
-"""Writes the manual's page of all errors: ``python -m nebula.errors.reference``."""
+"""The manual's page of all errors."""
 
 from __future__ import annotations
 
@@ -48,7 +48,3 @@ def page() -> str:
                     "",
                 ]
     return "\n".join(lines).rstrip() + "\n"
-
-
-if __name__ == "__main__":
-    print(page(), end="")

@@ -1,4 +1,4 @@
-"""Writes the manual's page of all metrics, when the manual is built: ``python -m nebula.broker.monitoring.metrics_reference`` prints it."""
+"""The manual's page of all metrics."""
 
 from __future__ import annotations
 
@@ -28,7 +28,3 @@ def page() -> str:
         meaning = re.sub(r"(--\w+|/\w+z)", r"`\1`", about.help)
         rows.append(f"| `{shown}` | {about.kind} | {labels} | {meaning} |\n")
     return HEAD + "".join(rows)
-
-
-if __name__ == "__main__":
-    print(page(), end="")
