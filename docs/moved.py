@@ -33,6 +33,9 @@ MOVED = {
 }
 """Old page → new address."""
 SECTIONS = {
+    ("client", "transactions-and-exactly-once-processing"): "transactions.html#with-the-python-client",
+    ("differences", "move-from-kafka"): "migration.html#migrate-with-a-backup",
+    ("protocol", "transactions-and-exactly-once"): "transactions.html",
     ("operations", "what-strangers-can-take"): "limits.html#connections",
     ("operations", "replace-or-remove-a-node"): "scaling.html#decommission-a-node",
     ("operations", "backup"): "backup.html",

@@ -16,15 +16,17 @@ IN_A_HEADING = {
     "at-least-once": "reliability.md",
     "authentication": "authentication.md",
     "authorization": "permissions.md",
+    "certificate rotation": "security.md",
     "compaction": "retention.md",
     "consumer lag": "troubleshooting.md",
     "corruption": "troubleshooting.md",
     "decommission": "scaling.md",
     "disaster recovery": "backup.md",
-    "exactly-once": "protocol.md",
+    "exactly-once": "transactions.md",
     "failover": "reliability.md",
     "high availability": "reliability.md",
     "idempotent": "protocol.md",
+    "message size": "limits.md",
     "monitoring": "monitoring.md",
     "mTLS": "authentication.md",
     "partition reassignment": "reassignment.md",
@@ -35,7 +37,10 @@ IN_A_HEADING = {
     "rollback": "upgrades.md",
     "rolling upgrade": "upgrades.md",
     "SASL": "authentication.md",
+    "scaling out": "scaling.md",
     "schema registry": "schemas.md",
+    "static membership": "groups.md",
+    "transactions": "transactions.md",
 }
 """Terms that name the subject of a page or a section. The manual's search ranks a match in a heading first."""
 
@@ -44,6 +49,7 @@ IN_THE_TEXT = {
     "high watermark": "concepts.md",
     "ISR": "glossary.md",
     "under-replicated": "glossary.md",
+    "write-ahead log": "disk-format.md",
 }
 """Terms that a page defines or reports, without a section of their own."""
 

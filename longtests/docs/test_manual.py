@@ -28,7 +28,9 @@ ELSEWHERE = {
     "upgrades.md",
 }
 """Most are made from the code; the others need Kafka or special clusters, and have tests of their own."""
-PROGRAMS = tuple(DOCS / name for name in ("client.md", "clients.md", "examples.md", "queues.md", "tests.md"))
+PROGRAMS = tuple(
+    DOCS / name for name in ("client.md", "clients.md", "examples.md", "queues.md", "tests.md", "transactions.md")
+)
 
 
 class ReferenceTests(SynchronousTestCase):

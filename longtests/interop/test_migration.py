@@ -59,7 +59,7 @@ class MigrationTests(SynchronousTestCase):
         old.alter_quota({"user": "alice"}, {"producer_byte_rate": 1e6})
         old.set_password("alice", "her own password")
         said = ""
-        page = blocks((ROOT / "docs" / "differences.md").read_text())
+        page = blocks((ROOT / "docs" / "migration.md").read_text().partition("## Migrate with a backup")[2])
         self.assertEqual(len(page), 2)
         for number, block in enumerate(page):
             self.publish(old, writer)

@@ -184,7 +184,7 @@ class KafkaMirrorTests(SynchronousTestCase):
         old.create_topic("bills", 1)
         old.add_acls([Acl("User:alice", "read", "topic", "orders")])
         old.alter_quota({"user": "alice"}, {"producer_byte_rate": 1e6})
-        steps = blocks((ROOT / "docs" / "migration.md").read_text())[1:]
+        steps = blocks((ROOT / "docs" / "migration.md").read_text().partition("## Migrate with a backup")[0])[1:]
         self.assertEqual(len(steps), 3)
         for number, ((command, expected),) in enumerate(map(commands, steps)):
             publish(old, "orders", 60)

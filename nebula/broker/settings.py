@@ -184,7 +184,7 @@ class NodeSettings:
     client_tls: str = "auto"
     """Whether listeners without their own certificate use one issued by the cluster: auto (yes in a secured cluster) or off."""
     fast_path: bool = True
-    """Whether the C extension handles common produce requests and their replication. Without it they take more CPU time."""
+    """Whether the C extension handles common produce requests, their replication and fetches. Without it they take more CPU time."""
     auto_create: bool = True
     """Whether producing to a topic that does not exist creates it (Kafka's auto.create.topics.enable). With authentication enabled, topics
     are created only if this is explicitly set to true."""

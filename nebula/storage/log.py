@@ -427,7 +427,7 @@ class Compaction:
     """A pass reads the sealed, committed segments of a log, and replaces them by fewer, smaller ones.
 
     The slow work is done by jobs (`rewriting.py`), in steps, on files that nothing else changes. Between two jobs the log takes over the
-    result of the last one. Everything in this module is short and runs on the reactor's thread. These are the steps of a pass, and what
+    result of the last one. Methods run on the reactor's thread, unless they say otherwise. These are the steps of a pass, and what
     a crash leaves of them:
 
     1. *Begin*: the `cleaning` file says, durably, that a pass is in progress. If a crash follows, the next start trusts neither the

@@ -116,6 +116,8 @@ DIFFERENCES = (
             "The record is always delivered alone.", "One bad record does not use up the delivery attempts of others."),
         Row("After an offset reset for some partitions of a topic, the others start at the end.",
             "They start at the beginning.", "No record is skipped."),
+        Row("A dead letter that cannot be written is dropped.",
+            "The letter [waits](queues.md), and its record stays unsettled.", "No record is lost."),
     )),
     Difference("offsets out of range", "Offsets out of range", "Fetch", (
         Row("The error response has -1 for the log's start and end.",
@@ -136,6 +138,8 @@ DIFFERENCES = (
             "The marker is always written.", "The transaction would hang."),
     )),
     Difference("restarts", "Restarts", "JoinGroup DescribeProducers ListGroups", (
+        Row("A rebalance can wait a whole session timeout for a client that has just received a member ID.",
+            "It waits for one second.", "A client that crashes as it starts does not stall its group."),
         Row("A restarted static member keeps its old subscription.",
             "The new subscription applies.", "The new topics would never be read."),
         Row("A restarted broker can forget a producer, or a share group's start offset.",

@@ -47,10 +47,8 @@ KAFKA_FEATURES = {
     "group.version": (1, CONSUMER_PROTOCOL),  # KIP-848
     "share.version": (1, SHARE_GROUPS),  # KIP-932
     "streams.version": (1, CONSUMER_PROTOCOL),  # KIP-1071
-    "kraft.version": (
-        1,
-        FIRST,
-    ),  # these two mean nothing here, and `kafka-_features upgrade --release-version` names them
+    # These two mean nothing here, but `kafka-features upgrade --release-version` names them.
+    "kraft.version": (1, FIRST),
     "eligible.leader.replicas.version": (1, FIRST),
 }
 """By feature name: its only level, and the cluster level at which all nodes support it."""
@@ -58,9 +56,9 @@ SUPPORTED = {LEVEL: (FIRST, NEWEST)} | {name: (level, level) for name, (level, _
 """Name -> lowest and highest level."""
 CONTROLLER_NAME = "__cluster_metadata"
 """Kafka's name for Raft group 0."""
-GROUPS, TRANSACTIONS, SHARE_GROUPS = 0, 1, 2
-"""Kinds of keys."""
-NAMES = {GROUPS: "consumer groups", TRANSACTIONS: "transactions", SHARE_GROUPS: "share group states"}
+GROUP_KEY, TRANSACTION_KEY, SHARE_KEY = 0, 1, 2
+"""The key types of FindCoordinator."""
+NAMES = {GROUP_KEY: "consumer groups", TRANSACTION_KEY: "transactions", SHARE_KEY: "share group states"}
 COORDINATOR_S = 1.0
 """How long the first FindCoordinator waits for the coordinators' topic and its leaders."""
 
@@ -288,7 +286,7 @@ class CoordinatorApi:
 
     async def find_coordinator(self, body: bodies.FindCoordinatorRequest, version: int, caller: Caller) -> Any:
         """Handle FindCoordinator. The first request creates the coordinators' topic."""
-        keys, kind = body["coordinator_keys"] if version >= 4 else [body["key"]], body.get("key_type", GROUPS)
+        keys, kind = body["coordinator_keys"] if version >= 4 else [body["key"]], body.get("key_type", GROUP_KEY)
         topic = self._coordinators(kind)
         if topic is not None and any(self._leader(topic, key) != self.cluster.me.node for key in keys):
             # A client that lost its connection to a failing coordinator asks immediately. If sent back there, it would
@@ -300,11 +298,11 @@ class CoordinatorApi:
         return {"coordinators": rows} if version >= 4 else rows[0]
 
     def _coordinators(self, kind: int) -> CoordinatedTopic[Any] | None:
-        if kind == TRANSACTIONS:  # earlier releases cannot store a partition's transaction state
+        if kind == TRANSACTION_KEY:  # earlier releases cannot store a partition's transaction state
             # A newly started node does not know yet.
             known = self.cluster.finalized(THIRD) or not self.cluster.caught_up
             return self.transactions if known else None
-        return self.groups if kind == GROUPS else None
+        return self.groups if kind == GROUP_KEY else None
 
     def _leader(self, topic: CoordinatedTopic[Any], key: str) -> NodeName | None:
         """The node that coordinates a key, if it can be reached."""
@@ -330,7 +328,7 @@ def _none_of(key: str, kind: int, version: int) -> bodies.FindCoordinatorRespons
     if kind not in NAMES:
         return _not_found(key, errors.INVALID_REQUEST, f"unknown coordinator key type {kind}")
     text = f"{NAMES[kind]} are not supported by this cluster"
-    if kind == TRANSACTIONS:
+    if kind == TRANSACTION_KEY:
         text += " until all its nodes are upgraded and `nebula upgrade` has run"
     # Use a code that stops the client's retries: librdkafka (version 2) knows only the first, and Java shows the
     # message with others.
