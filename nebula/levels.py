@@ -50,6 +50,8 @@ MEMBERS_IN_MARKERS: Level = FIFTH
 """A term marker may carry a membership change, which earlier releases would overlook."""
 TRANSACTION_PARTITIONS: Level = SIXTH
 """The peer call that verifies a transaction's batch and returns all partitions of the transaction."""
+NODE_STATUS: Level = SIXTH
+"""Nodes probe their links, exchange their fitness, and relay calls. Nothing is stored, so two nodes that support it use it at once."""
 
 
 class FinalizedLevel:

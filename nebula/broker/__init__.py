@@ -15,6 +15,7 @@ The layers
     mirrors         topics that follow another cluster
     kafka           Kafka's APIs, authentication and authorization       monitoring        metrics, health checks and events
     coordinators    consumer groups, transactions                        tiers             tiered storage
+    fitness         hands over leaderships when a disk or a link fails
     control         the controller, membership       network    listeners and peer links    upkeep    retention, compaction
     replicas        appends, replication and commits
     disk            files and group commit
@@ -63,6 +64,7 @@ Where to look
     a transaction that does not end                 `coordinators/transaction_coordinators.py`, then `nebula.cluster.transactions`
     records that are deleted or compacted           `upkeep/retention.py`, `upkeep/compaction.py`
     uploads, and reads from the bucket              `tiers/partition.py`, `tiers/reading.py`
+    a node that steps aside, a cut link             `fitness/checks.py`, `network/link_monitor.py`
     a full or failing disk                          `disk/space.py`, `disk/commit.py`
     corrupt files                                   `replicas/repair.py`, `upkeep/upkeep.py`
     a port, a listener, an advertised address       `network/listeners.py`, `nebula.ports`

@@ -28,6 +28,7 @@ from nebula.broker.disk.data_directory import DataDirectory, refusing
 from nebula.broker.disk.descriptors import Descriptors
 from nebula.broker.disk.files import RealDisk
 from nebula.broker.disk.system import SYSTEM, StoppableJobRunner, System
+from nebula.broker.fitness.service import NodeFitness
 from nebula.broker.http.console import queues
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.console import Console
@@ -217,9 +218,20 @@ class NebulaNode(MultiService):
             serve=self.calls.serve, joined=lambda cluster: self.gossip.cluster.set_cluster(cluster),
             caught_up=self._caught_up, look_within=self._housekeeping_timer.call_within,
             is_expected=lambda: self.trust is not None and self.trust.was_dialled,
+            may_take_over=lambda replica, voter: self.fitness.handover.may_take_over(replica, voter),
         )  # fmt: skip
         self.view = self.membership.view
         self.maintenance = Maintenance(self.view, self.replicas, self.peers)
+        self.fitness = NodeFitness(
+            self.view,
+            self.host,
+            self.peers,
+            self.data,
+            self.repairs,
+            self.clock,
+            refuse_clients=lambda why: self.server.refuse_clients(why),
+            on_cut=self.membership.announcements.announce_all,
+        )
 
     def _serve_clients(self) -> None:
         """Set up the Kafka server and in-process publishing."""
@@ -289,6 +301,7 @@ class NebulaNode(MultiService):
             lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
             self.tiers.health,
             others=[lambda: rejected_peers(self.foreign_peers.problems()), self.mirrors.problems],
+            unfit=self.fitness.findings,
         )  # fmt: skip
         self.health = Health(
             self.view,
@@ -298,13 +311,14 @@ class NebulaNode(MultiService):
             self.clock,
             self._awaited,
             lambda: health_checks.refusals() + self.foreign_peers.refusals(),
+            self.fitness,
         )
         self._samples = (
             self.health.samples, self.stalls.samples, self.data.samples, ReplicaSamples(self.replicas).samples,
             self.gossip.samples, self.coordinators.samples, self.broker.shares.samples, self.lag.samples,
             self.upkeep.samples, health_checks.samples, self.stall_profiler.samples,
             lambda: [("nebula_insecure", (), int(bool(open_to(self.settings, self.identity))))],
-            self.broker.samples, self.drain.samples, self.tiers.samples, self.mirrors.samples,
+            self.broker.samples, self.drain.samples, self.tiers.samples, self.mirrors.samples, self.fitness.samples,
         )  # fmt: skip
 
     def _serve_peers(self) -> None:
@@ -314,6 +328,7 @@ class NebulaNode(MultiService):
         self.security.serve_peers(serve)
         self.maintenance.serve_peers(serve)
         self.tiers.serve_peers(serve)
+        self.fitness.links.serve_peers(serve)
         serve("lags", self.lag.here, [(str, int, int)])
         serve("time", self.clock.wall_s, None)
         serve("transactions", partial(open_here, self.broker.transactions, self.health_checks), None)
@@ -327,7 +342,9 @@ class NebulaNode(MultiService):
             NodeLayout(self.data.path).events, self.observer.events, self.data.background, self.searches,
             partial(led_by, self.replicas), self.system.time,
         )  # fmt: skip
-        gauges = Gauges(self.view, self.data, self.server, self.stalls, self.peers, self.gossip, self.health_checks)
+        gauges = Gauges(
+            self.view, self.data, self.server, self.stalls, self.peers, self.gossip, self.health_checks, self.fitness
+        )
         known = about(self.settings, list(map(text_of, self.listeners.client_addresses or ())), self.fast_path_status)
         group_reports = GroupReports(self.coordinators, self.lag, self.wall_ms)
         traffic = TrafficHistory(self.replicas, self.server.timings[PRODUCE])
@@ -410,6 +427,7 @@ class NebulaNode(MultiService):
         self.membership.begin()
         self._ticks.start()
         self._housekeeping_timer.start()
+        self.fitness.start()
         self._beats.start()
         self._notes.start()
 
@@ -492,6 +510,7 @@ class NebulaNode(MultiService):
         )  # fmt: skip
         self.exit_code = 5
         self._housekeeping_timer.stop()  # the controller's replica may be gone already
+        self.fitness.stop()
         self.health.disk_failed()
         self.server.close_all()
         self.peers.stop()
@@ -507,6 +526,7 @@ class NebulaNode(MultiService):
         self.console.stop()
         await self.mirrors.stop()
         self.membership.stop()
+        self.fitness.stop()
         self.observer.events.emit("node", "stopping")
         for each in self.attached:
             each.stopping()

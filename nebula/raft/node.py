@@ -275,6 +275,12 @@ class RaftNode:
         if self.lead is not None:
             self.lead.target = None
 
+    def step_down_for(self, heir: Voter) -> None:
+        """Step down, and ask `heir` to campaign at once. Unlike `transfer`, this does not wait until the heir has every entry."""
+        if self.lead is not None:
+            self.promise(heir, m.TimeoutNow(self.term))
+            self.step_down()
+
     def step_down(self) -> None:
         """Give up leadership, or forget the leader, in the current term."""
         self.become_follower(self.term, None)

@@ -58,6 +58,7 @@ from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan
 from tests.mutants.catchers import Seeds, Test
 from tests.mutants.coordinators import COORDINATORS
+from tests.mutants.fitness import FITNESS
 from tests.mutants.journal import JOURNAL
 from tests.mutants.markers import MEMBERS_IN_MARKERS
 from tests.mutants.mutation import Mutant
@@ -214,7 +215,7 @@ MEMBERS = (
            ClusterState._numbered, "self.next_group += len(assignments)", "pass",
            (Test("cluster.test_state.StateTests.test_groups_are_never_reused"),)),
     Mutant("a node of another cluster is welcome",
-           Peers.accepts, 'hello["cluster"] != mine', "False",
+           Peers.accepts, 'hello["cluster"] != own["cluster"]', "False",
            (Test("broker.network.test_peers.PeersTests.test_another_cluster"),)),
     Mutant("two processes under one name are both listened to",
            duplicate_names.find_duplicate, "silence < ALIVE_S", "False",
@@ -480,6 +481,7 @@ MUTANTS = (
     *MEMBERS_IN_MARKERS,
     *DISK,
     *JOURNAL,
+    *FITNESS,
     *STEADY,
     *TIERS,
     *DELETION,

@@ -92,6 +92,7 @@ class BrokerInHand(ManualHost):
         self.full: set[NodeName] = set()
         """Those of them whose disks are full."""
         self.addresses: dict[NodeName, tuple[str, int]] = {}
+        self.relays: dict[NodeName, NodeName] = {}
         rng = random.Random(1)
         identity = Identity(self.disk, NodeLayout(directory).identity, me.node, me.incarnation)
         self.peer_calls = PeerCalls()

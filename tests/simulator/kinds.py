@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from tests.simulator.cluster.partial import PartialFailureWorld
 from tests.simulator.cluster.restoring import RestoringWorld
 from tests.simulator.cluster.tiers import TieredWorld
 from tests.simulator.cluster.world import BusyWorld, WholeWorld
@@ -53,6 +54,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "transactions of whole nodes": lambda seed: WholeWorld(seed, 4.0, transacting=True),
     "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
     "busy nodes": BusyWorld,
+    "partial failures": PartialFailureWorld,
     "moves during a restore": RestoringWorld,
     "tiers": TieredWorld,
     "transactions in tiers": lambda seed: TieredWorld(seed, transacting=True),

@@ -145,15 +145,15 @@ class NodeSecurity:
             self._rekeying = Rekeying(path, trust, peers, gossip, listeners, self._changed)
             self._rotation = Rotation(
                 me, path, settings.data_dir, lambda: trust.secrets, self._rekeying.tick,
-                lambda: self._others() if view.caught_up else None, peers.call,
+                lambda: self._others() if view.caught_up else None, peers.call_directly,
             )  # fmt: skip
             self._rotation_order = RotationOrder(
-                me, self._rotation, peers.call, peers.up, peers.reactor, lambda: peers.reactor.stop()
+                me, self._rotation, peers.call_directly, peers.up, peers.reactor, lambda: peers.reactor.stop()
             )
             self._changeover = Changeover(trust, peers, identity.secure)
             self._distrust = DistrustCheck(clients, self._is_distrusted, monotonic)
             if listeners.trust is not None:
-                self._previous_certificate = PreviousCertificate(listeners.trust, peers.hellos, peers.call)
+                self._previous_certificate = PreviousCertificate(listeners.trust, peers.hellos, peers.call_directly)
                 listeners.trust.on_client_ca_removed = authenticator.client_ca_removed
 
     def serve_peers(self, serve: ServeCall) -> None:

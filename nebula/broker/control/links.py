@@ -18,6 +18,8 @@ class Links(Protocol):
 
     addresses: dict[NodeName, tuple[str, int]]
     """Where each node listens for the others."""
+    relays: dict[NodeName, NodeName]
+    """The nodes that are reached only through a third one, and that node."""
 
     def hellos(self) -> dict[NodeName, Hello]:
         """The hello of each connected node."""

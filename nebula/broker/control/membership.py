@@ -24,7 +24,6 @@ from nebula.broker.control.links import Addresses, Links
 from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.control.securing import beyond_loopback
 from nebula.broker.control.view import CHANGE_S, ClusterView
-from nebula.broker.disk.space import DiskSpace
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER, CallPeer, Hello, ServeCall
@@ -74,11 +73,12 @@ class ClusterMembership(ReplicaListener):
         joined: Callable[[str], None],
         caught_up: Callable[[], None],
         look_within: Callable[[float], None],
+        may_take_over: Callable[[Replica, Voter], bool] = lambda _replica, _voter: True,
         is_expected: Callable[[], bool] = lambda: False,
     ) -> None:
         """`serve` registers peer calls. `joined` is called when this formerly empty node has a cluster, and `caught_up`
         when it is ready. `look_within` is called with the seconds within which the next tick is needed. For
-        `is_expected`, see `ClusterFormation`.
+        `may_take_over`, see `ReplicaMover`, and for `is_expected`, `ClusterFormation`.
         """
         self._identity = identity
         self._host = host
@@ -97,13 +97,12 @@ class ClusterMembership(ReplicaListener):
         self.registration = Registration(
             self.view, addresses, clock, caught_up, lambda: identity.founded, settings.rack
         )
-        self._full_disk = way = FullDiskHandover(replicas, links, host.drain.space)
         self.mover = ReplicaMover(
             replicas, links.connected, self._reached,
-            lambda voter: links.steady(voter.node, settings.leader_return) and way.has_space(voter),
-            lambda group: self.view.state.changes_members_in_markers(group),
+            lambda voter: links.steady(voter.node, settings.leader_return),
+            lambda group: self.view.state.changes_members_in_markers(group), may_take_over,
         )  # fmt: skip
-        self._announcements = LeaderAnnouncements(replicas, links, clock)
+        self.announcements = LeaderAnnouncements(replicas, links, clock)
         self._lone_replicas = LoneReplicas(replicas, links.call)
         self._removal = ReplicaRemoval(replicas, links.call)
         for listener in (self.view, self):
@@ -152,7 +151,7 @@ class ClusterMembership(ReplicaListener):
             return
         if name in self.view.state.former:
             self._links.call(name, "forgotten", None).addErrback(lambda _gone: None)
-        self._announcements.announce_all(name)
+        self.announcements.announce_all(name)
         self._host.dormancy.met(voter, bool(hello.get("opening", False)))
         self._host.replicas.begin_elections(self._links.connected)
 
@@ -286,7 +285,7 @@ class ClusterMembership(ReplicaListener):
             self._host.dormancy.led_by(name, group, term)
 
     def _leads(self, replica: Replica) -> None:
-        self._announcements.add(replica)
+        self.announcements.add(replica)
         partition = self.view.partition(replica.group)
         if partition is not None and not partition.settled:
             self._look_within(MOVING_TICK_S)  # as long as two vote that need each other, the next step must not wait
@@ -314,8 +313,6 @@ class ClusterMembership(ReplicaListener):
                 now, self.assignment.goals(state), self.assignment.wanted.unsettled, registered_nodes(state)
             )
             self._lone_replicas.tick(now, state)
-            if self._full_disk.tick():
-                self._links.greet_again()
             self._removal.tick(controller)
             compact = partial(self._host.drain.call_replica, controller.replica, controller.compact)
             if len(state.topics.by_group) > PARTITIONS_PER_PART:  # defer it, to avoid stalling the reactor
@@ -360,36 +357,6 @@ def registered_nodes(state: ClusterState) -> frozenset[Voter]:
     return frozenset(Voter(name, info.incarnation) for name, info in state.nodes.items())
 
 
-AT_ONCE = 100
-"""Leaderships transferred per tick. Each is an election."""
-
-
-class FullDiskHandover:
-    """Transfers leadership from a node with a full disk to nodes with free space, so that clients can keep writing.
-
-    Each node's hello reports whether its disk is full.
-    """
-
-    def __init__(self, replicas: Replicas, links: Links, space: DiskSpace) -> None:
-        self._replicas = replicas
-        self._links = links
-        self._space = space
-        self._said = False
-
-    def tick(self) -> bool:
-        """Called once a second. Return True if the disk's state has changed and must be announced."""
-        full = self._space.full
-        if full:
-            self._replicas.hand_over(self.has_space, AT_ONCE)
-        before, self._said = self._said, full
-        return full != before
-
-    def has_space(self, voter: Voter) -> bool:
-        """Whether the voter's node is connected and has disk space."""
-        hello = self._links.hellos().get(voter.node)
-        return hello is not None and hello["incarnation"] == voter.incarnation and not hello.get("full", False)
-
-
 class LeaderAnnouncements:
     """Announces the groups that this node leads, so that other nodes can direct clients to it.
 
@@ -413,7 +380,7 @@ class LeaderAnnouncements:
 
     def _spread(self) -> None:
         news, self._news = self._news, []
-        for name in self._links.hellos():
+        for name in (*self._links.hellos(), *sorted(self._links.relays.keys() - self._links.hellos().keys())):
             self._announce_to(name, news)
 
     def announce_all(self, name: NodeName) -> None:
@@ -656,7 +623,7 @@ class ReplicaRemoval:
             return
         me, state = self._replicas.me.node, controller.state
         gone = state.departed(me, self._replicas.held())
-        groups = [group for group in gone if not self._leads(state, group)][:AT_ONCE]
+        groups = [group for group in gone if not self._leads(state, group)][:ASKED_AT_ONCE]
         if not groups:
             self.due = bool(gone)
         elif controller.knows_all:

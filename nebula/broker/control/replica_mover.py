@@ -51,6 +51,7 @@ class ReplicaMover:
         reached: Callable[[GroupID, tuple[Voter, ...]], None],
         steady: Callable[[Voter], bool] = lambda _voter: True,
         in_marker: Callable[[GroupID], bool] = lambda _group: False,
+        may_take_over: Callable[[Replica, Voter], bool] = lambda _replica, _voter: True,
     ) -> None:
         self._replicas = replicas
         self._connected = connected
@@ -62,6 +63,8 @@ class ReplicaMover:
         """
         self._in_marker = in_marker
         """Whether a group's members change in term markers, so that each step is an election (membership rule 4)."""
+        self._may_take_over = may_take_over
+        """Whether a voter is as fit to lead a group as this node."""
         self._ready_since: dict[GroupID, float] = {}
         """For each group, since when its preferred leader has been ready to take over."""
         self._changed: dict[GroupID, Position] = {}
@@ -218,7 +221,8 @@ class ReplicaMover:
         group, members = replica.group, replica.members
         if preferred == self._replicas.me:
             return
-        if not (self._connected(preferred) and self._steady(preferred) and members.has_caught_up(preferred)):
+        is_ready = self._connected(preferred) and self._steady(preferred) and members.has_caught_up(preferred)
+        if not (is_ready and self._may_take_over(replica, preferred)):
             self._ready_since.pop(group, None)
         elif self._ready_since.setdefault(group, now) <= now - BACK_FOR_S and self._may_hand_back():
             self.handing += 1

@@ -6,7 +6,7 @@ elsewhere from hints that their nodes send when leadership changes. A hint that 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection
 from functools import partial
 
 from twisted.internet.defer import Deferred, fail, succeed
@@ -51,6 +51,12 @@ class ClusterView(ReplicaListener):
         """This node and its disk."""
         self.caught_up = False
         """Everything that was decided before this node's start is applied here. Until then it may not know of a topic."""
+        self.is_stale = False
+        """Other nodes have applied commands that do not reach this one, so its ACLs may be outdated. It serves no clients then."""
+        self.behind_cut_links: frozenset[NodeName] = frozenset()
+        """The nodes that can be called, if necessary through a third one, although a link to or from them is cut."""
+        self.hung_disks: frozenset[NodeName] = frozenset()
+        """The nodes whose syncs do not complete. The node's fitness checks set these three."""
         self.controller: Controller | None = None
         """None until the cluster is formed."""
         self._replicas = replicas
@@ -207,18 +213,27 @@ class ClusterView(ReplicaListener):
         self.absence.tick(self.state.nodes)
 
     def is_there(self, name: NodeName) -> bool:
-        return name == self.me.node or self._presence.there(name)
+        """Whether a node runs and can be called, directly or through a third one."""
+        return name == self.me.node or self._presence.there(name) or name in self.behind_cut_links
+
+    @property
+    def is_isolated(self) -> bool:
+        """Whether this node reaches no majority, and cannot tell whether the others still form one."""
+        away = [name for name in self.state.nodes if not self.is_there(name)]
+        return 2 * sum(not self._links.ended(name) for name in away) > len(self.state.nodes)
 
     def up(self) -> dict[NodeName, str]:
         """The nodes that are there, this one too, and the incarnations of their disks."""
         others = {
             name: str(hello["incarnation"]) for name, hello in self._links.hellos().items() if self.is_there(name)
         }
-        return {self.me.node: self.me.incarnation} | others
+        nodes = self.state.nodes
+        cut = {name: nodes[name].incarnation for name in self.behind_cut_links if name in nodes}
+        return {self.me.node: self.me.incarnation} | cut | others
 
-    def full_disks(self) -> set[NodeName]:
-        """The nodes whose disks are full."""
-        others = {name for name, hello in self._links.hellos().items() if hello.get("full", False)}
+    def unwritable_disks(self) -> set[NodeName]:
+        """The nodes whose disks are full or hung."""
+        others = {name for name, hello in self._links.hellos().items() if hello.get("full", False)} | self.hung_disks
         return others | {self.me.node} if self._replicas.disk_full else others
 
     # ── leaders ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -226,11 +241,15 @@ class ClusterView(ReplicaListener):
     def leader(self, group: GroupID) -> tuple[NodeName | None, Term]:
         """The leader of `group`, as far as this node knows, and its term."""
         local = self._replicas.groups.get(group)
-        if local is not None and local.leader is not None:
+        hint = self._hints.get(group)
+        # A replica has not heard of an election if the link to the new leader is cut.
+        is_outdated = (
+            local is not None and hint is not None and hint[0] > local.term and hint[1] in self.behind_cut_links
+        )
+        if local is not None and local.leader is not None and not is_outdated:
             return local.leader.node, local.term
-        if group in self._hints:
-            term, name = self._hints[group]
-            return name, term
+        if hint is not None:
+            return hint[1], hint[0]
         return None, local.term if local is not None else 0
 
     def live_leader(self, group: GroupID) -> tuple[NodeName | None, Term]:
@@ -245,6 +264,8 @@ class ClusterView(ReplicaListener):
         """Whether the leader is reachable. A node that came back with a different disk is not the leader (if the disk
         is known), and a node that is missing from the broker list is never reported as leader.
         """
+        if name in self.behind_cut_links:
+            return True
         if name in self.absence:
             return False
         local = self._replicas.groups.get(group)
@@ -344,7 +365,8 @@ class UnreachableNodes:
     """The nodes that have been unreachable for a while. Metadata omits them, as Kafka omits fenced brokers.
 
     Tools query every listed node for its groups, and fail or hang for half a minute if one is down. A node that merely
-    restarts stays listed, so that clients keep its address.
+    restarts stays listed, so that clients keep its address. A node that reaches no majority omits none: the fault may be its
+    own, and clients forget the brokers that are not listed.
 
     Reachability is polled, so a failure is noticed up to a second late.
     """
@@ -354,17 +376,21 @@ class UnreachableNodes:
         self._there = there
         self._since: dict[NodeName, float] = {}
         """When each unreachable registered node was first missed."""
+        self._has_majority = True
 
-    def tick(self, registered: Iterable[NodeName]) -> None:
+    def tick(self, registered: Collection[NodeName]) -> None:
         """Update the set of registered nodes that are unreachable."""
         now = self._clock()
         self._since = {name: self._since.get(name, now) for name in registered if not self._there(name)}
+        self._has_majority = 2 * len(self._since) < len(registered)
 
     def __contains__(self, name: NodeName) -> bool:
         """Whether the node has been unreachable for long, and still is. A node that is back may lead immediately and
         must be listed: an unlisted leader permanently stops kafka-python's producer from sending anything.
         """
-        return name in self._since and self._clock() - self._since[name] >= UNREACHABLE_S and not self._there(name)
+        if name not in self._since or not self._has_majority:
+            return False
+        return self._clock() - self._since[name] >= UNREACHABLE_S and not self._there(name)
 
 
 # Short, bounded waits for a condition of the cluster, such as a topic existing or leaders being known.

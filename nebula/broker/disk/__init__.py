@@ -7,6 +7,6 @@ acknowledged after it.
 - `files`: the `Disk` and `File` of `nebula.storage.disk` on the real file system, and the lock on a data directory.
 - `system`: the interface to the operating system, real or simulated.
 - `commit`: one round of syncs for many requests, and the thread for files that no request waits for.
-- `descriptors`: which files are open. `space`: what happens on a full disk.
+- `descriptors`: which files are open. `space`: what happens on a full disk. `probe`: checks an idle disk.
 - `offline`: reads the files of a partition without a node, and changes nothing.
 """

@@ -130,12 +130,16 @@ class GroupCommit:
         sync_system: SyncFileSystem | None = None,
         duplicates: int = 10_000,
         system: System = SYSTEM,
+        is_disk_stalled: Callable[[], bool] = lambda: False,
     ) -> None:
         """`sync_system` makes durable all that was written to the file system of a descriptor; None: file by file.
 
-        `duplicates` bounds the descriptors of one round; there are two at a time.
+        `duplicates` bounds the descriptors of one round; there are two at a time. Nothing is synced in place while `is_disk_stalled`.
         """
         self._system = system
+        self._is_disk_stalled = is_disk_stalled
+        self._given_at: float | None = None
+        """When the thread got the round that it has now."""
         self._sync = sync or system.files.fdatasync
         self._inline_bytes = inline_bytes
         self._syncfs = FileSystemSync(sync_system, system.files)
@@ -159,6 +163,11 @@ class GroupCommit:
     def failed(self) -> BaseException | None:
         """The error that ended this log directory, if one did."""
         return self._failed
+
+    @property
+    def age_s(self) -> float:
+        """How long the round on the thread has been running; 0 if there is none."""
+        return 0.0 if self._given_at is None else self._system.monotonic() - self._given_at
 
     def request(self, files: Iterable[Syncable], nbytes: int, done: ErrorCallback) -> None:
         """Call `done(None)` once all that `files` hold now is on disk, or `done(error)` if that will never be known.
@@ -254,14 +263,18 @@ class GroupCommit:
             if self._failed is not None or self._is_inline(current):
                 self._run_inline(current)
             else:
-                self._thread.give(current)
+                self._give(current)
+
+    def _give(self, current: _Round) -> None:
+        self._given_at = self._system.monotonic()
+        self._thread.give(current)
 
     def _is_inline(self, current: _Round) -> bool:
         return not current.files or self._is_quick(len(current.files), current.nbytes)
 
     def _is_quick(self, files: int, nbytes: int) -> bool:
         """Whether syncing this many files and bytes is expected to be quick."""
-        if nbytes >= self._inline_bytes or 2 * self._slow.bit_count() > LATEST:
+        if nbytes >= self._inline_bytes or 2 * self._slow.bit_count() > LATEST or self._is_disk_stalled():
             return False
         return self._system.monotonic() >= self._wary_until and files <= INLINE_FILES
 
@@ -270,7 +283,7 @@ class GroupCommit:
         if self._failed is None:
             current.run(self._sync_all, self.slower_s)
             if current.postponed and not self._stopped:
-                self._thread.give(current)
+                self._give(current)
                 return
         self._finish(current)
         self._busy = False
@@ -284,6 +297,7 @@ class GroupCommit:
 
     def _synced(self, current: _Round) -> None:
         """The thread has finished a round."""
+        self._given_at = None
         self._finish(current)
         self._busy = False
         if not self._stopped:

@@ -10,11 +10,15 @@ from contextlib import contextmanager
 from nebula.broker.disk.commit import FileWorker, GroupCommit
 from nebula.broker.disk.descriptors import Descriptors, chosen, duplicates
 from nebula.broker.disk.files import RealDisk, lock_directory
+from nebula.broker.disk.probe import DiskProbe
 from nebula.broker.disk.space import Space
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import ThreadedReactor
 from nebula.model import StartRefused
+
+STALLED_S = 1.0
+"""While a sync is older than this, no other one runs on the reactor's thread: it might never return either."""
 
 
 @contextmanager
@@ -87,13 +91,30 @@ class DataDirectory:
             self.release()
             raise
         self.log_syncs = GroupCommit(
-            reactor, sync_system=system.syncfs_from_now(path), duplicates=duplicates(system.allowed()), system=system
+            reactor,
+            sync_system=system.syncfs_from_now(path),
+            duplicates=duplicates(system.allowed()),
+            system=system,
+            is_disk_stalled=self._is_stalled,
         )
         """Sync rounds of the replicas' logs, and of the node's journal."""
-        self.ballot_syncs = GroupCommit(reactor, system=system)
+        self.ballot_syncs = GroupCommit(reactor, system=system, is_disk_stalled=self._is_stalled)
         """Sync rounds of the journal of terms and votes."""
         self.background = FileWorker(reactor, failed, system)
         """Writes the files that no request waits for."""
+        self._probe = DiskProbe(reactor, self._lock.rewrite, system)
+
+    @property
+    def sync_age_s(self) -> float:
+        """The age of the oldest unfinished sync; 0 if there is none."""
+        return max(self.log_syncs.age_s, self.ballot_syncs.age_s, self._probe.age_s)
+
+    def _is_stalled(self) -> bool:
+        return self.sync_age_s >= STALLED_S
+
+    def tick(self) -> None:
+        """Probe the disk if it has been idle. Called about once a second."""
+        self._probe.tick(self.log_syncs.rounds)
 
     def sign(self) -> None:
         """Write this process's identity to the lock file. Called again after twistd has daemonized."""
@@ -108,12 +129,14 @@ class DataDirectory:
         yield "nebula_log_files_reopened", (), self.disk.descriptors.reopened
         yield "nebula_fsync_seconds", ("log",), self.log_syncs.timing
         yield "nebula_fsync_seconds", ("ballots",), self.ballot_syncs.timing
+        yield "nebula_fsync_age_seconds", (), round(self.sync_age_s, 3)
 
     def stop(self) -> None:
         """Complete the requested syncs, and end the threads. Blocks for as long as the disk takes."""
         self.log_syncs.stop()
         self.ballot_syncs.stop()
         self.background.stop()
+        self._probe.stop()
 
     def release(self) -> None:
         """Let another process have the directory."""

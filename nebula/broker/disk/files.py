@@ -400,6 +400,11 @@ class DirectoryLock:
         self._files.ftruncate(self._fd, 0)
         self._files.pwritev(self._fd, [b"%d\n" % os.getpid()], 0)
 
+    def rewrite(self) -> None:
+        """Write the same content again, and wait until it is on disk."""
+        self._files.pwritev(self._fd, [b"%d\n" % os.getpid()], 0)
+        self._files.fdatasync(self._fd)
+
     def release(self) -> None:
         """Release the lock. The file stays: if it were removed, two processes could lock two files of the same name."""
         fd, self._fd = self._fd, -1

@@ -71,6 +71,9 @@ class KafkaConnection(Protocol):
     def abort(self) -> None:
         """Close the connection immediately, which is the only way to report an error with acks=0."""
 
+    def end_soon(self) -> None:
+        """Close the connection shortly, if the client then waits for no response."""
+
     # ── the memory of large requests ────────────────────────────────────────────────────────────────────────────────
 
     def admitted(self) -> None:

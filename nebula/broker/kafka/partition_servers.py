@@ -78,9 +78,9 @@ class PartitionServers:
         of the log, and a replica without a leader receives nothing new.
         """
         leader = replica.leader
-        return (
-            leader is not None and not replica.stopped and replica.members.may_stand and self._cluster.is_there(leader.node)
-        )  # fmt: skip
+        if leader is None or replica.stopped or not replica.members.may_stand:
+            return False
+        return self._cluster.is_there(leader.node) and leader.node not in self._cluster.behind_cut_links
 
     def nearby(self, replica: Replica, offset: Offset, rack: str) -> int:
         """The ID of the preferred read replica for a consumer in `rack` at `offset`; `NOBODY` to stay with the leader, `replica`."""

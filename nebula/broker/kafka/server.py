@@ -49,6 +49,7 @@ PRODUCE = b"\0\0"
 FETCH = wire.NUMBERS["Fetch"]
 MAX_PENDING_RESPONSES = 256
 """Pending responses per connection before reading pauses; librdkafka pipelines far fewer."""
+END_SOON_S = 0.2
 MAX_PENDING_UNAUTHENTICATED = 8
 """The limit before authentication. One read can hold 4,000 tiny requests; a reactor turn processes only this many per connection."""
 
@@ -383,6 +384,9 @@ class ClientProtocol(FramedProtocol):
         self.detach()
         self.transport.loseConnection()
 
+    def end_soon(self) -> None:
+        self._server.reactor.callLater(END_SOON_S, lambda: self.end() if self.open and self.is_quiet else None)
+
     def finish(self, looks: bool) -> bool:
         """At shutdown, close the connection once the client has all its responses. Return whether any are pending.
 
@@ -494,6 +498,7 @@ class NodeServer(Factory):
         produce_shortcut = everyday if produce_shortcut is None else produce_shortcut
         fast_path = lanes if fast_path is None else fast_path
         begin_authentication = log_in or begin_authentication
+        self.reactor = reactor
         self.request_memory = RequestMemory(reactor)
         self.connections = ConnectionLimits(connections(allowed())) if limits is None else limits
         self.timings: dict[int, Histogram] = {api: Histogram() for api in wire.SERVED}
@@ -509,6 +514,12 @@ class NodeServer(Factory):
 
     def buildProtocol(self, addr: Any) -> ClientProtocol:
         return ClientProtocol(self)
+
+    def refuse_clients(self, why: str) -> None:
+        """Close all connections and refuse new ones. With an empty reason, accept clients again."""
+        self.connections.closed = why
+        if why:
+            self.close_all()
 
     def close_all(self) -> None:
         """Abort all remaining connections."""

@@ -12,6 +12,7 @@ from twisted.python.failure import Failure
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.space import DiskSpace
+from nebula.broker.fitness.service import NodeFitness
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, Turns, WaitList
@@ -47,9 +48,11 @@ class Health:
         clock: Clock,
         awaited: Callable[[], str],
         refusals: Callable[[], list[str]] = list,
+        fitness: NodeFitness | None = None,
     ) -> None:
         """`awaited` says why an empty node belongs to no cluster yet, and `refusals` why clients do not get through to it."""
         self._refusals = refusals
+        self._fitness = fitness
         self._cluster = cluster
         self._replicas = replicas
         self._links = links
@@ -71,7 +74,7 @@ class Health:
 
     def samples(self) -> Iterator[Sample]:
         """Metrics: readiness, and partitions without a leader."""
-        yield "nebula_ready", (), float(self._cluster.caught_up and not self._stopping)
+        yield "nebula_ready", (), float(self._cluster.caught_up and not self._stopping and not self._findings())
         unled, reached = Counter[str](), set[Voter | None]()
         for group, replica in self._replicas.groups.items():
             if replica.leader in reached:
@@ -104,7 +107,13 @@ class Health:
 
     def alive(self) -> str:
         """Return why the node is not live, or an empty string. A response already proves that the reactor is running."""
+        if self._fitness is not None and self._fitness.is_disk_dead:
+            return "the disk has completed no fsync for a minute"
         return "the node is stopping: its disk failed" if self._disk_failed else ""
+
+    def _findings(self) -> list[str]:
+        """The reasons why the node is not fit to lead."""
+        return [text for text, _advice in self._fitness.findings()] if self._fitness is not None else []
 
     def ready(self) -> Deferred[list[str]]:
         """Fire with the reasons why the node is not ready; empty if it is. Concurrent callers share one check."""
@@ -127,6 +136,8 @@ class Health:
             return ["the node is stopping"]
         if self._disk_failed:
             return [self.alive()]
+        if findings := self._findings():
+            return findings
         if not self._cluster.formed:
             return [f"the node has not joined a cluster yet: {self._awaited()}"]
         if not self._cluster.caught_up:

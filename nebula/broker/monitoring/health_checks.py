@@ -1,6 +1,6 @@
 """Health checks: problems that need an operator although the node is running, worded for the person on call.
 
-Tiered storage, mirrors and `ForeignPeers` detect their own, and this module collects them. `nebula doctor` and the console show
+Tiered storage, mirrors, the fitness checks and `ForeignPeers` detect their own, which are collected here. `doctor` and the console show
 the messages, the metric `nebula_trouble` has a series for each problem, and `nebula generate prometheus --alerts` has an alert
 for each kind. A node checks what it knows best: its disk, its certificates, the partitions it leads and the groups it
 coordinates. All nodes know the clocks and topics, so several may report the same problem with these.
@@ -104,8 +104,11 @@ class HealthChecks:
         room: Callable[[], tuple[int, int]],
         tiers: TierHealth,
         others: Sequence[Callable[[], Iterable[HealthProblem]]] = (),
+        unfit: Callable[[], Iterable[tuple[str, str]]] = list,
     ) -> None:
-        """`room` returns the disk's free and total bytes. `others` are the checks of higher layers, one for each kind."""
+        """`room` returns the disk's free and total bytes. `others` are the checks of higher layers, one for each kind. `unfit` returns the
+        findings and advice of the failed fitness checks."""
+        self._unfit = unfit
         self._others = others
         self._clock = clock
         self._cluster = cluster
@@ -155,6 +158,7 @@ class HealthChecks:
     def all(self) -> list[HealthProblem]:
         """All current health problems."""
         kinds = (
+            self._fitness,
             self._ending,
             self._clocks,
             self._restores,
@@ -194,6 +198,9 @@ class HealthChecks:
         return datetime.fromtimestamp(self._clock.wall_ms() / 1000, UTC)
 
     # ── the kinds ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _fitness(self) -> Iterator[HealthProblem]:
+        return (_problem("fitness", self._me, text, advice) for text, advice in self._unfit())
 
     def _ending(self) -> Iterator[HealthProblem]:
         now = self._now()

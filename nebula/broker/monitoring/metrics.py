@@ -65,6 +65,10 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_scrubbed_bytes": MetricInfo(
         "counter", (), "Bytes of segments that background scrubbing has read and found intact."
     ),
+    "nebula_fsync_age_seconds": MetricInfo("gauge", (), "The age of the oldest unfinished fsync; 0 if there is none."),
+    "nebula_unfit": MetricInfo(
+        "gauge", ("check",), "1 while the node fails this fitness check, and hands its leaderships to fitter nodes."
+    ),
     "nebula_disk_full": MetricInfo("gauge", (), "1 while produce requests are rejected because the disk is full."),
     "nebula_disk_free_bytes": MetricInfo(
         "gauge", (), "Free bytes on the data directory's file system. A disk quota may leave the node less."
@@ -186,7 +190,9 @@ METRICS: dict[str, MetricInfo] = {
         "gauge", (), "Age of the oldest open transaction in the partitions that this node leads."
     ),
     "nebula_ready": MetricInfo(
-        "gauge", (), "1 from the node's registration until it stops. /readyz also checks the node's replicas."
+        "gauge",
+        (),
+        "1 from the node's registration until it stops, unless it is unfit. /readyz also checks the node's replicas.",
     ),
 }
 

@@ -27,6 +27,7 @@ Event = TypedDict(
 Event.__doc__ = "An event in the cluster. Fields that do not apply are null."
 VerdictStatus = Literal["ok", "warn", "bad"]
 ProblemKind = Literal[
+    "fitness",
     "clock",
     "certificate",
     "disk",

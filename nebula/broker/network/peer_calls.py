@@ -63,6 +63,7 @@ class PeerCalls:
 
         Parameters of the form (a, b) are passed as two arguments, those of the form None not at all, others as one.
         """
+        assert method not in self._answers, f"two handlers for the peer request {method!r}"
         self._answers[method] = answer, form, checker(form)
 
     def answer(self, method: str, params: Any) -> Deferred[Any]:

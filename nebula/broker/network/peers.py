@@ -19,7 +19,7 @@ from contextlib import suppress
 from itertools import count
 from typing import Any, cast
 
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred, fail, maybeDeferred
 from twisted.internet.error import ConnectionRefusedError
 from twisted.internet.interfaces import IHandshakeListener
 from twisted.internet.protocol import ClientFactory, Factory
@@ -29,6 +29,7 @@ from zope.interface import implementer
 
 from nebula.addresses import plain_if_address
 from nebula.broker.network.duplicate_names import GreetedConnection, find_duplicate
+from nebula.broker.network.outgoing_calls import OutgoingCalls, PeerGone
 from nebula.broker.network.peer_frames import ANSWER, CALL, HELLO, INVITATION, LENGTH, PORTS, MessageEncoder, body_of
 from nebula.broker.network.tls import TLSFactory, TLSProtocol, why_no_handshake
 from nebula.broker.network.tls_or_plain import TLSOrPlain
@@ -128,7 +129,10 @@ class Peers:
         self.accepted: dict[PeerProtocol, None] = {}
         """The connections that others made, the oldest first."""
         self.heard: dict[NodeName, float] = {}
-        """When the last frame from each node arrived, in monotonic seconds."""
+        """When each node last sent a frame on a connection of its own, in monotonic seconds. Responses do not count: a node that can only
+        respond cannot lead."""
+        self.relays: dict[NodeName, NodeName] = {}
+        """For each node whose link is cut, the node that passes calls on to it (`link_monitor.py`)."""
         self.addresses: dict[NodeName, tuple[str, int]] = {}
         self._elsewhere: dict[NodeName, tuple[str, int]] = {}
         """Alternative addresses reported for connected nodes, to be tried when they become unreachable."""
@@ -310,11 +314,20 @@ class Peers:
                 link.flush()
 
     def call(self, name: NodeName, method: str, params: Any) -> Deferred[Any]:
+        """Call another node, through a third one if the link to it is cut."""
+        if name in self.relays:
+            return self.call_directly(self.relays[name], "forward", [name, method, params])
+        return self.call_directly(name, method, params)
+
+    def call_directly(self, name: NodeName, method: str, params: Any) -> Deferred[Any]:
+        """Call another node on its own link, so that no third node sees the call."""
         if name not in self._links:
-            gone: Deferred[Any] = Deferred()
-            gone.errback(PeerGone(f"{name} is not known"))
-            return gone
-        return self._links[name][0].call(method, params)
+            return fail(PeerGone(f"{name} is not known"))
+        return self._links[name][0].calls.call(method, params)
+
+    def channels(self, name: NodeName) -> tuple[PeerLink, PeerLink] | None:
+        """The control link and the bulk link to a node; None if its address is not known."""
+        return self._links.get(name)
 
     def call_received(self, protocol: PeerProtocol, call: dict[str, Any]) -> None:
         def answer(body: dict[str, Any]) -> None:
@@ -463,7 +476,7 @@ class PeerProtocol(FramedProtocol):
 
     def _take(self, frame: memoryview) -> None:
         kind = frame[0] if len(frame) else 0
-        if self.remote is not None:
+        if self.remote is not None and self.link is None:
             self.peers.heard[self.remote["node"]] = self.peers.seconds()
         if kind == 0x48:
             self._hello(cast(Hello, body_of(frame, HELLO)))
@@ -477,7 +490,7 @@ class PeerProtocol(FramedProtocol):
         elif kind == 0x42:
             return  # it lives, that is all
         elif kind == 0x41 and self.link is not None:
-            self.link.answered(body_of(frame, ANSWER))
+            self.link.calls.answered(body_of(frame, ANSWER))
         else:
             raise DecodeError(f"unknown peer frame {kind}")
 
@@ -591,26 +604,12 @@ class PeerProtocol(FramedProtocol):
             timer.cancel()
 
 
-MAX_CALLS = 1000
-"""The maximum number of in-flight calls to one peer. More means that it is not responding, and waiting is pointless."""
-CALL_BYTES = 16 << 20
-"""The maximum bytes of in-flight calls to one peer. Forwarded writes travel as calls, and heartbeats share the queue. A
-single larger call is allowed.
-"""
-CALL_S = 10.0
-"""The timeout of a call: the length of several elections. A hung peer keeps its connections open, so calls would wait forever."""
 WRONG_NODE_PAUSE_S = 1.0
 """Seconds before a node is dialled again after a different node responded at its address."""
 MAX_NON_MEMBER_DIALS = 60
 """The number of failed dials, half a minute's worth, after which a non-member is forgotten."""
 BULK_LIMIT = 64 << 20
 """Bytes queued on one link before messages are dropped; Raft sends them again."""
-
-
-class PeerGone(NebulaError):
-    """The peer's connection closed before it responded."""
-
-    code = "NEB-2201"
 
 
 class PeerLink(ClientFactory):
@@ -627,11 +626,7 @@ class PeerLink(ClientFactory):
         self.remote: Hello | None = None
         self.outbox: list[Buffer] = []
         self.size, self.spoke = 0, False
-        self._calls: dict[int, tuple[Deferred[Any], int]] = {}
-        """The in-flight calls, with their sizes."""
-        self._asked = 0
-        """Bytes of all of them."""
-        self._serial = 0
+        self.calls = OutgoingCalls(name, peers.reactor, lambda: self.protocol_now)
         self._delay = 0.05
         self._tries = 0
         """Dials since the last hello."""
@@ -720,9 +715,7 @@ class PeerLink(ClientFactory):
     def lost(self, protocol: PeerProtocol) -> None:
         if self.protocol_now is protocol:
             self.protocol_now = None
-            calls, self._calls, self._asked = self._calls, {}, 0
-            for call, _size in calls.values():
-                call.errback(PeerGone(f"{self.name} closed the connection before it responded"))
+            self.calls.fail("closed the connection before it responded")
 
     def queue(self, chunks: list[Buffer], size: int) -> None:
         """Add a Raft message of `size` bytes, including its length prefix, to the next frame."""
@@ -738,50 +731,6 @@ class PeerLink(ClientFactory):
         if outbox and self.protocol_now is not None:
             self.protocol_now.send([LENGTH.pack(size + 1) + b"R", *outbox])
             self.spoke = True
-
-    def call(self, method: str, params: Any) -> Deferred[Any]:
-        """Call the peer. Fails with PeerGone if it is not connected, disconnects, or has too many unanswered calls."""
-        waiter: Deferred[Any] = Deferred()
-        if self.protocol_now is None:
-            waiter.errback(PeerGone(f"{self.name} is not connected"))
-            return waiter
-        self._serial += 1
-        frame = b"Q" + json.dumps({"id": self._serial, "method": method, "params": params}).encode()
-        queued = max(self._asked, self.protocol_now.pending_bytes)
-        if len(self._calls) >= MAX_CALLS or (queued and queued + len(frame) > CALL_BYTES):
-            waiter.errback(PeerGone(f"{self.name} has not responded to {len(self._calls)} earlier requests"))
-            return waiter
-        self._calls[self._serial] = waiter, len(frame)
-        self._asked += len(frame)
-        timer = self.peers.reactor.callLater(CALL_S, self._overdue, self._serial)
-        self.protocol_now.send([LENGTH.pack(len(frame)) + frame])
-
-        def over(outcome: Any) -> Any:
-            if timer.active():
-                timer.cancel()
-            return outcome
-
-        return waiter.addBoth(over)
-
-    def _overdue(self, serial: int) -> None:
-        call = self._over(serial)
-        if call is not None:
-            call.errback(PeerGone(f"{self.name} did not respond within {CALL_S:.0f} s"))
-
-    def _over(self, serial: int) -> Deferred[Any] | None:
-        """Remove an in-flight call, and return the Deferred that waits for its response, if any."""
-        call, size = self._calls.pop(serial, (None, 0))
-        self._asked -= size
-        return call
-
-    def answered(self, response: dict[str, Any]) -> None:
-        call = self._over(response["id"])
-        if call is None:
-            return
-        if "error" in response:
-            call.errback(PeerGone(response["error"]))
-        else:
-            call.callback(response.get("result"))
 
     def stop(self) -> None:
         self.stopped = True

@@ -29,8 +29,9 @@ LATE_S, SLOWER = 0.3, 0.8
 """The tick interval beyond which a node reduces its concurrent elections, and the factor. An election takes several
 reactor turns, and misses its timeouts if these are slow.
 """
-SILENT = 2.0
-"""Extra election timeouts to wait for a silent node whose process may still be running."""
+SILENT = 0.6
+"""Extra election timeouts to wait for a silent node whose process may still be running. With the timeout itself, and the interval of the
+heartbeats, an idle partition has a new leader within two timeouts."""
 WITH_TRAFFIC = 0.25
 """Election timeouts that a steady group with traffic waits for a silent leader, and for a voter whose turn comes first. The other
 followers have noticed the silence by then."""

@@ -60,6 +60,11 @@ class Members:
         """Whether this replica may be elected. It may not while its disk has less than it once acknowledged."""
         return self._raft.elector.eligible
 
+    @property
+    def has_live_leader(self) -> bool:
+        """Whether this replica leads with a majority, or has just heard its leader. Only for a group that is never dormant."""
+        return self._raft.elector.is_calm
+
     def progress(self, voter: Voter) -> Position:
         """How far `voter` is known to have the log on disk. Only a leader knows that of others."""
         return self._raft.progress(voter)
@@ -106,6 +111,12 @@ class Members:
         """Hand leadership to `to` once it has everything; given up after an election timeout."""
         self._wake()
         self._raft.transfer(to)
+        self._touch()
+
+    def step_down_for(self, heir: Voter) -> None:
+        """Give up leadership at once, and ask `heir` to campaign. Uncommitted entries may be lost."""
+        self._wake()
+        self._raft.step_down_for(heir)
         self._touch()
 
     @property

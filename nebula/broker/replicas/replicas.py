@@ -35,7 +35,7 @@ from nebula.storage.log import SEGMENT_BYTES
 
 CHECKPOINT_BYTES = 1 << 20
 """Bytes written between checkpoints, which cost two fsyncs each. This is roughly the most that a start has to read."""
-DORMANT_PAUSE = 1.5
+DORMANT_PAUSE = 1.25
 """Election timeouts that this process may pause before it doubts that it still leads its idle groups. Their followers wait longer than
 that. Steady groups with traffic elect sooner, so they are doubted after any pause of more than one timeout."""
 AWAKE_PAUSE = 2.0

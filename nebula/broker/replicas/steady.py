@@ -86,6 +86,8 @@ class SteadyGroups(ReplicaListener):
         """Steady leaders whose followers get a row at the end of this tick."""
         self._resigned: dict[Replica, Term] = {}
         """Replicas that have stopped leading since the last tick, and the terms that they led."""
+        self.stalled: dict[Replica, None] = {}
+        """Leaders that were found with uncommitted records and a stalled follower. The fitness checks take them from here."""
         self._to_audit: deque[GroupID] = deque()
         self._audit_at = clock() + AUDIT_S
         self._lonely_at = 0.0
@@ -183,6 +185,8 @@ class SteadyGroups(ReplicaListener):
                 continue
             waits = True
             if progress.is_stalled(now, self._timeout):
+                if raft.commit < raft.end():
+                    self.stalled[replica] = None
                 if not progress.probing:
                     raft.probe(voter)
                     replica.recheck()

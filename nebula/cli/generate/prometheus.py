@@ -25,6 +25,8 @@ def _health_problem(kind: str) -> str:
 ALERTS: tuple[tuple[str, str, str, str], ...] = (
     ("NebulaNodeDown", 'up{job="nebula"} == 0', "1m", "A node is down or unreachable. A three-node cluster needs two nodes for a quorum."),
     ("NebulaNodeNotReady", "nebula_ready == 0", "5m", "A node is running but not ready. Check its /readyz."),
+    ("NebulaNodeUnfit", _health_problem("fitness"), "30s",
+     "{{ $labels.about }} is running, but its disk or its network fails. Run `nebula doctor` for the fault, and stop no other node."),
     ("NebulaPartitionWithoutLeader", "max by (topic) (nebula_partitions_without_leader) > 0", "1m",
      "Partitions of this topic have no leader, and can be neither written nor read. Run `nebula explain TOPIC`."),
     ("NebulaReplicaLags", "max by (group, peer) (nebula_raft_match_lag) > 100000", "10m",

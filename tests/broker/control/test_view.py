@@ -112,10 +112,13 @@ class AwayTests(ViewTestCase):
     def setUp(self) -> None:
         super().setUp()
         self.view.hinted([(7, 3, "n2")])
+        self.state.nodes["n3"] = self.state.nodes["n1"]
+        is_there = self.view.is_there
+        self.view.absence._there = lambda name: name == "n3" or is_there(name)
 
     def told(self) -> tuple[list[str], str | None]:
-        """The nodes that clients are told of, and who leads."""
-        return [name for name in self.state.nodes if name not in self.view.absence], self.view.live_leader(7)[0]
+        """The nodes that clients are told of, apart from n3, which makes the majority; and who leads."""
+        return [name for name in ("n1", "n2") if name not in self.view.absence], self.view.live_leader(7)[0]
 
     def wait(self) -> None:
         for _ in range(12):

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 
 from nebula.broker.coordinators.lag import ROUND_S, LagWatch
-from nebula.broker.network.peers import PeerGone
+from nebula.broker.network.outgoing_calls import PeerGone
 from nebula.cluster.groups import Committed
 from nebula.storage import CorruptLog
 from tests.broker.monitoring import test_health

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.transaction_coordinators import MARKERS_CALL
-from nebula.broker.network.peers import PeerGone
+from nebula.broker.network.outgoing_calls import PeerGone
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions import ProducerEpoch, TransactionStatus
 from nebula.cluster.transactions.records import TOPIC as STATES

@@ -10,7 +10,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.monitoring.health import GRACE_S, LOST_DISK, SHOWN, Health, ends
-from nebula.broker.network.peers import PeerGone
+from nebula.broker.network.outgoing_calls import PeerGone
 from nebula.model import Position, TopicPartition, Voter
 from nebula.records.record import build_batch
 

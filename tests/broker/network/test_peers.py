@@ -14,15 +14,12 @@ from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.network.outgoing_calls import CALL_BYTES, CALL_S, MAX_CALLS, PeerGone
 from nebula.broker.network.peers import (
-    CALL_BYTES,
-    CALL_S,
     HELLO_S,
-    MAX_CALLS,
     MAX_JOINING_NODES,
     MAX_NAMELESS,
     MAX_NON_MEMBER_DIALS,
-    PeerGone,
     PeerProtocol,
     Peers,
     RaftServer,
@@ -69,13 +66,13 @@ class PeersTests(SynchronousTestCase):
         link.protocol_now = Answerless()  # type: ignore[assignment]
         calls = [self.peers.call("n2", "submit", str(number)) for number in range(MAX_CALLS)]
         self.failureResultOf(self.peers.call("n2", "submit", "one too many"), PeerGone)
-        link.answered({"id": 1, "result": "done"})
+        link.calls.answered({"id": 1, "result": "done"})
         self.assertEqual(self.successResultOf(calls[0]), "done")
         self.clock.advance(CALL_S + 0.1)
         for call in calls[1:]:
             self.failureResultOf(call, PeerGone)
-        link.answered({"id": 2, "result": "too late"})
-        self.assertFalse(link._calls)
+        link.calls.answered({"id": 2, "result": "too late"})
+        self.assertFalse(link.calls)
 
     def test_large_calls_to_a_peer_that_hangs(self) -> None:
         """If this failed, a thousand publishes of a MiB each would be kept for a peer that hangs, in the queue of its heartbeats."""

@@ -27,7 +27,7 @@ EVERY_S = (0.7, 1.5, 3.0)
 
 def heal(cluster: SimulatedCluster) -> None:
     """Everything works again."""
-    cluster.network.cuts.clear()
+    cluster.network.repair()
     for member in cluster.members.values():
         files, process = member.machine.files, member.machine.process
         files.fuse, files.capacity, files.most, files.sync_s, files.failing = 0, UNLIMITED, MOST_OPEN, SYNC_S, False

@@ -28,6 +28,7 @@ AGAIN_S = 0.1
 """Between two tries to get through a cut."""
 WINDOW = 256 << 10
 """Bytes on their way, or unread, from which on a writer is asked to wait."""
+MTU = 1400
 CLOSED = b""
 """Travels as the last bytes: the other side has closed."""
 
@@ -44,6 +45,15 @@ class SimulatedNetwork:
         """The part of datagrams that is lost."""
         self.cuts: set[tuple[str, str]] = set()
         """(from, to): the addresses between which nothing arrives."""
+        self.no_dialling: set[tuple[str, str]] = set()
+        """(from, to): the connections and datagrams that the first address begins are dropped, as by a firewall's egress rule."""
+        self.small_packets: set[tuple[str, str]] = set()
+        """(from, to): the addresses between which packets above `MTU` are lost. One such write blocks its connection."""
+        self.extra_delay: dict[str, float] = {}
+        """Seconds that are added to the bytes from and to an address."""
+        self.late_senders: dict[str, float] = {}
+        """For a client's address, the probability that a request arrives late, after the client has seen its connection fail."""
+        self.late_requests = 0
         self.ports: dict[tuple[str, int], Listening] = {}
         self.udp: dict[tuple[str, int], Datagrams] = {}
         self.ends: dict[Process, dict[End, None]] = {}
@@ -52,9 +62,17 @@ class SimulatedNetwork:
     def passes(self, sender: str, to: str) -> bool:
         return (sender, to) not in self.cuts
 
-    def travel(self) -> float:
-        """How long the next packet takes."""
-        return self.delay * 0.5 + self.rng.expovariate(2 / self.delay)
+    def may_dial(self, sender: str, to: str) -> bool:
+        return self.passes(sender, to) and (sender, to) not in self.no_dialling
+
+    def travel(self, *addresses: str) -> float:
+        """How long the next packet takes, between these addresses."""
+        extra = sum(self.extra_delay.get(each, 0.0) for each in addresses) if self.extra_delay else 0.0
+        return self.delay * 0.5 + self.rng.expovariate(2 / self.delay) + extra
+
+    def repair(self) -> None:
+        for faults in (self.cuts, self.no_dialling, self.small_packets, self.extra_delay, self.late_senders):
+            faults.clear()
 
     def forget(self, process: Process, quietly: bool) -> None:
         """A process is no more. Its ports are free, and its connections are closed; `quietly` if nobody can say so any more."""
@@ -111,7 +129,7 @@ class Datagrams:
     def write(self, data: bytes, address: tuple[str, int]) -> None:
         """Send a datagram. It may be lost, and overtake others."""
         network = self.network
-        if network.passes(self.at[0], address[0]) and network.rng.random() >= network.loss:
+        if network.may_dial(self.at[0], address[0]) and network.rng.random() >= network.loss:
             network.clock.later(network.travel(), lambda: self._arrive(bytes(data), address))
 
     def _arrive(self, data: bytes, address: tuple[str, int]) -> None:
@@ -136,6 +154,8 @@ class End:
         self.process = process
         self.here = here
         self.other: End
+        self.dialled = "", ""
+        """The address that has opened the connection, and the other one."""
         self.protocol: Any = None
         self.on_lost: Callable[[Failure], object] = lambda _reason: None
         self.dead = False
@@ -157,7 +177,7 @@ class End:
         self._sent.append((self.network.clock.now, data))
         if not self._moving:
             self._moving = True
-            self.network.clock.later(self.network.travel(), self._arrive)
+            self.network.clock.later(self.network.travel(self.here[0], self.other.here[0]), self._arrive)
 
     def _arrive(self) -> None:
         """All that was sent until now is there, or is tried again."""
@@ -166,7 +186,7 @@ class End:
             self._sent.clear()
             self._moving = False
             return
-        if not network.passes(self.here[0], there.here[0]) or not there.process.alive:
+        if not self._passes() or not there.process.alive:
             if network.clock.now - self._sent[0][0] > PATIENCE_S or self._is_refused():
                 self._sent.clear()
                 self._moving = False
@@ -180,10 +200,26 @@ class End:
         there.process.later(0.0, lambda: there.take(arrived))
         self._look()
 
+    def _passes(self) -> bool:
+        network, path = self.network, (self.here[0], self.other.here[0])
+        if path in network.small_packets and any(len(data) > MTU for _at, data in self._sent):
+            return False
+        return network.passes(*path) and self.dialled not in network.no_dialling
+
+    def _arrive_late(self, data: bytes) -> None:
+        """The client sees its connection fail now. The server gets the request when the client has long repeated it."""
+        network, there = self.network, self.other
+        network.late_requests += 1
+        arrived = [data, CLOSED]
+        network.clock.later(
+            network.rng.uniform(0.1, 1.5), lambda: there.process.later(0.0, lambda: there.take(arrived))
+        )
+        self.lose(error.ConnectionLost())
+
     def _is_refused(self) -> bool:
         """The other machine has started again, and knows nothing of this connection."""
         there = self.other
-        return self.network.passes(self.here[0], there.here[0]) and there.process.machine.process is not None
+        return self._passes() and there.process.machine.process is not None
 
     def take(self, arrived: list[bytes]) -> None:
         """Bytes have arrived here."""
@@ -253,6 +289,9 @@ class End:
 
     def write(self, data: bytes) -> None:
         if data and not self.dead and not self.disconnecting:
+            chance = self.network.late_senders.get(self.here[0])
+            if chance and not self._sent and self.network.rng.random() < chance:
+                return self._arrive_late(bytes(data))
             self.send(bytes(data))
             self._look()
 
@@ -339,7 +378,7 @@ class Connector:
     def _knock(self, tries: int) -> None:
         """The wish has arrived at the other machine."""
         network, here = self.network, self.process.machine.address
-        if not (network.passes(here, self.to[0]) and network.passes(self.to[0], here)):
+        if not (network.may_dial(here, self.to[0]) and network.passes(self.to[0], here)):
             return  # until the time is over
         there = network.ports.get(self.to)
         if there is None:
@@ -356,6 +395,7 @@ class Connector:
         mine = End(self.network, self.process, (self.process.machine.address, port))
         theirs = End(self.network, there.process, self.to)
         mine.other, theirs.other = theirs, mine
+        mine.dialled = theirs.dialled = mine.here[0], theirs.here[0]
         mine.pauseProducing()  # until its protocol is made
         theirs.protocol = there.factory.buildProtocol(mine.getHost())
         if theirs.protocol is None:

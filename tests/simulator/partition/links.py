@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred, fail
 
-from nebula.broker.network.peers import CALL_S, PeerGone
+from nebula.broker.network.outgoing_calls import CALL_S, PeerGone
 
 if TYPE_CHECKING:
     from tests.simulator.partition.node import SimulatedNode

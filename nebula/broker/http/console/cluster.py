@@ -67,6 +67,8 @@ class ClusterHandlers:
             # The silence is endless once the process has ended.
             if since is None and silence is not None and silence < float("inf"):
                 since = round(time.time() - silence, 1)
+            if cut_from := self._snapshot.cut_from(name):
+                return NodeSeen(name, "away", since, cut_from=cut_from)
             if self._links.up(name):
                 hello = self._links.hellos().get(name)
                 return NodeSeen(name, "silent", since, is_older=hello is not None and level_of(hello) == FIRST)
@@ -289,6 +291,9 @@ def verdict(
     full = [node.name for node in nodes if node.disk_full]
     if lost and (not missing or len(lost) == len(dead)):
         return _verdict("bad", *lost_advice(**min(lost, key=lambda each: each["empty"]), more=len(lost) - 1))
+    unfit = [each for each in problems if each["kind"] == "fitness"]
+    if unfit:
+        return _partial_failure(unfit, [*dead, *(each for each in (*tight, *few) if each.spare < 0)], gone, start)
     if dead:
         text = f"{some(dead)} {'have' if len(dead) > 1 else 'has'} no leader, and cannot accept writes."
         return _verdict(
@@ -332,6 +337,16 @@ def verdict(
     return _verdict("ok", "Everything works. The cluster can tolerate the failure of any one node.", None)
 
 
+def _partial_failure(
+    unfit: Sequence[HealthProblem], stopped: Sequence[PartitionHealth], gone: str, start: str
+) -> Verdict:
+    """The verdict while a running node fails a fitness check. `stopped` are the partitions without a leader or a quorum."""
+    harm = f"{some(stopped)} cannot accept writes." if stopped else ""
+    text = " ".join(filter(None, (unfit[0]["text"], harm, f"{gone}." if gone else "")))
+    todo = " ".join(filter(None, (unfit[0]["todo"], start, "Do not stop another node.")))
+    return _verdict("bad" if stopped else "warn", text, todo)
+
+
 def _stops(few: Sequence[PartitionHealth]) -> str:
     """Describe how one node's failure would affect topics with few replicas; empty if there are none."""
     replicas: dict[str, int] = {}
@@ -373,7 +388,9 @@ def remedy(missing: Sequence[NodeSeen]) -> str:
         if node.empty:
             parts.append(f"Or remove {node.name}, which has no replicas: nebula members remove {node.name}.")
     parts += [f"Repair the network between {node.cut_from} and {node.name}, which is running." for node in cut]
-    return " ".join([*rejected, *parts, *([f"Check the process of {' and '.join(silent)}."] if silent else [])])
+    return " ".join(
+        [*rejected, *parts, *([f"Check the process and the network of {' and '.join(silent)}."] if silent else [])]
+    )
 
 
 def clock(moment: float) -> str:
@@ -392,8 +409,8 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
     """Check whether these nodes can all be stopped now."""
     stopped = []
     for each in health:
-        left = each.isr.difference(names)
-        if len(left) < each.voters // 2 + 1 and (each.leader is None or left != each.isr):
+        is_involved = each.leader is None or each.leader in names or not each.isr.isdisjoint(names)
+        if is_involved and not each.has_quorum_without(names):
             stopped.append(each)
     stopped.sort(key=lambda each: each.internal)
     if not stopped:

@@ -7,7 +7,13 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, cast
 
 from nebula.broker.http.console.node_report import GroupReport, NodeFacts, NodeGauges, NodeReport, ReplicaRow
-from nebula.broker.http.console.partition_health import ExpectedPartition, PartitionHealth, Totals, assess_health
+from nebula.broker.http.console.partition_health import (
+    ExpectedPartition,
+    PartialFailures,
+    PartitionHealth,
+    Totals,
+    assess_health,
+)
 from nebula.broker.http.console.traffic_history import KEPT, TrafficSample
 from nebula.broker.process.turns import Pace
 from nebula.broker.replicas.environment import CONTROLLER
@@ -43,6 +49,7 @@ class ClusterSnapshot:
         """The nodes whose news are fresh."""
         self._beyond: frozenset[NodeName] = frozenset()
         """The unreachable nodes to which a reporting node is still connected."""
+        self._failures = PartialFailures()
         self._topics: dict[str, Topic] = {}
         """The topics as they were when their partitions were last assessed."""
 
@@ -71,6 +78,10 @@ class ClusterSnapshot:
         """Whether any reporting node is connected to `name`."""
         return any(self.news[other].now["links"].get(name, (False,))[0] for other in self.heard)
 
+    def cut_from(self, name: NodeName) -> NodeName | None:
+        """A reporting node that has found its link to `name` cut, which proves that `name` runs."""
+        return next((other for other in sorted(self.heard) if name in self.news[other].now.get("cut", ())), None)
+
     # ── joining ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def settle(self, pace: Pace) -> None:
@@ -78,9 +89,13 @@ class ClusterSnapshot:
         now = self._now()
         heard = frozenset(name for name, news in self.news.items() if news.heard(now) and self._there(name))
         again = self._changed()
-        known, self.heard = (self.heard, self._beyond), heard
+        known, self.heard = (self.heard, self._beyond, self._failures), heard
         self._beyond = frozenset(name for name in self.news.keys() - heard if self.reached(name))
-        if known != (heard, self._beyond):
+        self._failures = PartialFailures(
+            frozenset(name for name in heard if not self.news[name].now.get("persists", True)),
+            frozenset(frozenset((name, peer)) for name in heard for peer in self.news[name].now.get("cut", ())),
+        )
+        if known != (heard, self._beyond, self._failures):
             again = set(self.state.topics.by_group) | {CONTROLLER}
         for group in again:
             place, before = self.place(group), self.health.pop(group, None)
@@ -129,7 +144,7 @@ class ClusterSnapshot:
                 rows[name] = row
                 if place.group in news.commits:
                     before[name] = news.commits[place.group]
-        return assess_health(place, self.heard, rows, before, self._beyond)
+        return assess_health(place, self.heard, rows, before, self._beyond, self._failures)
 
     # ── what is asked ───────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -51,6 +51,8 @@ class NoConnection:
     def abort(self) -> None:
         """The HTTP connection continues."""
 
+    end_soon = abort
+
 
 def caller(principal: str, host: str) -> Caller:
     """The `Caller` for a user who sends requests over HTTP."""

@@ -17,7 +17,7 @@ from nebula.broker.http.console.partition_search import NotHere
 from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.network.peers import PeerGone
+from nebula.broker.network.outgoing_calls import PeerGone
 from nebula.broker.process.clock import Clock, pause, within
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.errors.registry import BY_KAFKA

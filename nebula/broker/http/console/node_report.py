@@ -6,7 +6,6 @@ of replicas are scanned in slices, and one scan serves all requesters.
 
 from __future__ import annotations
 
-import os
 import platform
 import time
 import uuid
@@ -18,6 +17,7 @@ from nebula import __version__, native, wire
 from nebula.addresses import text_of
 from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.data_directory import DataDirectory
+from nebula.broker.fitness.service import NodeFitness
 from nebula.broker.http.console.responses.groups import GroupPartition, LagForecast, LagSeries, MemberRow, RebalanceRow
 from nebula.broker.http.console.traffic_history import TrafficHistory
 from nebula.broker.kafka.server import NodeServer
@@ -266,6 +266,10 @@ class NodeGauges(TypedDict):
     """How many durations there were in each bucket, since the process began."""
     links: dict[NodeName, tuple[bool, str]]
     """For each other node, whether the Raft link is up, and its state according to gossip."""
+    persists: NotRequired[bool]
+    """Whether the node's replicas count towards their quorums: its disk is neither full nor hung."""
+    cut: NotRequired[list[NodeName]]
+    """The running peers that do not receive what the node sends."""
     troubles: NotRequired[list[HealthProblem]]
     long_turns: NotRequired[tuple[int, str | None]]
     """The number of recent event-loop stalls, and a description of the longest. Earlier releases report neither these
@@ -379,6 +383,7 @@ class Gauges:
         peers: Peers,
         gossip: GossipProtocol,
         health_checks: HealthChecks,
+        fitness: NodeFitness,
     ) -> None:
         self._cluster = cluster
         self._data = data
@@ -387,9 +392,10 @@ class Gauges:
         self._peers = peers
         self._gossip = gossip
         self._health_checks = health_checks
+        self._fitness = fitness
 
     def read(self) -> NodeGauges:
-        disk, turns = os.statvfs(self._data.path), self._health_checks.turns.recent()
+        disk, turns = self._data.disk.system.files.statvfs(self._data.path), self._health_checks.turns.recent()
         longest = max(turns, key=lambda turn: turn.seconds, default=None)
         return {
             "at": round(time.time(), 3), "ready": self._cluster.caught_up, "clients": len(self._server.connections),
@@ -399,6 +405,7 @@ class Gauges:
                 "sync": list(self._data.log_syncs.timing.counts), "ack": list(self._server.timings[PRODUCE].counts),
             },
             "links": self._links(), "troubles": self._health_checks.all(),
+            "persists": self._fitness.is_persisting, "cut": self._fitness.links.cut,
             "long_turns": (len(turns), f"{longest.seconds * 1000:.0f} ms in {longest.doing}" if longest else None),
         }  # fmt: skip
 

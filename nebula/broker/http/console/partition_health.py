@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from nebula.broker.http.console.responses.partitions import PartitionState
@@ -40,6 +40,24 @@ class ExpectedPartition(NamedTuple):
     settled: bool = True
 
 
+class PartialFailures(NamedTuple):
+    """The failures of running nodes that keep replicas from counting, even if they have all records."""
+
+    unwritable: frozenset[NodeName] = frozenset()
+    """The nodes whose disks are full or hung."""
+    cuts: frozenset[frozenset[NodeName]] = frozenset()
+    """The pairs of nodes that cannot exchange data."""
+
+    def reached_by(self, leader: NodeName, names: Iterable[NodeName]) -> frozenset[NodeName]:
+        """Those of `names` that can store what `leader` sends."""
+        return frozenset(
+            name for name in names if name not in self.unwritable and frozenset((leader, name)) not in self.cuts
+        )
+
+
+NO_FAILURES = PartialFailures()
+
+
 class PartitionHealth(NamedTuple):
     place: ExpectedPartition
     state: PartitionState
@@ -55,6 +73,17 @@ class PartitionHealth(NamedTuple):
     voters: int
     newest_ms: int | None = None
     """When its newest record was made; -1 if it has none with a time."""
+    failures: PartialFailures = NO_FAILURES
+
+    def has_quorum_without(self, names: Collection[NodeName]) -> bool:
+        """Whether one of the other in-sync replicas could lead a majority."""
+        left = self.isr.difference(names)
+        reached = (
+            max((len(self.failures.reached_by(name, left)) for name in left), default=0)
+            if self.failures.cuts
+            else len(left)
+        )
+        return reached > self.voters // 2
 
     @property
     def internal(self) -> bool:
@@ -95,10 +124,11 @@ class Totals:
                 self.dead[group] = health
             return
         self.leads[health.leader] += counts
-        if health.spare <= 0:
-            for name in health.isr:
+        if health.spare <= 0 or health.failures.cuts:
+            needed = [name for name in {health.leader, *health.isr} if not health.has_quorum_without([name])]
+            for name in needed:
                 self.needed[name] += times
-            if times > 0:
+            if needed and times > 0:
                 (self.tight if health.voters > 2 else self.few)[group] = health
 
 
@@ -108,6 +138,7 @@ def assess_health(
     rows: Mapping[NodeName, ReplicaRow],
     before: Mapping[NodeName, Offset],
     beyond: Collection[NodeName] = (),
+    failures: PartialFailures = NO_FAILURES,
 ) -> PartitionHealth:
     """The partition's health.
 
@@ -128,10 +159,22 @@ def assess_health(
     row = rows[leader]
     had = before.get(leader, row.commit)
     matches = {leader: row.end, **dict(row.matches)}
-    isr = frozenset(name for name in row.voters if name in rows and rows[name].sound and matches.get(name, -1) >= had)
+    in_sync = (name for name in row.voters if name in rows and rows[name].sound and matches.get(name, -1) >= had)
+    isr = failures.reached_by(leader, in_sync)
     state = _state(place, heard, isr, len(claims))
     return PartitionHealth(
-        place, state, leader, term, claims, row.commit, row.start, row.nbytes, isr, len(row.voters), row.newest_ms
+        place,
+        state,
+        leader,
+        term,
+        claims,
+        row.commit,
+        row.start,
+        row.nbytes,
+        isr,
+        len(row.voters),
+        row.newest_ms,
+        failures,
     )
 
 

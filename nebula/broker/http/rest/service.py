@@ -113,7 +113,7 @@ class RestService:
             raise RecordRequestRefused(
                 403, "This node does not serve records or schemas over HTTP. Start it with --http-data on."
             )
-        if not cluster.caught_up:
+        if not cluster.caught_up or cluster.is_stale:
             raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
         if not cluster.finalized(FOURTH):
             raise RecordRequestRefused(

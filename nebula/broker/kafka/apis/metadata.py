@@ -98,7 +98,16 @@ class _MetadataResponse:
                 row["topic_authorized_operations"] = self._operations(name or "")
             self._put(wire.encode_rows(METADATA, self._version, "topics", [row]).data)
             await self._spend(PARTITION)
+        self._send_away_if_isolated(wants)
         return self._whole()
+
+    def _send_away_if_isolated(self, wants: list[WantedTopic]) -> None:
+        """Kafka's clients keep asking a broker that responds, although the other nodes may have the leaders that it lacks."""
+        cluster = self._api.cluster
+        if not self._asks_why and cluster.is_isolated:
+            topics = filter(None, (cluster.topic(*want) for want in wants))
+            if not all(self._topic_metadata.cached(topic).led for topic in topics):
+                self._caller.connection.end_soon()
 
     # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -509,7 +518,7 @@ class TopicRows:
         self.ids = {name: info.node_id for name, info in cluster.state.nodes.items()}
         self.up = cluster.up()
         """The reachable nodes, with their current disks."""
-        self.full = cluster.full_disks()
+        self.full = cluster.unwritable_disks()
         self._here = replicas.by_name
 
     def head(self, topic: Topic) -> bodies.MetadataResponseTopics:

@@ -94,6 +94,8 @@ class Authorizer:
         """Whether the caller may perform the operation. Everything is allowed when authorization is disabled."""
         if not self.enabled:
             return True
+        if self.cluster.is_stale:  # only HTTP is still served, and the user's ACLs may have been removed
+            return caller.principal in self.super_users
         acls = self.fresh()
         key = caller.principal, caller.host, operation, resource, name
         known = self._known.get(key)

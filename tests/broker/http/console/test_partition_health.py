@@ -175,9 +175,11 @@ class VerdictTests(SynchronousTestCase):
             news={"n1": None},
             heard=("n2", "n3", "n4"),
             reached=lambda _name: False,
+            cut_from=lambda _name: None,
         )
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 1.0)
         answers = ClusterHandlers(snapshot, links, lambda _name: 1766223594.0)
+        self.patch(answers, "_problems", list)
         _status, text, todo = self.said([*answers.seen(), *UP[1:]], controller)
         self.assertIn("One more failure would stop the controller: n1 is unreachable", text)
         self.assertIn("Or remove n1, which has no replicas: nebula members remove n1.", str(todo))
@@ -190,7 +192,7 @@ class VerdictTests(SynchronousTestCase):
         """Broken: a cluster that takes no records is said to work."""
         nodes = [NodeSeen("n1", "away", ended=True), NodeSeen("n2", "silent"), UP[2]]
         status, text, todo = self.said(nodes, health(n1=None, n2=None))
-        self.assertEqual((status, todo), ("bad", "Start n1. Check the process of n2."))
+        self.assertEqual((status, todo), ("bad", "Start n1. Check the process and the network of n2."))
         self.assertEqual(
             text, "orders-3 has no leader, and cannot accept writes. n1 is unreachable, n2 is not responding."
         )
@@ -245,6 +247,7 @@ class VerdictTests(SynchronousTestCase):
             news={"n2": None},
             heard=(),
             reached=lambda _name: False,
+            cut_from=lambda _name: None,
             age=lambda _name: 9999.0,
         )
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 60.0)
@@ -264,6 +267,7 @@ class VerdictTests(SynchronousTestCase):
             news={"n2": None},
             heard=(),
             reached=lambda _name: True,
+            cut_from=lambda _name: None,
             age=lambda _name: 1.0,
         )
         for refuses, said in ((True, "Start n2."), (False, "Repair the network between n1 and n2, which is running.")):

@@ -1,0 +1,48 @@
+"""DiskProbe: a small write and sync every few seconds, so that a hung disk is noticed on an idle node too."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from nebula.broker.disk.system import System
+from nebula.broker.process.jobs import ThreadedReactor
+
+EVERY_S = 5.0
+
+
+class DiskProbe:
+    """Runs `write_and_sync` on a thread of its own, unless other syncs have shown that the disk works."""
+
+    def __init__(self, reactor: ThreadedReactor, write_and_sync: Callable[[], None], system: System) -> None:
+        self._write_and_sync = write_and_sync
+        self._system = system
+        self._thread = system.worker(reactor, "probe", self._run, self._over)
+        self._given_at: float | None = None
+        self._next = system.monotonic() + EVERY_S
+        self._other_syncs = 0
+
+    @property
+    def age_s(self) -> float:
+        """How long the current probe has been running; 0 if there is none."""
+        return 0.0 if self._given_at is None else self._system.monotonic() - self._given_at
+
+    def tick(self, other_syncs: int) -> None:
+        """Begin a probe if one is due. `other_syncs` counts the syncs that the node has completed."""
+        now = self._system.monotonic()
+        if other_syncs != self._other_syncs:
+            self._other_syncs, self._next = other_syncs, now + EVERY_S
+        elif now >= self._next and self._given_at is None:
+            self._given_at, self._next = now, now + EVERY_S
+            self._thread.give(now)
+
+    def stop(self) -> None:
+        self._thread.stop()
+
+    def _run(self, _given_at: float) -> None:
+        try:
+            self._write_and_sync()
+        except OSError:
+            pass  # the disk has responded; if it has failed, the next write of a log stops the node
+
+    def _over(self, _given_at: float) -> None:
+        self._given_at = None

@@ -1,0 +1,9 @@
+"""Fitness: a node leads and coordinates only while it can do the work. Coordinators are the leaders of internal partitions.
+
+Raft replaces a leader that is silent. This package handles nodes that are half alive: they send heartbeats, but their disk or a link has
+failed.
+
+- `checks`: the table of what a fit node has to show. Start here.
+- `handover`: moves leaderships to fitter nodes.
+- `service`: observes this node once a second, applies the table, and reports the result.
+"""

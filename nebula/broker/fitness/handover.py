@@ -1,0 +1,112 @@
+"""Moves leaderships from this node to fitter ones. Rules:
+
+1. A voter is *fitter* for a group if it fails no check that affects all groups, and either this node fails one, or the group's commits are
+   stalled, or the voter has fewer cut links to the group's members. So with one cut link, the third node leads what both ends replicate.
+2. A leadership moves only to a fitter voter that has all committed entries. If there is none, this node continues to lead.
+3. A transfer needs the heir to have every entry. If the entries do not arrive, the leader steps down for the heir instead.
+4. A preferred leader gets its leadership back only if it is at least as fit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from itertools import chain
+from typing import NamedTuple
+
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replicas import Replicas
+from nebula.model import GroupID, NodeName, Position, Term, Voter
+
+MAX_TRANSFERS = 100
+"""Transfers begun in one tick. Each is an election."""
+TRANSFER_S, RETRY_S = 0.9, 5.0
+"""The time for a transfer, and the pause after one that has failed. A leader accepts no records during a transfer."""
+
+
+class ClusterFitness(NamedTuple):
+    """The fitness of all nodes, as far as this node knows."""
+
+    unfit: Collection[NodeName] = ()
+    """The nodes that should lead nothing."""
+    cuts: Mapping[NodeName, Collection[NodeName]] = {}
+    """For each node, the peers with which it cannot exchange data in both directions."""
+    stalled: Collection[GroupID] = ()
+    """The groups led here whose commits are stalled."""
+
+    def count_cuts(self, node: NodeName, replica: Replica) -> int:
+        """The number of the group's members from which `node` is cut off."""
+        peers = self.cuts.get(node)
+        return sum(each.node in peers for each in (*replica.members.voters, *replica.members.learners)) if peers else 0
+
+
+class _Transfer(NamedTuple):
+    term: Term
+    commit: Position
+    began: float
+
+
+class Handover:
+    """Hands over the groups that this node is not fit to lead."""
+
+    def __init__(self, replicas: Replicas, is_reached: Callable[[Voter], bool], seconds: Callable[[], float]) -> None:
+        self._replicas = replicas
+        self._me = replicas.me.node
+        self._is_reached = is_reached
+        self._seconds = seconds
+        self.fitness = ClusterFitness()
+        self._transfers: dict[GroupID, _Transfer] = {}
+
+    def may_take_over(self, replica: Replica, voter: Voter) -> bool:
+        """Whether `voter` is at least as fit to lead the group as this node (rule 4)."""
+        fitness = self.fitness
+        if voter.node in fitness.unfit:
+            return False
+        return fitness.count_cuts(voter.node, replica) <= fitness.count_cuts(self._me, replica)
+
+    def tick(self) -> bool:
+        """Begin the next transfers. Return whether any began, so that more may be waiting."""
+        fitness, now = self.fitness, self._seconds()
+        self._transfers = {group: each for group, each in self._transfers.items() if now < each.began + RETRY_S}
+        if not (self._me in fitness.unfit or fitness.cuts.get(self._me) or fitness.stalled):
+            return False
+        begun = 0
+        for replica in self._led():
+            transfer = self._transfers.get(replica.group)
+            if transfer is not None and transfer.term == replica.term:
+                if now >= transfer.began + TRANSFER_S and transfer.commit == replica.commit < replica.end:
+                    self._step_down(replica)
+            elif begun < MAX_TRANSFERS and (heir := self._heir(replica)) is not None:
+                self._transfers[replica.group] = _Transfer(replica.term, replica.commit, now)
+                replica.members.transfer(heir)
+                begun += 1
+        return begun > 0
+
+    def _led(self) -> Iterator[Replica]:
+        """The groups led here: those that are awake, then those with traffic, then the others unless many are awake."""
+        replicas = self._replicas
+        idle = () if replicas.crowded else map(replicas.groups.get, replicas.leading)
+        in_order = dict.fromkeys(chain(replicas.active.values(), replicas.activity.steady_with_traffic(), idle))
+        return (replica for replica in in_order if replica is not None and replica.leads)
+
+    def _step_down(self, replica: Replica) -> None:
+        heir = self._heir(replica)
+        if heir is not None:
+            replica.members.step_down_for(heir)
+
+    def _heir(self, replica: Replica) -> Voter | None:
+        """The fittest voter, if it is fitter than this node (rules 1 and 2)."""
+        fitness, members = self.fitness, replica.members
+        must_go = self._me in fitness.unfit or replica.group in fitness.stalled
+        own_cuts = fitness.count_cuts(self._me, replica)
+        fitter = [
+            voter
+            for voter in members.voters
+            if voter.node != self._me
+            and voter.node not in fitness.unfit
+            and (must_go or fitness.count_cuts(voter.node, replica) < own_cuts)
+            and self._is_reached(voter)
+            and (members.has_caught_up(voter) or not replica.elected)
+        ]
+        return max(
+            fitter, key=lambda each: (-fitness.count_cuts(each.node, replica), members.progress(each)), default=None
+        )

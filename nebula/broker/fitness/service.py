@@ -1,0 +1,228 @@
+"""NodeFitness: observes this node once a second, applies the fitness table, and acts on the result."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from twisted.logger import Logger
+
+from nebula.broker.control.view import ClusterView
+from nebula.broker.disk.data_directory import DataDirectory
+from nebula.broker.fitness.checks import CHECKS, COMMITS, DEAD_DISK_S, MAX_COMMIT_WAIT_S, FitnessCheck, Observations
+from nebula.broker.fitness.handover import ClusterFitness, Handover
+from nebula.broker.network.link_monitor import LinkMonitor, NodeStatus
+from nebula.broker.network.peers import Peers
+from nebula.broker.process.clock import Clock
+from nebula.broker.process.counters import Sample
+from nebula.broker.process.repeated import Repeated
+from nebula.broker.replicas.host import ReplicaHost
+from nebula.broker.replicas.repair import Repairs
+from nebula.broker.replicas.replica import Replica
+from nebula.model import NodeName, Position
+from nebula.raft.leader import majority
+
+EVERY_S, HANDOVER_EVERY_S = 1.0, 0.1
+"""Seconds between observations, and between batches of transfers."""
+MAX_STEP_S = 1.5
+"""The most that one interval adds to a duration. If this process was paused, what it waits for may be unread in its buffers."""
+
+
+class NodeFitness:
+    """The fitness of one node, and what it knows of the others'."""
+
+    log = Logger()
+
+    def __init__(
+        self,
+        cluster: ClusterView,
+        host: ReplicaHost,
+        peers: Peers,
+        data: DataDirectory,
+        repairs: Repairs,
+        clock: Clock,
+        *,
+        refuse_clients: Callable[[str], None],
+        on_cut: Callable[[NodeName], None],
+    ) -> None:
+        """`refuse_clients` gets the reason, or an empty string when it has ended. `on_cut` gets a node whose link was just cut."""
+        self._cluster = cluster
+        self._replicas = host.replicas
+        self._presence = host.presence
+        self._steady = host.dormancy.steady
+        self._peers = peers
+        self._data = data
+        self._repairs = repairs
+        self._clock = clock
+        self._refuse_clients = refuse_clients
+        self._on_cut = on_cut
+        self._me = cluster.me.node
+        self.links = LinkMonitor(peers, self._status)
+        self.handover = Handover(host.replicas, host.presence.reached, clock.seconds)
+        self.failed: dict[FitnessCheck, str] = {}
+        """The checks that this node fails, with their findings."""
+        self._found_at: dict[FitnessCheck, float] = {}
+        self._timer = Repeated(clock, self._tick, lambda: EVERY_S)
+        self._observed_at = clock.seconds()
+        self._sync_age_s = 0.0
+        self._metadata_lag = 0, 0.0
+        """The applied offset, and for how long it has stayed behind a peer's."""
+        self._commit_waits: dict[Replica, tuple[Position, float]] = {}
+        """The leaders with uncommitted entries: their commit, and for how long it has not moved."""
+        self._announced_full = False
+        self._is_unfit = self._is_stopped = False
+
+    def start(self) -> None:
+        self._timer.start()
+
+    def stop(self) -> None:
+        self._is_stopped = True
+        self._timer.stop()
+
+    # ── reports ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def findings(self) -> list[tuple[str, str]]:
+        """The finding and the advice of each failed check that has no report of its own."""
+        return [(text, check.advice.format(node=self._me)) for check, text in self.failed.items() if check.advice]
+
+    @property
+    def is_persisting(self) -> bool:
+        """Whether this node's replicas count towards their quorums."""
+        return all(check.is_persisting for check in self.failed)
+
+    @property
+    def is_disk_dead(self) -> bool:
+        return self._sync_age_s > DEAD_DISK_S
+
+    def samples(self) -> Iterator[Sample]:
+        for check in CHECKS.values():
+            yield "nebula_unfit", (check.name,), int(check in self.failed)
+
+    def _status(self) -> NodeStatus:
+        controller = self._cluster.controller
+        return NodeStatus(
+            self._me,
+            [check.name for check in self.failed],
+            controller.applied if controller is not None else 0,
+            controller is not None and controller.replica.members.has_live_leader,
+            self.links.unanswered,
+            self.links.cut,
+        )
+
+    # ── one round ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _tick(self, _late: float) -> None:
+        now = self._clock.seconds()
+        elapsed, self._observed_at = min(now - self._observed_at, MAX_STEP_S), now
+        self._data.tick()
+        if not self._cluster.formed:
+            return
+        self.links.tick(name for name in self._cluster.state.nodes if name != self._me)
+        cuts = self._cuts()
+        stalled = self._stalled(elapsed, cuts)
+        self._judge(self._observe(elapsed, cuts, stalled), now)
+        self._update_view(cuts)
+        was_unfit, unfit = self._is_unfit, self._unfit_nodes()
+        self._is_unfit = self._me in unfit
+        if not was_unfit:
+            unfit.discard(
+                self._me
+            )  # wait one round for the others' statuses: replicas fill their disks at the same time
+        self.handover.fitness = ClusterFitness(unfit, cuts, {each.group for each in stalled if COMMITS in self.failed})
+        self._hand_over()
+
+    def _hand_over(self) -> None:
+        if self._cluster.caught_up and not self._is_stopped and self.handover.tick():
+            self._clock.callLater(HANDOVER_EVERY_S, self._hand_over)
+
+    def _observe(self, elapsed: float, cuts: dict[NodeName, set[NodeName]], stalled: list[Replica]) -> Observations:
+        self._sync_age_s = min(self._data.sync_age_s, self._sync_age_s + elapsed)
+        own = cuts.get(self._me, set())
+        cut_from = sorted(name for name in own if len(cuts[name]) <= len(own))
+        return Observations(
+            self._me,
+            is_disk_full=self._data.space.full,
+            sync_age_s=self._sync_age_s,
+            repairs=len(self._repairs),
+            metadata_lag_s=self._metadata_lag_s(elapsed),
+            stalled=[replica.name for replica in stalled],
+            cut_from=cut_from,
+            loses_large_packets=any(map(self.links.passes_small_packets, cut_from)),
+        )
+
+    def _cuts(self) -> dict[NodeName, set[NodeName]]:
+        """For each node, the peers to or from which a link is cut."""
+        cuts: dict[NodeName, set[NodeName]] = {}
+        for status in (self._status(), *self.links.statuses.values()):
+            for peer in status.cut:
+                cuts.setdefault(status.node, set()).add(peer)
+                cuts.setdefault(peer, set()).add(status.node)
+        return cuts
+
+    def _metadata_lag_s(self, elapsed: float) -> float:
+        applied, (before, lag_s) = self._status().applied, self._metadata_lag
+        is_behind = any(each.has_controller and each.applied > applied for each in self.links.statuses.values())
+        lag_s = lag_s + elapsed if is_behind and applied == before and self._cluster.caught_up else 0.0
+        self._metadata_lag = applied, lag_s
+        return lag_s
+
+    def _stalled(self, elapsed: float, cuts: dict[NodeName, set[NodeName]]) -> list[Replica]:
+        """The leaders whose commits stand still for no known reason."""
+        before, self._commit_waits = self._commit_waits, {}
+        steady, self._steady.stalled = self._steady.stalled, {}
+        if self._replicas.crowded:  # thousands of elections take their time, and more would not help
+            return []
+        for replica in dict.fromkeys((*before, *steady, *self._replicas.active.values())):
+            if replica.leads and replica.commit < replica.end:
+                commit, waited_s = before.get(replica, (None, 0.0))
+                self._commit_waits[replica] = replica.commit, waited_s + elapsed if commit == replica.commit else 0.0
+        overdue = [
+            replica for replica, (_commit, waited_s) in self._commit_waits.items() if waited_s > MAX_COMMIT_WAIT_S
+        ]
+        excused = self._unfit_nodes() | cuts.get(self._me, set()) if overdue else set()
+        return [replica for replica in overdue if self._has_fit_majority(replica, excused)]
+
+    def _has_fit_majority(self, replica: Replica, excused: set[NodeName]) -> bool:
+        voters = replica.members.voters
+        present = (each for each in voters if each.node == self._me or self._presence.reached(each))
+        return sum(each.node not in excused for each in present) >= majority(len(voters))
+
+    def _judge(self, seen: Observations, now: float) -> None:
+        before, self.failed = self.failed, {}
+        for check in CHECKS.values():
+            if finding := check.finds(seen):
+                self.failed[check], self._found_at[check] = finding, now
+            elif check in before and now < self._found_at[check] + check.hold_s:
+                self.failed[check] = before[check]
+            if check in self.failed and check not in before and check.advice:
+                text = "NEB-1320 {finding} Fitter nodes take over its leaderships. {advice}"
+                self.log.warn(text, finding=finding, advice=check.advice.format(node=self._me))
+            elif check in before and check not in self.failed and check.advice:
+                self.log.info("{node} passes the fitness check {check} again", node=self._me, check=check.name)
+
+    def _failing(self, matters: Callable[[FitnessCheck], bool]) -> set[NodeName]:
+        """The nodes that fail a check that matters. A check of a later release is assumed to."""
+        statuses = (self._status(), *self.links.statuses.values())
+        return {
+            each.node for each in statuses if any(name not in CHECKS or matters(CHECKS[name]) for name in each.unfit)
+        }
+
+    def _unfit_nodes(self) -> set[NodeName]:
+        """The nodes that should lead nothing. Earlier releases report only a full disk."""
+        return self._failing(lambda check: check.affects_all) | self._cluster.unwritable_disks()
+
+    def _update_view(self, cuts: dict[NodeName, set[NodeName]]) -> None:
+        cluster = self._cluster
+        cluster.hung_disks = frozenset(self._failing(lambda check: not check.is_persisting))
+        before, cluster.behind_cut_links = (
+            cluster.behind_cut_links,
+            frozenset(filter(self.links.can_call, cuts.get(self._me, ()))),
+        )
+        for name in sorted(cluster.behind_cut_links - before):
+            self._on_cut(name)
+        refusal = next((text for check, text in self.failed.items() if check.refuses_clients), "")
+        if bool(refusal) != cluster.is_stale:
+            cluster.is_stale = bool(refusal)
+            self._refuse_clients(refusal)
+        if self._data.space.full != self._announced_full:
+            self._announced_full = self._data.space.full
+            self._peers.greet_again()

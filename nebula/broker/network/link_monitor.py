@@ -1,0 +1,169 @@
+"""Finds links that are cut although both nodes run, relays calls around them, and exchanges the nodes' statuses.
+
+Once a second, each node probes both of its connections to each peer, and exchanges a `NodeStatus` with it. Rules:
+
+1. A link is *cut* only on proof that the peer runs: it has responded on another path in consecutive rounds, while an older probe is still
+   unanswered. So a peer that is down, paused or slow cuts no link. Rounds are counted, not seconds, so neither does a pause of this node.
+2. The other path is the control connection, or a third node that reports no failure of its own link to the peer.
+3. A cut link has to pass a large probe before it is trusted again. Otherwise a link with a wrong MTU would seem repaired whenever TCP
+   reconnects. Healthy links get only small probes, which cannot block a connection.
+4. Calls to a peer with a cut link go through that third node. Raft's messages do not: leaderships move instead (`fitness/handover.py`).
+
+Nodes of earlier releases are not probed, and have no status.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from nebula.broker.network.peer_calls import checker
+from nebula.broker.network.peers import PeerLink, Peers
+from nebula.broker.replicas.environment import ServeCall
+from nebula.levels import NODE_STATUS, level_of
+from nebula.model import NodeName
+
+CONTROL_PROOFS, BULK_PROOFS = 2, 4
+"""The consecutive rounds of proof after which a link is cut. A probe on the bulk connection may wait behind megabytes of appends."""
+MAX_STATUS_AGE = 3
+"""The rounds for which a status is believed."""
+
+
+class NodeStatus(NamedTuple):
+    """What a node reports of itself."""
+
+    node: NodeName
+    unfit: list[str]
+    """The names of the fitness checks that it fails."""
+    applied: int
+    """How far it has applied the controller's log."""
+    has_controller: bool
+    unanswered: list[NodeName]
+    """The peers that have missed a probe."""
+    cut: list[NodeName]
+    """The peers to which its links are cut."""
+
+
+STATUS_FORM = (str, [str], int, bool, [str], [str])
+_is_status = checker(STATUS_FORM)
+
+
+@dataclass
+class _Peer:
+    status: NodeStatus | None = None
+    status_age: int = 0
+    responded: bool = False
+    """Whether it has responded in this round, on any path."""
+    relay: NodeName | None = None
+    """The third node through which it has responded last."""
+    proofs: int = 0
+    is_distrusted: bool = False
+    """Whether the link was found cut, and has not passed a large probe since."""
+
+    @property
+    def is_cut(self) -> bool:
+        return self.is_distrusted and self.status is not None
+
+
+class LinkMonitor:
+    """One node's view of its links. `tick` must be called once a second."""
+
+    def __init__(self, peers: Peers, own_status: Callable[[], NodeStatus]) -> None:
+        self._peers = peers
+        self._own_status = own_status
+        self._known: dict[NodeName, _Peer] = {}
+        self._rounds = 0
+        self.unanswered: list[NodeName] = []
+
+    def serve_peers(self, serve: ServeCall) -> None:
+        serve("status", self._exchange, STATUS_FORM)
+        serve("forward", self._peers.call_directly, (str, str, object))
+
+    @property
+    def statuses(self) -> dict[NodeName, NodeStatus]:
+        """The recent statuses of the peers."""
+        return {name: peer.status for name, peer in self._known.items() if peer.status is not None}
+
+    @property
+    def cut(self) -> list[NodeName]:
+        """The running peers that do not receive what this node sends."""
+        return [name for name, peer in self._known.items() if peer.is_cut]
+
+    def can_call(self, name: NodeName) -> bool:
+        """Whether calls reach a peer, on its own link or through a third node."""
+        return name in self._peers.relays or self._has_control(name)
+
+    def passes_small_packets(self, name: NodeName) -> bool:
+        """Whether the control connection of a cut link still works."""
+        return name in self.cut and self._has_control(name)
+
+    def _has_control(self, name: NodeName) -> bool:
+        links = self._peers.channels(name)
+        return links is not None and links[0].calls.missed_probes <= 1
+
+    def tick(self, members: Iterable[NodeName]) -> None:
+        """Judge the last round, and begin the next. `members` are the other registered nodes."""
+        self._rounds += 1
+        links = {name: found for name in members if (found := self._peers.channels(name)) and _has_status(found[0])}
+        self._known = {name: self._known.get(name) or _Peer() for name in links}
+        self.unanswered = [name for name, both in links.items() if any(each.calls.missed_probes for each in both)]
+        for name, peer in self._known.items():
+            self._judge(peer, *links[name])
+        before = self._peers.relays
+        self._peers.relays = {name: peer.relay for name, peer in self._known.items() if peer.is_cut and peer.relay}
+        for name in sorted(links.keys() & self._peers.relays.keys() - before.keys()):
+            links[name][0].calls.fail("does not receive this node's requests")  # their callers try again
+        status = list(self._own_status())
+        for name, peer in self._known.items():
+            self._probe(name, peer, *links[name], status)
+
+    def _judge(self, peer: _Peer, control: PeerLink, bulk: PeerLink) -> None:
+        peer.status_age += 1
+        if peer.status_age > MAX_STATUS_AGE:
+            peer.status = peer.relay = None
+        missed = max(control.calls.missed_probes, bulk.calls.missed_probes)
+        peer.proofs = peer.proofs + 1 if peer.responded and missed > 1 else 0
+        if peer.proofs >= (CONTROL_PROOFS if control.calls.missed_probes > 1 else BULK_PROOFS):
+            peer.is_distrusted = True
+        elif not missed:
+            peer.is_distrusted, peer.relay = False, None
+        peer.responded = False
+
+    def _probe(self, name: NodeName, peer: _Peer, control: PeerLink, bulk: PeerLink, status: list[Any]) -> None:
+        control.calls.probe()
+        bulk.calls.probe(large=peer.is_distrusted)
+        control.calls.call("status", status).addCallbacks(self._responded, _ignore, (peer, None))
+        if name not in self.unanswered:
+            return
+        thirds = [
+            third for third, known in self.statuses.items() if third not in self.unanswered and name not in known.unanswered
+        ]  # fmt: skip
+        if peer.relay not in thirds:
+            peer.relay = None
+        if thirds:
+            third = peer.relay or thirds[self._rounds % len(thirds)]
+            relayed = self._peers.call_directly(third, "forward", [name, "status", status])
+            relayed.addCallbacks(self._responded, _ignore, (peer, third))
+
+    def _responded(self, response: Any, peer: _Peer, third: NodeName | None) -> None:
+        if _is_status(response):
+            peer.status, peer.status_age, peer.responded = NodeStatus(*response), 0, True
+            peer.relay = third or peer.relay
+
+    def _exchange(self, *fields: Any) -> list[Any]:
+        status = NodeStatus(*fields)
+        peer = self._known.get(status.node)
+        if peer is not None:
+            peer.status, peer.status_age = status, 0
+            peer.responded = True  # a node that cannot connect to any peer has no other proof that they run
+        return list(self._own_status())
+
+
+def _has_status(control: PeerLink) -> bool:
+    """Whether a peer serves the call `status`. One that has never been connected is assumed to."""
+    return control.remote is None or level_of(control.remote) >= NODE_STATUS
+
+
+def _ignore(_failure: object) -> None:
+    """A missing response is what the next round judges."""

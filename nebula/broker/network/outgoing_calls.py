@@ -1,0 +1,117 @@
+"""The calls and probes that wait for a response on one outgoing connection to a peer."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from twisted.internet.defer import Deferred, fail
+
+from nebula.broker.network.peer_frames import LENGTH
+from nebula.broker.network.transport import FramedProtocol
+from nebula.model import NebulaError, NodeName
+
+MAX_CALLS = 1000
+"""The maximum number of in-flight calls to one peer. More means that it is not responding, and waiting is pointless."""
+CALL_BYTES = 16 << 20
+"""The maximum bytes of in-flight calls to one peer. Forwarded writes travel as calls, and heartbeats share the queue. A
+single larger call is allowed.
+"""
+CALL_S = 10.0
+"""The timeout of a call: the length of several elections. A hung peer keeps its connections open, so calls would wait forever."""
+SMALL_PROBE, LARGE_PROBE = -1, -2
+"""The IDs of probes. Those of calls are positive."""
+LARGE_PROBE_BYTES = 20_000
+"""More than two jumbo frames, so that a large probe fills a packet at every MTU."""
+
+
+class PeerGone(NebulaError):
+    """The peer's connection closed before it responded."""
+
+    code = "NEB-2201"
+
+
+class OutgoingCalls:
+    """Matches responses to calls, and records since when the peer has sent none."""
+
+    def __init__(self, name: NodeName, reactor: Any, connection: Callable[[], FramedProtocol | None]) -> None:
+        self._name = name
+        self._reactor = reactor
+        self._connection = connection
+        self._calls: dict[int, tuple[Deferred[Any], int]] = {}
+        """The in-flight calls, with their sizes."""
+        self._nbytes = 0
+        self._serial = 0
+        self.missed_probes = 0
+        """The probes since the last response. A probe counts even if there was no connection to send it on."""
+        self._is_large = False
+        """Whether the last probe was large. Only the response to a large one counts then."""
+
+    def __len__(self) -> int:
+        return len(self._calls)
+
+    def call(self, method: str, params: Any) -> Deferred[Any]:
+        """Call the peer. Fails with PeerGone if it is not connected, disconnects, or has too many unanswered calls."""
+        connection = self._connection()
+        if connection is None:
+            return fail(PeerGone(f"{self._name} is not connected"))
+        self._serial += 1
+        frame = _frame({"id": self._serial, "method": method, "params": params})
+        queued = max(self._nbytes, connection.pending_bytes)
+        if len(self._calls) >= MAX_CALLS or (queued and queued + len(frame) > CALL_BYTES):
+            return fail(PeerGone(f"{self._name} has not responded to {len(self._calls)} earlier requests"))
+        waiter: Deferred[Any] = Deferred()
+        self._calls[self._serial] = waiter, len(frame)
+        self._nbytes += len(frame)
+        timer = self._reactor.callLater(CALL_S, self._overdue, self._serial)
+        connection.send([frame])
+
+        def over(outcome: Any) -> Any:
+            if timer.active():
+                timer.cancel()
+            return outcome
+
+        return waiter.addBoth(over)
+
+    def probe(self, large: bool = False) -> None:
+        """Ask for any response, behind everything that was sent before."""
+        self.missed_probes += 1
+        self._is_large = large
+        connection = self._connection()
+        if connection is not None:
+            call = {"id": LARGE_PROBE if large else SMALL_PROBE, "method": "alive", "params": None}
+            connection.send([_frame({**call, "padding": " " * LARGE_PROBE_BYTES} if large else call)])
+
+    def answered(self, response: dict[str, Any]) -> None:
+        if not self._is_large or response["id"] == LARGE_PROBE:
+            self.missed_probes = 0
+        call = self._take(response["id"])
+        if call is None:
+            return
+        if "error" in response:
+            call.errback(PeerGone(response["error"]))
+        else:
+            call.callback(response.get("result"))
+
+    def fail(self, why: str) -> None:
+        """Fail all in-flight calls."""
+        calls, self._calls, self._nbytes = self._calls, {}, 0
+        for call, _size in calls.values():
+            call.errback(PeerGone(f"{self._name} {why}"))
+
+    def _overdue(self, serial: int) -> None:
+        call = self._take(serial)
+        if call is not None:
+            call.errback(PeerGone(f"{self._name} did not respond within {CALL_S:.0f} s"))
+
+    def _take(self, serial: int) -> Deferred[Any] | None:
+        """Remove an in-flight call, and return the Deferred that waits for its response, if any."""
+        call, size = self._calls.pop(serial, (None, 0))
+        self._nbytes -= size
+        return call
+
+
+def _frame(call: dict[str, Any]) -> bytes:
+    body = b"Q" + json.dumps(call).encode()
+    return LENGTH.pack(len(body)) + body

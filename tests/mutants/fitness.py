@@ -1,0 +1,63 @@
+"""Mutants of the fitness table: one for each row, and for each rule of the handover and of the link monitor."""
+
+from __future__ import annotations
+
+from nebula.broker.control.view import UnreachableNodes
+from nebula.broker.disk.probe import DiskProbe
+from nebula.broker.fitness import checks
+from nebula.broker.fitness.handover import Handover
+from nebula.broker.http.console.partition_health import PartitionHealth
+from nebula.broker.network.link_monitor import LinkMonitor
+from nebula.broker.network.peers import Peers
+from tests.mutants.catchers import Test
+from tests.mutants.mutation import Mutant
+
+
+def _by(name: str) -> tuple[Test]:
+    return (Test(f"simulation.test_fitness.{name}"),)
+
+
+HUNG = _by("RowTests.test_an_idle_node_with_a_hung_disk_hands_over_and_is_not_live")
+VANISH = _by("RowTests.test_a_leader_whose_appends_vanish_steps_down")
+CUT = _by("RowTests.test_the_third_node_leads_while_a_link_is_cut")
+
+# fmt: off
+FITNESS = (
+    Mutant("a node with a full disk is fit",
+           checks._disk_space, "if seen.is_disk_full", "if False",
+           _by("RowTests.test_a_node_with_a_full_disk_hands_over_to_one_with_space")),
+    Mutant("a node whose syncs hang is fit",
+           checks._syncs, "seen.sync_age_s <= MAX_SYNC_AGE_S", "True", HUNG),
+    Mutant("a node with many unreadable replicas is fit",
+           checks._reads, "seen.repairs <= MAX_REPAIRS", "True",
+           _by("RowTests.test_a_node_with_several_unreadable_replicas_hands_over_the_others")),
+    Mutant("a node with outdated metadata is fit",
+           checks._metadata, "seen.metadata_lag_s <= MAX_METADATA_LAG_S", "True",
+           _by("RowTests.test_a_node_that_misses_the_controllers_log_hands_over_and_refuses_clients")),
+    Mutant("a leader that commits nothing is fit",
+           checks._commits, "not seen.stalled", "True", VANISH),
+    Mutant("a node with a cut link is fit",
+           checks._links, "not seen.cut_from", "True", CUT),
+    Mutant("an idle disk is never probed",
+           DiskProbe.tick, "now >= self._next and", "False and", HUNG),
+    Mutant("an unfit node hands over to another unfit one",
+           Handover._heir, "and voter.node not in fitness.unfit", "",
+           _by("LimitTests.test_no_handover_without_a_fitter_node")),
+    Mutant("a leader waits for ever for a transfer that cannot finish",
+           Handover.tick, "self._step_down(replica)", "pass", VANISH),
+    Mutant("a preferred leader with a cut link gets its leadership back",
+           Handover.may_take_over, "fitness.count_cuts(voter.node, replica) <= fitness.count_cuts(self._me, replica)", "True", CUT),
+    Mutant("a link is cut without proof that the peer runs",
+           LinkMonitor._judge, "peer.responded and missed > 1", "missed",
+           _by("LimitTests.test_a_paused_peer_cuts_no_link")),
+    Mutant("calls are not relayed around a cut link",
+           Peers.call, "name in self.relays", "False",
+           _by("CutLinkTests.test_calls_and_metadata_pass_through_a_third_node")),
+    Mutant("an isolated node presents itself as the whole cluster",
+           UnreachableNodes.__contains__, " or not self._has_majority", "",
+           _by("CutLinkTests.test_an_isolated_node_lists_all_brokers")),
+    Mutant("the only node that reaches both ends of a cut link is safe to stop",
+           PartitionHealth.has_quorum_without, "if self.failures.cuts", "if False",
+           _by("DiagnosisTests.test_a_cut_link_is_named")),
+)
+# fmt: on

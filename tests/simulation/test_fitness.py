@@ -1,0 +1,225 @@
+"""Nodes that are half alive: each row of the fitness table, and the limits of a handover."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.fitness.checks import DEAD_DISK_S
+from nebula.broker.http.console.console_users import caller
+from nebula.broker.replicas import repair
+from nebula.broker.replicas.environment import CONTROLLER
+from nebula.raft.messages import Append
+from nebula.storage import CorruptLog
+from tests.simulator.cluster import reactor
+from tests.simulator.cluster.files import UNLIMITED
+from tests.simulator.cluster.member import NEVER
+from tests.simulator.cluster.partial import PartialFailureWorld
+from tests.simulator.cluster.scene import Scene
+
+
+def failed(member):
+    return [check.name for check in member.node.fitness.failed]
+
+
+def hang_syncs(scene, member, seconds):
+    end = scene.clock.now + seconds
+    member.node.data.log_syncs.synced_in_place([(0.6, 1)], None)  # the next syncs run on the thread
+    member.machine.files.hung_for_s = lambda: max(0.0, end - scene.clock.now)
+
+
+def cut(scene, one, *others):
+    for other in others:
+        here, there = one.machine.address, other.machine.address
+        scene.network.cuts |= {(here, there), (there, here)}
+
+
+def others(scene, *members):
+    return [each for each in scene.members.values() if each not in members]
+
+
+def controller_of(scene):
+    return next(each for each in scene.members.values() if each.node.replicas.groups[CONTROLLER].leads)
+
+
+class RowTests(SynchronousTestCase):
+    """A leader fails one check."""
+
+    def taken_over(self, scene, topic, leader, check, seconds=10.0):
+        scene.wait("another node leads", lambda: scene.leads(topic) not in ("", leader.name), seconds, every=20)
+        self.assertIn(check, failed(leader))
+
+    def drop_messages(self, member, is_dropped):
+        send = member.node.drain.send
+        return self.patch(member.node.drain, "send", lambda *sent: None if is_dropped(*sent) else send(*sent))
+
+    def test_an_idle_node_with_a_hung_disk_hands_over_and_is_not_live(self) -> None:
+        """If this failed, a node whose syncs never return would lead, count as in sync, and never be restarted."""
+        with Scene() as scene:
+            topic = scene.create("t")
+            leader = scene.leader_of(topic)
+            scene.run_for(1.0)
+            hang_syncs(scene, leader, DEAD_DISK_S + 15)
+            self.taken_over(scene, topic, leader, "syncs", 14.0)
+            scene.run_for(2.0)
+            (described,) = scene.do(scene.admin.describe_topic("t", offsets=False))
+            self.assertNotIn(int(leader.name[1:]), described.partitions[0].isr)
+            self.assertEqual(leader.node.health.alive(), "")
+            scene.wait("the node is not live", leader.node.health.alive, DEAD_DISK_S, every=100)
+            scene.wait("the leadership returns", lambda: scene.leads(topic) == leader.name, 40.0, every=100)
+
+    def test_a_node_with_a_full_disk_hands_over_to_one_with_space(self) -> None:
+        """If this failed, one full disk would stop the writes to a third of all partitions."""
+        with Scene() as scene:
+            topic = scene.create("t")
+            leader = scene.leader_of(topic)
+            leader.machine.files.capacity = leader.machine.files.used()
+            leader.node.space.ran_out()
+            self.taken_over(scene, topic, leader, "disk_space")
+            leader.machine.files.capacity = UNLIMITED
+
+    def test_a_node_with_several_unreadable_replicas_hands_over_the_others(self) -> None:
+        """If this failed, clients would meet the errors of a failing disk one partition after the other."""
+        self.patch(repair, "FIRST_S", 4.0)
+        with Scene() as scene:
+            topic, damaged = scene.create("t"), scene.create("damaged", 3)
+            leader = scene.leader_of(topic)
+            for partition in range(3):
+                leader.node.drain.stop_replica(scene.replica(leader.name, damaged, partition), CorruptLog("a test"))
+            self.taken_over(scene, topic, leader, "reads", 3.5)
+
+    def test_a_node_that_misses_the_controllers_log_hands_over_and_refuses_clients(self) -> None:
+        """If this failed, a revoked ACL would stay in force on that node without a bound."""
+        with Scene() as scene:
+            topic, controller = scene.create("t", 3), controller_of(scene)
+            scene.run_for(1.0)
+            stale = next(each for each in others(scene, controller) if each.node.replicas.leading)
+            patch = self.drop_messages(
+                controller, lambda to, group, _message: (to.node, group) == (stale.name, CONTROLLER)
+            )
+            scene.do(scene.admin.alter_topic_configs("t", {"retention.ms": 10**9}))
+            scene.wait("the node refuses clients", lambda: stale.node.server.connections.closed, 9.0, every=20)
+            scene.wait("it leads nothing", lambda: not stale.node.replicas.leading, 1.5)
+            self.assertEqual((failed(stale), len(stale.node.server.connections)), (["metadata"], 0))
+            for partition in range(3):
+                scene.publish(topic, 1, partition)
+            patch.restore()
+            scene.wait("it accepts clients", lambda: not stale.node.server.connections.closed, 10.0, every=20)
+
+    def test_a_leader_whose_appends_vanish_steps_down(self) -> None:
+        """If this failed, a leader that sends heartbeats and commits nothing would keep its partition for ever."""
+        self.patch(reactor, "WITH_FAST_PATH", 0.0)
+        with Scene() as scene:
+            topic = scene.create("t")
+            leader = scene.leader_of(topic)
+            group = scene.replica(leader.name, topic).group
+            patch = self.drop_messages(
+                leader, lambda _to, of, sent: of == group and type(sent) is Append and sent.run.size
+            )
+            scene.writer.publish(topic)
+            self.taken_over(scene, topic, leader, "commits", 13.0)
+            patch.restore()
+
+    def test_the_third_node_leads_while_a_link_is_cut(self) -> None:
+        """If this failed, one replica would fall behind, and one node would miss the controller's changes, while the cut lasts."""
+        with Scene() as scene:
+            scene.create("t", 3)
+            controller = controller_of(scene)
+            apart, third = others(scene, controller)
+            cut(scene, controller, apart)
+            led = third.node.replicas.groups.values()
+            scene.wait("the third node leads all", lambda: all(each.serving for each in led), 7.0, every=20)
+            self.assertEqual([failed(each) for each in (controller, apart, third)], [["links"], ["links"], []])
+            terms = [each.term for each in led]
+            scene.run_for(12.0)
+            self.assertEqual([each.term for each in led], terms)
+
+
+class LimitTests(SynchronousTestCase):
+    """What must not happen because of a fitness check."""
+
+    def test_no_handover_without_a_fitter_node(self) -> None:
+        """If this failed, unfit nodes would pass leaderships around, and reads would stop with every election."""
+        with Scene() as scene:
+            topic = scene.create("t")
+            for member in scene.members.values():
+                member.machine.files.capacity = member.machine.files.used()
+                member.node.space.ran_out()
+            replica = scene.replica(scene.leader_of(topic).name, topic)
+            term = replica.term
+            scene.run_for(7.0)
+            self.assertEqual([failed(each) for each in scene.members.values()], 3 * [["disk_space"]])
+            self.assertEqual((replica.serving, replica.term), (True, term))
+
+    def test_records_flow_without_a_controller(self) -> None:
+        """If this failed, the loss of the controller's quorum would stop partitions that still have theirs."""
+        with Scene() as scene:
+            topic = scene.create("t", on=["n1"])
+            scene.publish(topic)
+            gone = others(scene, scene.members["n1"])
+            for member in gone:
+                member.away_s = NEVER
+                member.cut_power()
+            scene.run_for(15.0)
+            scene.publish(topic)
+            self.assertEqual((scene.writer.failed, failed(scene.members["n1"])), ({}, []))
+            for member in gone:
+                member.start()
+
+    def test_a_paused_peer_cuts_no_link(self) -> None:
+        """If this failed, every pause or restart of a node would be reported as a network fault of the others."""
+        with Scene() as scene:
+            process = scene.members["n1"].machine.process
+            process.stand_still()
+            scene.clock.later(6.0, process.go_on)
+            for _ in range(40):
+                scene.run_for(0.25)
+                self.assertEqual([failed(each) for each in scene.members.values()], [[], [], []])
+
+
+class CutLinkTests(SynchronousTestCase):
+    """What nodes tell clients and each other while links are cut."""
+
+    def test_calls_and_metadata_pass_through_a_third_node(self) -> None:
+        """If this failed, transactions and queues on partitions that cannot move would stop while one link is cut."""
+        with Scene() as scene:
+            topic = scene.create("t", on=["n1"])
+            one, two = scene.members["n1"], scene.members["n2"]
+            group = scene.replica("n1", topic).group
+            cut(scene, one, two)
+            scene.run_for(13.0)
+            self.assertEqual(
+                scene.do(two.node.peers.call("n1", "ends", [group])),
+                [[[group, scene.replica("n1", topic).high_watermark]]],
+            )
+            self.assertEqual(two.node.view.live_leader(group)[0], "n1")
+
+    def test_an_isolated_node_lists_all_brokers(self) -> None:
+        """If this failed, clients that ask an isolated node first would forget the nodes that work."""
+        with Scene() as scene:
+            alone = scene.members["n2"]
+            cut(scene, alone, *others(scene, alone))
+            scene.run_for(13.0)
+            listed = [len(each.node.broker.partitions.brokers(caller("", ""))) for each in scene.members.values()]
+            self.assertEqual((listed, alone.node.view.is_isolated), ([2, 3, 2], True))
+
+    def test_an_idle_partition_has_a_new_leader_within_two_seconds(self) -> None:
+        """If this failed, the manual would understate the failover after a hung node."""
+        with Scene() as scene:
+            topic = scene.create("t")
+            leader = scene.leader_of(topic)
+            scene.run_for(3.0)
+            leader.machine.process.stand_still()
+            rest = [scene.replica(each.name, topic) for each in others(scene, leader)]
+            scene.wait("another node leads", lambda: any(each.serving for each in rest), 2.0)
+
+
+class DiagnosisTests(SynchronousTestCase):
+    """Two worlds of `tests.simulator.cluster.partial`. The long suite runs all faults."""
+
+    def test_a_cut_link_is_named(self) -> None:
+        """If this failed, `doctor` would miss a cut link, or call the only node safe to stop that reaches both ends."""
+        PartialFailureWorld(0, "cut_link").run()
+
+    def test_a_hung_disk_is_named(self) -> None:
+        """If this failed, `doctor` would say that everything works, and allow a stop that ends all writes."""
+        PartialFailureWorld(1, "hung_syncs").run()
