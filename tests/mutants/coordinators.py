@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from nebula.broker.coordinators.led_share_partitions import LedSharePartition
+from nebula.broker.coordinators.share_queue import ShareQueue
+from nebula.broker.coordinators.share_states import ShareStateShard
 from nebula.broker.coordinators.transaction_coordinators import MarkerWriter, TransactionCoordinators
 from nebula.broker.coordinators.transaction_shard import TransactionShard
 from nebula.broker.coordinators.verified_partitions import VerifiedPartitions
+from nebula.broker.kafka.apis.share_fetch import ShareFetchAttempts
 from tests.mutants.catchers import Test
 from tests.mutants.mutation import Mutant
 
 COSTS = "broker.coordinators.test_transaction_costs"
+QUEUES = "broker.coordinators.test_queue_costs"
 
 # fmt: off
 COORDINATORS = (
@@ -39,5 +44,27 @@ COORDINATORS = (
     Mutant("a partition counts as verified though the common request was refused",
            TransactionCoordinators._enter_all, "return False", "return True",
            (Test(f"{COSTS}.VerificationTests.test_one_partition_was_not_added"),)),
+    Mutant("a queue misses new records in a partition that it has stopped watching",
+           LedSharePartition._unwatch, "self._watching = False", "pass",
+           (Test(f"{QUEUES}.WakeTests.test_after_a_time_without_members"),)),
+    Mutant("a queue offers records to one member only",
+           ShareQueue._next_fetch, "self._offers[partition] = fetches", "pass",
+           (Test(f"{QUEUES}.WakeTests.test_a_member_that_takes_nothing"),)),
+    Mutant("a queue stops offering records after one slice",
+           ShareQueue._offer, "self._offer_soon()", "pass",
+           (Test(f"{QUEUES}.WakeTests.test_many_jobs_at_once"),)),
+    Mutant("a queue's members overlook a partition that is no longer served",
+           ShareQueue.ended, "self.generation += 1", "pass",
+           (Test(f"{QUEUES}.WakeTests.test_a_partition_that_ends"),)),
+    Mutant("a queue's member hears of a partition's error only once",
+           ShareFetchAttempts._candidates, "None if failed else conditions", "conditions",
+           (Test(f"{QUEUES}.WakeTests.test_an_error_is_repeated"),)),
+    Mutant("a queue confirms an acknowledgement before it is committed",
+           ShareStateShard._flush, "self.write(records, partial(self._stored, changes))",
+           "self.write(records, lambda _code: None); self._stored(changes, 0)",
+           (Test(f"{QUEUES}.StateTests.test_durable_before_confirmed"),)),
+    Mutant("a queue's coordinator keeps part of a batch that was refused",
+           ShareStateShard._stored, "reversed(changes)", "changes",
+           (Test(f"{QUEUES}.StateTests.test_a_refused_batch"),)),
 )
 # fmt: on

@@ -15,5 +15,6 @@ it when it loses leadership.
 - `share_states`: the share partition state that survives leader changes.
 - `led_share_partitions`: the partitions that this node leads, as share groups read them (`nebula.cluster.shares`), and
   delivery to members.
+- `share_queue`: which of a share group's waiting members is woken for which partition.
 - `lag`: consumer lag. `consumed_offsets`: how far groups have read, for retention.
 """

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import NamedTuple
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.logger import Logger
 
 from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.share_queue import ShareQueue, TopicIdIndex
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.counters import Sample
-from nebula.broker.process.turns import WaitList
+from nebula.broker.process.turns import Turns, WaitList, turn_end
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.group_configs import ISOLATION, RESET, in_effect, share_settings
 from nebula.cluster.shares import Acquired, RecordSpan, SharePartition, ShareRefused, ShareSettings
@@ -48,16 +49,23 @@ class GroupTopic(NamedTuple):
     topic_id: str
 
 
+@lru_cache(maxsize=1024)  # each request needs them several times
+def _settings_of(own: tuple[tuple[str, str], ...], cluster: tuple[tuple[str, str], ...]) -> ShareSettings:
+    return share_settings(in_effect(dict(own), dict(cluster)))
+
+
 class LedSharePartitions:
     """`tick` must be called every few tens of milliseconds."""
 
     def __init__(
-        self, states: ShareStates, cluster: ClusterView, clock: DatedClock, write_letters: WriteLetters
+        self, states: ShareStates, cluster: ClusterView, clock: DatedClock, turns: Turns, write_letters: WriteLetters
     ) -> None:
         self.states = states
         self._write_letters = write_letters
         self._cluster = cluster
         self._clock = clock
+        self._turns = turns
+        self._queues: dict[str, ShareQueue] = {}
         self._led: dict[ShareKey, LedSharePartition] = {}
         self._outcomes: dict[GroupTopic, Counter[ShareOutcome]] = {}
         """Counts of record outcomes per group and topic, since this node began to lead their partitions."""
@@ -71,7 +79,14 @@ class LedSharePartitions:
 
     def settings(self, group: str) -> ShareSettings:
         """A group's current settings."""
-        return share_settings(self._configs(group))
+        state = self._cluster.state
+        return _settings_of(tuple(state.group_configs.get(group, {}).items()), tuple(state.cluster_configs.items()))
+
+    def queue(self, group: str) -> ShareQueue:
+        """A group's partitions with records, and its waiting members. It is dropped when it has neither partitions nor members."""
+        if group not in self._queues:
+            self._queues[group] = ShareQueue(self._turns.soon)
+        return self._queues[group]
 
     def has_start(self, group: str) -> bool:
         """Whether the group's start offset is configured."""
@@ -93,7 +108,7 @@ class LedSharePartitions:
             outcomes = self._outcomes.setdefault(GroupTopic(key.group, key.topic_id), Counter())
             led = LedSharePartition(
                 key, replica, self.states, self._clock, lambda: self.settings(key.group), self._write_letters, outcomes,
-                partial(self._cluster.wait_for_controller, patient=True),
+                partial(self._cluster.wait_for_controller, patient=True), self.queue(key.group),
             )  # fmt: skip
             self._led[key] = led
         led.used_at = self._clock.seconds()
@@ -126,6 +141,8 @@ class LedSharePartitions:
                 del self._led[key]
             else:
                 led.tick(now)
+        groups = {key.group for key in self._led}
+        self._queues = {group: queue for group, queue in self._queues.items() if group in groups or queue.waiting}
         if len(self._led) < before:
             left = {GroupTopic(key.group, key.topic_id) for key in self._led}
             for each in self._outcomes.keys() - left:
@@ -181,7 +198,7 @@ class LedSharePartition:
     3. When leadership is lost, or a later leader owns the state, delivery stops and waiting members are sent to the new
        leader.
 
-    Implements `WatchedPartition`: watchers are notified when more records may be available.
+    Implements `QueuedPartition`: the group's queue is notified when more records may be available.
     """
 
     log = Logger()
@@ -196,8 +213,11 @@ class LedSharePartition:
         write_letters: WriteLetters,
         outcomes: Counter[ShareOutcome],
         catch_up: Callable[[], Awaitable[None]],
+        queue: ShareQueue,
     ) -> None:
         self.key = key
+        self.place = TopicIdIndex(bytes.fromhex(key.topic_id), key.partition)
+        self._queue = queue
         self.outcomes = outcomes
         self._catch_up = catch_up
         self.replica = replica
@@ -222,7 +242,8 @@ class LedSharePartition:
         self._writing = False
         self._waiting = WaitList[int]()
         """Callers waiting for the next write."""
-        self._watchers: dict[Callable[[], None], None] = {}
+        self._watching = False
+        """Whether the replica reports its commits. Each report costs a return from the fast path."""
         self._load()
 
     @property
@@ -248,19 +269,35 @@ class LedSharePartition:
 
     # ── waiting for it ──────────────────────────────────────────────────────────────────────────────────────────────
 
-    def watch(self, wake: Callable[[], None]) -> None:
-        """Call `wake` whenever there may be more records for members, or the leadership goes."""
-        self._watchers[wake] = None
-        self.replica.watch(wake)
+    def has_news(self) -> bool:
+        """Whether a member would get records or an error. The queue is notified of the log's next change."""
+        if self.ended:
+            return False
+        machine, replica = self.machine, self.replica
+        if not self._watching:
+            self._watching = True
+            replica.watch(self._log_changed)
+        if not self.alive:
+            return True
+        if machine is None or not replica.serving:
+            return False
+        settings = self.settings
+        first = machine.next_offset(settings)
+        return first is not None and first < _below(replica, settings)
 
-    def unwatch(self, wake: Callable[[], None]) -> None:
-        self._watchers.pop(wake, None)
-        self.replica.unwatch(wake)
+    def _log_changed(self) -> None:
+        self.moved()
+        if not self._queue.waiting:  # the next fetch visits the partition in any case
+            self._unwatch()
+
+    def _unwatch(self) -> None:
+        self._watching = False
+        self.replica.unwatch(self._log_changed)
 
     def moved(self) -> None:
-        """Notify the watchers that more records may be available."""
-        for wake in list(self._watchers):
-            wake()
+        """Notify the queue that more records may be available."""
+        if not self.ended:
+            self._queue.moved(self)
 
     # ── the state ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -337,6 +374,9 @@ class LedSharePartition:
 
     async def _write(self, machine: SharePartition) -> None:
         while self._waiting and not self.ended:
+            await turn_end(self._clock)  # one write for all acknowledgements of the turn
+            if self.ended:
+                break
             waiting, self._waiting = self._waiting, WaitList()
             version = machine.version
             self._state = self._state._replace(
@@ -373,13 +413,11 @@ class LedSharePartition:
     async def _store(self) -> int:
         """Store the state, retrying until it is accepted: earlier responses to members depend on it."""
         while self.alive:
-            try:
-                await self._states.write(self.key, self._state)
-            except ShareRefused as refused:
-                if refused.kafka_code in FINAL:
-                    return errors.NOT_LEADER_OR_FOLLOWER
-            else:
+            code = await self._states.write(self.key, self._state)
+            if not code:
                 return 0
+            if code in FINAL:
+                break
             await pause(self._clock, AGAIN_S)
         return errors.NOT_LEADER_OR_FOLLOWER
 
@@ -393,8 +431,9 @@ class LedSharePartition:
     def end(self, code: int) -> None:
         """Stop serving the partition, and fail waiting callers with `code`."""
         self.ended = self.ended or code
+        self._unwatch()
+        self._queue.ended(self)
         self._waiting.fire(code)
-        self.moved()
 
     # ── what members do ─────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -423,7 +462,8 @@ class LedSharePartition:
         if machine is None:
             return
         deleted = machine.trim(self.replica.log_start)
-        if machine.expire(now, self.settings) or deleted:
+        expired = machine.expire(now, self.settings)
+        if expired or deleted or (self.place not in self._queue.ready and self.has_news()):  # configs may have changed
             self.moved()
         if now - self._written_at > STAMP_S and now - self.used_at < UNUSED_S:
             machine.version += 1

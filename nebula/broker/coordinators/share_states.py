@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.logger import Logger
@@ -16,8 +17,9 @@ from twisted.python.failure import Failure
 
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.shard import CoordinatedTopic, Shard, Shards
+from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, Shard, Shards
 from nebula.broker.process.clock import DatedClock, pause
+from nebula.broker.process.turns import Once, at_turn_end
 from nebula.broker.replicas.environment import ServeCall
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -33,12 +35,24 @@ ROW, SPAN = 600, 120
 """Bytes of memory that a state takes beside its group's name, and each of its spans."""
 MAX_SHARD_BYTES = 256 << 20
 """Bytes that the states of one shard may take. No new ones are taken then."""
+BATCH_BYTES = 1 << 20
+"""Bytes of records at which a shard writes its batch before the reactor turn ends."""
+
+
+class StateChange(NamedTuple):
+    """A change that is not committed yet. None stands for no state."""
+
+    key: ShareKey
+    before: ShareState | None
+    state: ShareState | None
+    done: Deferred[ShareState]
 
 
 class ShareStateShard(Shard):
     """The share partition states in one partition of ``__share_group_state``.
 
-    The in-memory state is ahead of the log; a request completes once the log has its change.
+    The in-memory state is ahead of the log; a request completes once the log has its change. All changes of a reactor turn
+    are one batch.
     """
 
     def __init__(self, index: int, replica: Replica, clock: DatedClock) -> None:
@@ -48,6 +62,10 @@ class ShareStateShard(Shard):
         """Approximate memory use in bytes."""
         self._flying: Counter[ShareKey] = Counter()
         """The number of uncommitted changes of each state."""
+        self._changes: list[StateChange] = []
+        self._records: list[KeyedRow] = []
+        self._record_bytes = 0
+        self._flush_soon = Once(partial(at_turn_end, clock), self._flush)
 
     def take_up(self, key: bytes, value: bytes) -> None:
         self._keep(formats.read_key(key), formats.read_value(value))
@@ -151,24 +169,36 @@ class ShareStateShard(Shard):
 
     def _store(self, key: ShareKey, state: ShareState | None) -> Deferred[ShareState]:
         done: Deferred[ShareState] = Deferred()
-        before = self.states.get(key)
+        name, value = formats.state_key(key), formats.state_value(state) if state is not None else None
+        self._changes.append(StateChange(key, self.states.get(key), state, done))
+        self._records.append((name, value))
+        self._record_bytes += len(name) + len(value or b"")
         self._keep(key, state)
         self._flying[key] += 1
+        if self._record_bytes >= BATCH_BYTES:
+            self._flush()
+        else:
+            self._flush_soon()
+        return done
 
-        def stored(code: int) -> None:
+    def _flush(self) -> None:
+        changes, records = self._changes, self._records
+        self._changes, self._records, self._record_bytes = [], [], 0
+        if changes:
+            self.write(records, partial(self._stored, changes))
+
+    def _stored(self, changes: list[StateChange], code: int) -> None:
+        for key, before, state, _done in reversed(changes):
             self._flying[key] -= 1
             if not self._flying[key]:
                 del self._flying[key]
+            if code and self.states.get(key) is state:
+                self._keep(key, before)
+        for change in changes:
             if code:
-                if self.states.get(key) is state:
-                    self._keep(key, before)
-                done.errback(ShareRefused(code))
+                change.done.errback(ShareRefused(code))
             else:
-                done.callback(state or ShareState(0))
-
-        value = formats.state_value(state) if state is not None else None
-        self.write([(formats.state_key(key), value)], stored)
-        return done
+                change.done.callback(change.state or ShareState(0))
 
 
 def _size(key: ShareKey, state: ShareState | None) -> int:
@@ -202,14 +232,46 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         super().__init__(TOPIC, ShareRefused, shards, cluster, replicas)
         self._links = links
         self._clock = clock
+        self._writes: list[tuple[StateRow, Deferred[int]]] = []
+        """The writes of this reactor turn."""
+        self._send_soon = Once(partial(at_turn_end, clock), self._send_writes)
 
     async def read(self, key: ShareKey, leader_epoch: int) -> ShareState:
         """The state of a partition, for its leader."""
-        return await self._one("read", [*key, leader_epoch])
+        [(code, state)] = await self.ask("read", [[*key, leader_epoch]])
+        if code:
+            raise ShareRefused(code)
+        return _state(state)
 
-    async def write(self, key: ShareKey, state: ShareState) -> None:
-        """Store the state that a partition's leader reports."""
-        await self._one("write", [*key, _sent(state)])
+    def write(self, key: ShareKey, state: ShareState) -> Deferred[int]:
+        """Try once to store the state that a partition's leader reports. Fires with an error code, or with 0 once it is durable.
+
+        The writes of a reactor turn are one call to each coordinator's node.
+        """
+        done: Deferred[int] = Deferred()
+        self._writes.append(([*key, _sent(state)], done))
+        self._send_soon()
+        return done
+
+    def _send_writes(self) -> None:
+        writes, self._writes = self._writes, []
+        rows = [row for row, _done in writes]
+        for leader, numbers in self._by_leader(rows, range(len(rows))).items():
+            for at in range(0, len(numbers), IN_ONE_CALL):
+                some = [writes[number] for number in numbers[at : at + IN_ONE_CALL]]
+                Deferred.fromCoroutine(self._write_at(leader, some))
+
+    async def _write_at(self, leader: NodeName | None, writes: list[tuple[StateRow, Deferred[int]]]) -> None:
+        try:
+            results = await self._ask(leader, "write", [row for row, _done in writes])
+            codes = [code for (code, _state), _write in zip(results, writes, strict=True)]
+        except Exception:  # every write needs a result, whatever the error
+            failure = Failure()
+            for _row, done in writes:
+                done.errback(failure)
+        else:
+            for code, (_row, done) in zip(codes, writes, strict=True):
+                done.callback(code)
 
     async def describe(
         self, rows: Sequence[tuple[ShareKey, Offset]], patience_s: float = RETRY_TIMEOUT_S, with_spans: bool = False
@@ -221,12 +283,6 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         more = [True] if with_spans else []
         responses = await self.ask("look", [[*key, log_start, *more] for key, log_start in rows], patience_s)
         return [_state(state) if not code else None for code, state in responses]
-
-    async def _one(self, what: str, row: StateRow) -> ShareState:
-        [(code, state)] = await self.ask(what, [row])
-        if code:
-            raise ShareRefused(code)
-        return _state(state)
 
     async def ask(self, what: str, rows: Sequence[StateRow], patience_s: float = RETRY_TIMEOUT_S) -> list[StateResult]:
         """Send the rows to the nodes that own their states, retrying retriable errors. The results are in the order of the rows."""
@@ -274,7 +330,8 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
 
         async def answer() -> list[StateResult]:
             waits = [maybeDeferred(self._do, what, row) for row in rows]
-            return [await done.addCallbacks(_answered, _refused) for done in waits]
+            answered = _written if what == "write" else _answered
+            return [await done.addCallbacks(answered, _refused) for done in waits]
 
         return Deferred.fromCoroutine(answer())
 
@@ -305,6 +362,11 @@ def _sent(state: ShareState) -> Sequence[Any]:
 
 def _answered(state: ShareState) -> StateResult:
     return 0, _sent(state)
+
+
+def _written(state: ShareState) -> StateResult:
+    """The result of a write. Its caller knows the state, but earlier releases expect one."""
+    return 0, [state.state_epoch]
 
 
 def _refused(failure: Failure) -> StateResult:

@@ -99,10 +99,10 @@ class ServiceHost:
         """
         self.identity, self.cluster, self.replicas, self.peers = identity, cluster, replicas, peers
         self.settings, self.reactor, self.wall_ms = settings, reactor, wall_ms
+        self.turns = Turns(reactor)
         self._coordinate(clock, rng, jobs(), rebalanced)
         self.topics = TopicCreation(cluster, settings, rng)
         self.level = ClusterLevel(cluster, peers)
-        self.turns = Turns(reactor)
         self._set_up_security(trust, jobs)
         self.partitions = PartitionServers(cluster, replicas, peers, listeners, settings.rack)
         self.follower_reads = FollowerReads(replicas, peers.call, serve, clock.seconds)
@@ -168,7 +168,9 @@ class ServiceHost:
         self.groups = Coordinators(shards, cluster, replicas)
         cluster.listen(self.groups)
         self.transactions = TransactionCoordinators(cluster, replicas, self.peers, clock, self.groups)
-        self.shares = LedSharePartitions(states, cluster, clock, lambda led, span: self.letters.write(led, span))
+        self.shares = LedSharePartitions(
+            states, cluster, clock, self.turns, lambda led, span: self.letters.write(led, span)
+        )
 
     def _owners(
         self,

@@ -73,6 +73,11 @@ class LongPoll(Generic[A]):
             self._follow(first, last=False)
         return self._done
 
+    def attempt_now(self) -> None:
+        """Make an attempt at once, for a caller that needs to know what the request has left for others."""
+        self._due = True
+        self._try_attempt()
+
     def _wake(self) -> None:
         if not self._due:
             self._due = True

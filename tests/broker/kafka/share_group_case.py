@@ -17,11 +17,13 @@ from tests.simulator.broker import BrokerInHand
 class ShareGroupTestCase(SynchronousTestCase):
     """One node, which coordinates all groups and has a topic of two partitions."""
 
+    partitions = 2
+
     def setUp(self) -> None:
         self.node = BrokerInHand()
         for name in (GROUPS, STATES):
             self.node.create(name)
-        self.node.create("t", 2)
+        self.node.create("t", self.partitions)
         self.topic_id = bytes.fromhex(self.node.cluster.topic("t").topic_id)
         self.config("share.auto.offset.reset", "earliest")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -18,6 +18,7 @@ from nebula.broker.coordinators.led_share_partitions import (
     give,
     waiting_bytes,
 )
+from nebula.broker.coordinators.share_queue import TopicIdIndex
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.long_poll import MAX_WAIT_MS, LongPoll
@@ -55,13 +56,6 @@ BEGINS, ENDS = 0, -1
 LAST_EPOCH = 2**31 - 1
 
 
-class TopicIdIndex(NamedTuple):
-    """A partition, identified by topic ID and index."""
-
-    topic_id: bytes
-    number: int
-
-
 class MemberKey(NamedTuple):
     """The group and the member that a share session belongs to."""
 
@@ -79,6 +73,8 @@ class ShareSession:
         self.connection = connection
         self.ended = ended
         """Called when its connection ends."""
+        self.checked: object = None
+        """The conditions under which all its partitions were last found without errors; None if the next fetch must check them."""
 
     def rotate(self, places: Iterable[TopicIdIndex]) -> None:
         """Move partitions that just returned records to the end, so that the others come first next time."""
@@ -134,7 +130,9 @@ class ShareSessions:
         before = len(session.places)
         for topic in topics:
             for row in topic["partitions"]:
-                session.places.setdefault(TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"]))
+                place = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
+                if place not in session.places:
+                    session.places[place] = session.checked = None
         for topic in forgotten:
             for index in topic["partitions"]:
                 session.places.pop(TopicIdIndex(bytes(topic["topic_id"]), index), None)
@@ -166,10 +164,12 @@ STRICT = 1
 """The mode in which a member gets no more records than it asks for."""
 WITH_OTHERS = 1
 """`last_tries` of a member that may get records of other leaders meanwhile."""
+CHECK_INTERVAL_S = 10.0
+"""Seconds after which a fetch checks all partitions of its session again, which keeps idle ones in use."""
 
 
 class ShareFetchAttempts:
-    """One ShareFetch request, which is retried until there are records or it times out."""
+    """One ShareFetch request, which is retried until there are records or it times out. Implements `WaitingFetch`."""
 
     def __init__(self, api: ShareApi, body: bodies.ShareFetchRequest, caller: Caller, session: ShareSession) -> None:
         self._api = api
@@ -187,29 +187,66 @@ class ShareFetchAttempts:
         """The response waits for this many bytes, or until the timeout."""
         self._more = False
         """Whether to respond immediately even if empty, so that the next request scans further."""
-        self._watched: list[LedSharePartition] = []
+        self._queue = api.shares.queue(session.key.group)
+        self._poll = LongPoll(api.turns, caller.connection, self._attempt, lambda rows: rows)
+        self._may_wait = False
+        """Whether the latest attempt could have returned records."""
+
+    @property
+    def places(self) -> Collection[TopicIdIndex]:
+        return self._session.places
 
     def start(self) -> ShareRows | Deferred[ShareRows]:
         rows, enough = self._attempt(self._wait_ms <= 0)
-        if enough or self._wait_ms <= 0 or not self._watched:
+        if enough or self._wait_ms <= 0 or not self._may_wait:
             return rows
-        poll = LongPoll(self._api.turns, self._caller.connection, self._attempt, lambda rows: rows)
-        return poll.wait(list(self._watched), self._wait_ms)
+        return self._poll.wait([self], self._wait_ms)
+
+    def watch(self, _wake: Callable[[], None]) -> None:
+        """Wait in the group's queue, which decides when to attempt again."""
+        self._queue.waiting[self] = None
+
+    def unwatch(self, _wake: Callable[[], None]) -> None:
+        self._queue.waiting.pop(self, None)
+
+    def attempt_now(self) -> None:
+        self._poll.attempt_now()
+
+    def attempt_soon(self) -> None:
+        self._api.turns.soon(self._poll.attempt_now)
+
+    def _candidates(self) -> Iterable[TopicIdIndex]:
+        """The partitions that may have records or an error. After any change that may cause an error, those are all."""
+        api, session, controller = self._api, self._session, self._api.cluster.controller
+        conditions = (
+            self._queue, self._queue.generation, controller and controller.applied, api.authorizer.enabled,
+            self._caller.principal, api.shares.now() // CHECK_INTERVAL_S,
+        )  # fmt: skip
+        if session.checked == conditions:
+            return self._queue.ready_among(session.places)
+        failed = set()
+        for place in list(session.places):
+            try:
+                self._queue.visited(api.led_partition(self._caller, session.key.group, place))
+            except CallRefused:
+                failed.add(place)
+        session.checked = None if failed else conditions
+        return [place for place in session.places if place in failed or place in self._queue.ready]
 
     def _attempt(self, last: bool) -> tuple[ShareRows, bool]:
         """Build the rows, and return whether they have any content. Nothing is acquired until enough is available or
         the wait is over.
         """
         rows: ShareRows = {}
-        self._watched = []
         left = self._wanted
         left = left._replace(nbytes=min(left.nbytes, self._caller.connection.max_response_bytes()))
-        if left.nbytes <= 0 or left.records <= 0:
+        self._may_wait = left.nbytes > 0 and left.records > 0 and bool(self.places)
+        if not self._may_wait:
             return rows, False
         if self._least > 1 and not last and not self._is_enough(left):
             return rows, False
         gave: list[TopicIdIndex] = []
-        for place in list(self._session.places):
+        for place in self._candidates():
             if gave and (left.nbytes <= 0 or left.records <= 0):
                 break
             row, given = self._partition(place, left._replace(alone=self._alone and not gave))
@@ -225,12 +262,11 @@ class ShareFetchAttempts:
 
     def _is_enough(self, left: FetchLimits) -> bool:
         """Whether the requested minimum of bytes is available, or there is an error to report."""
-        self._watched = []
         wanted = left._replace(nbytes=min(self._least, left.nbytes))
-        for place in self._session.places:
+        for place in self._candidates():
             try:
                 led = self._api.led_partition(self._caller, self._session.key.group, place)
-                self._watched.append(led)
+                self._queue.visited(led)
                 wanted = wanted._replace(nbytes=wanted.nbytes - waiting_bytes(led, wanted))
             except (CallRefused, CorruptLog, NotLocal, OSError):
                 return True  # the attempt hits the error again and reports it
@@ -246,7 +282,6 @@ class ShareFetchAttempts:
             led = self._api.led_partition(self._caller, self._session.key.group, place)
         except CallRefused as refused:
             return self._refused(place, AcknowledgementOutcome(code_of(refused), str(refused) or None)), NOTHING
-        self._watched.append(led)
         if led.ended:
             return self._refused(place, AcknowledgementOutcome(led.ended)), NOTHING
         try:
@@ -254,6 +289,7 @@ class ShareFetchAttempts:
         except (CorruptLog, NotLocal, OSError) as error:
             led.replica.read_failed(error)
             return self._refused(place, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
+        self._queue.visited(led)
         led.store_changes()  # skipped markers and aborted records no longer count as lag
         if not given.rows:
             return None, given

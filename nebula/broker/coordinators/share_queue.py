@@ -1,0 +1,125 @@
+"""ShareQueue: matches the partitions of a share group that have records with the members that wait for some.
+
+The work for a record does not depend on the number of members or partitions: a fetch visits only partitions that may have records, and a
+change of a partition wakes one member after the other, only for as long as records remain.
+
+Rules:
+
+1. A partition is in `ready` whenever it has records or an error for a member. It leaves only when it has neither, and its log is watched.
+2. A member that takes nothing does not keep the records from the next one.
+3. When a partition is no longer served, all members check all their partitions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from typing import NamedTuple, Protocol
+
+from nebula.broker.process.turns import Once
+
+ATTEMPTS_AT_ONCE = 16
+"""Waiting fetches that are attempted before other work gets its turn."""
+
+
+class TopicIdIndex(NamedTuple):
+    """A partition, identified by topic ID and index."""
+
+    topic_id: bytes
+    number: int
+
+
+class QueuedPartition(Protocol):
+    """A partition that the group reads."""
+
+    place: TopicIdIndex
+
+    def has_news(self) -> bool:
+        """Whether a member would get records or an error. Calls `ShareQueue.moved` at the next change of the log."""
+
+
+class WaitingFetch(Protocol):
+    """A member's request that waits for records."""
+
+    @property
+    def places(self) -> Collection[TopicIdIndex]:
+        """The partitions that the member reads."""
+
+    def attempt_now(self) -> None:
+        """Acquire records and respond, if there are enough."""
+
+    def attempt_soon(self) -> None:
+        """Schedule an attempt."""
+
+
+class ShareQueue:
+    """One share group on this node."""
+
+    def __init__(self, soon: Callable[[Callable[[], None]], object]) -> None:
+        """`soon` makes a call at the end of this reactor turn, or in one of the next."""
+        self.ready: dict[TopicIdIndex, QueuedPartition] = {}
+        """The partitions that may have something for a member, the least recently read first."""
+        self.waiting: dict[WaitingFetch, None] = {}
+        """The waiting fetches, the least recently attempted first."""
+        self.generation = 0
+        """Rises whenever a partition is no longer served."""
+        self._offers: dict[QueuedPartition, Iterator[WaitingFetch] | None] = {}
+        """The changed partitions, each with the fetches that it has yet to be offered to; None before the first."""
+        self._offer_soon = Once(soon, self._offer)
+        self._wake_all_soon = Once(soon, self._wake_all)
+
+    def moved(self, partition: QueuedPartition) -> None:
+        """Note that a partition may have more for the members."""
+        self.ready[partition.place] = partition
+        if self.waiting:
+            self._offers[partition] = None
+            self._offer_soon()
+
+    def ended(self, partition: QueuedPartition) -> None:
+        """Note that a partition is no longer served (rule 3)."""
+        self._drop(partition)
+        self._offers.pop(partition, None)
+        self.generation += 1
+        if self.waiting:
+            self._wake_all_soon()
+
+    def ready_among(self, places: Collection[TopicIdIndex]) -> Iterator[TopicIdIndex]:
+        """Those of a member's partitions that may have something for it."""
+        fewer, more = (places, self.ready) if len(places) <= len(self.ready) else (self.ready, places)
+        return filter(more.__contains__, list(fewer))
+
+    def visited(self, partition: QueuedPartition) -> None:
+        """Note that a member has taken what it could of a partition."""
+        self._drop(partition)
+        if partition.has_news():
+            self.ready[partition.place] = partition
+
+    def _drop(self, partition: QueuedPartition) -> None:
+        if self.ready.get(partition.place) is partition:
+            del self.ready[partition.place]
+
+    def _offer(self) -> None:
+        """Offer each changed partition to the members that wait for it, until it has nothing left (rule 2)."""
+        for _ in range(ATTEMPTS_AT_ONCE):
+            fetch = self._next_fetch()
+            if fetch is None:
+                return
+            self.waiting[fetch] = self.waiting.pop(fetch)
+            fetch.attempt_now()
+        self._offer_soon()
+
+    def _next_fetch(self) -> WaitingFetch | None:
+        while self._offers:
+            partition = next(iter(self._offers))
+            fetches = self._offers.pop(partition)
+            if fetches is None:
+                self.visited(partition)
+                fetches = iter(list(self.waiting))
+            for fetch in fetches if partition.place in self.ready else ():
+                if partition.place in fetch.places and fetch in self.waiting:
+                    self._offers[partition] = fetches
+                    return fetch
+        return None
+
+    def _wake_all(self) -> None:
+        for fetch in list(self.waiting):
+            fetch.attempt_soon()

@@ -1,0 +1,228 @@
+"""The wake-ups, reads, commits and peer calls that a queue's job costs, and the rules that keep the savings safe."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.coordinators import share_states
+from nebula.broker.coordinators.share_queue import ATTEMPTS_AT_ONCE
+from nebula.broker.coordinators.share_states import ShareStateShard
+from nebula.broker.kafka.apis.share_fetch import ShareApi, ShareFetchAttempts
+from nebula.broker.network.peers import PeerGone
+from nebula.cluster.shares import ShareRefused
+from nebula.cluster.shares.records import ShareKey, ShareState
+from nebula.wire import errors
+from tests.broker.kafka.share_group_case import ShareGroupTestCase
+
+ACCEPT, RELEASE = 1, 2
+
+
+class QueueTestCase(ShareGroupTestCase):
+    """Members that read all partitions, and take one job at a time."""
+
+    partitions = 8
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.beat("first", 0, ["t"])
+        self.epochs = Counter[str]()
+        self.counts = Counter[str]()
+        self.successResultOf(self.take("first", max_wait_ms=0))
+        for _ in range(3):
+            self.node.step_on()
+        self.count(ShareFetchAttempts, "_attempt")
+        self.count(ShareApi, "led_partition")
+        self.count(ShareStateShard, "write")
+
+    def count(self, owner: type, name: str) -> None:
+        real = getattr(owner, name)
+        self.patch(owner, name, lambda *given: self.counts.update([name]) or real(*given))
+
+    def body(self, member: str, answers: dict[int, int], **more: Any) -> dict[str, Any]:
+        """A request with the acknowledgement type of the first record of some partitions."""
+        epoch = self.epochs[member]
+        self.epochs[member] += 1
+        rows = [
+            {"partition_index": index, "acknowledgement_batches": [
+                {"first_offset": 0, "last_offset": 0, "acknowledge_types": [answers[index]]}
+            ] if answers else []}
+            for index in (answers if epoch else more.pop("reads", range(self.partitions)))
+        ]  # fmt: skip
+        limits = {"max_records": 1, "share_acquire_mode": 1, "max_wait_ms": 30_000, **more}
+        return self.request(member, epoch, **limits, topics=[{"topic_id": self.topic_id, "partitions": rows}])
+
+    def take(self, member: str, **more: Any) -> Deferred[Any]:
+        return self.begin("ShareFetch", 2, self.body(member, {}, **more))
+
+    def values(self, fetch: Deferred[Any]) -> list[str]:
+        return [value for value, _deliveries in self.got(self.successResultOf(fetch))]
+
+    def key(self, partition: int = 0) -> ShareKey:
+        return ShareKey("g", self.topic_id.hex(), partition)
+
+
+class WakeTests(QueueTestCase):
+    """Which members are woken, and which partitions they visit."""
+
+    def test_one_job_wakes_one_member(self) -> None:
+        """If this failed, each job would cost a look at every partition for every member."""
+        waiting = [self.take(f"m{number}") for number in range(10)]
+        self.counts.clear()
+        self.publish("a", partition=3)
+        self.assertEqual((self.values(waiting[0]), self.counts), (["a"], {"_attempt": 1, "led_partition": 1}))
+        self.counts.clear()
+        self.successResultOf(self.begin("ShareAcknowledge", 2, self.body("m0", {3: ACCEPT})))
+        self.assertNoResult(self.take("m0"))
+        self.assertEqual(self.counts, {"led_partition": 1, "write": 1, "_attempt": 1})
+        self.assertFalse(any(each.called for each in waiting[1:]))
+
+    def test_many_jobs_at_once(self) -> None:
+        """If this failed, jobs would lie in the partition while members wait."""
+        jobs = [str(number) for number in range(4 * ATTEMPTS_AT_ONCE)]
+        waiting = [self.take(f"m{number}") for number in range(len(jobs) + 3)]
+        self.counts.clear()
+        self.publish(*jobs)
+        self.assertEqual([self.values(each) for each in waiting[: len(jobs)]], [[job] for job in jobs])
+        self.assertEqual(self.counts["_attempt"], len(jobs))
+
+    def test_a_member_that_takes_nothing(self) -> None:
+        """If this failed, a member that waits for more bytes, or for other partitions, would keep a job from the next one."""
+        choosy, elsewhere, ready = (
+            self.take("a", min_bytes=10_000, max_records=9),
+            self.take("b", reads=[1]),
+            self.take("c"),
+        )
+        self.publish("a")
+        self.assertEqual((choosy.called, elsewhere.called, self.values(ready)), (False, False, ["a"]))
+
+    def test_a_released_job(self) -> None:
+        """If this failed, a job that was given back would wait for the next record."""
+        first, second = self.take("a"), self.take("b")
+        self.publish("a")
+        self.begin("ShareAcknowledge", 2, self.body("a", {0: RELEASE}))
+        self.assertEqual((self.values(first), self.values(second)), (["a"], ["a"]))
+
+    def test_after_a_time_without_members(self) -> None:
+        """If this failed, commits would leave the fast path for nobody, or a member would miss the next job."""
+        self.publish("a")
+        self.assertEqual(self.node.replicas.by_name["t", 0]._watchers, {})
+        self.assertEqual(self.values(self.take("first")), ["a"])
+        waiting = self.take("first")
+        self.publish("b")
+        self.assertEqual(self.values(waiting), ["b"])
+
+    def test_a_partition_that_ends(self) -> None:
+        """If this failed, members would not read a partition again after its state was replaced."""
+        waiting = self.take("first")
+        self.node.shares.known(self.key()).end(errors.NOT_LEADER_OR_FOLLOWER)
+        self.node.step_on()
+        self.publish("a")
+        self.node.step_on()
+        self.assertEqual(self.values(waiting), ["a"])
+
+    def test_leadership_is_lost(self) -> None:
+        """If this failed, some members would wait at a node that no longer leads their partition."""
+        waiting = [self.take(member) for member in "abc"]
+        self.node.replicas.by_name["t", 2].step_down()
+        self.node.run()
+        for each in waiting:
+            rows = self.successResultOf(each)["responses"][0]["partitions"]
+            self.assertEqual(rows[2]["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
+
+    def test_an_error_is_repeated(self) -> None:
+        """If this failed, a member that missed one response would never learn that its partition is not here."""
+        for more in ({"reads": [0, 99]}, {}):
+            rows = self.successResultOf(self.take("a", **more))["responses"][0]["partitions"]
+            self.assertEqual(rows[-1]["error_code"], errors.UNKNOWN_TOPIC_OR_PARTITION)
+
+
+class StateTests(QueueTestCase):
+    """How acknowledgements are stored."""
+
+    def acquire(self) -> None:
+        """Each partition gets two jobs, and each job a member of its own, named after its partition and offset."""
+        for index in range(self.partitions):
+            self.publish("a", "b", partition=index)
+            for offset in (0, 1):
+                self.successResultOf(self.take(f"{index}.{offset}", reads=[index]))
+        self.counts.clear()
+
+    def accept(self, index: int, offset: int = 0) -> Deferred[Any]:
+        """Acknowledge a job, without ending the reactor turn."""
+        body = self.body(f"{index}.{offset}", {index: ACCEPT})
+        body["topics"][0]["partitions"][0]["acknowledgement_batches"][0].update(first_offset=offset, last_offset=offset)
+        return self.node.ask("ShareAcknowledge", 2, body)
+
+    def code(self, acknowledged: Deferred[Any]) -> int:
+        return self.successResultOf(acknowledged)["responses"][0]["partitions"][0]["error_code"]
+
+    def test_one_commit_for_a_turn(self) -> None:
+        """If this failed, each job would cost a commit of its own."""
+        self.acquire()
+        asked = [self.accept(index, offset) for index in range(self.partitions) for offset in (0, 1)]
+        self.node.run()
+        self.assertEqual(([self.code(each) for each in asked], self.counts["write"]), ([0] * len(asked), 1))
+
+    def test_one_call_for_a_turn(self) -> None:
+        """If this failed, each partition would cost a peer call of its own, or a lost call would confirm its jobs."""
+        self.acquire()
+        calls: list[tuple[Any, Deferred[Any]]] = []
+
+        def call(_node: str, method: str, params: Any) -> Deferred[Any]:
+            self.assertEqual(method, share_states.CALL)
+            calls.append((params, Deferred()))
+            return calls[-1][1]
+
+        self.patch(self.node, "call", call)
+        self.patch(self.node.shares.states, "_by_leader", lambda _rows, numbers: {"n2": list(numbers)})
+        asked = [self.accept(index) for index in range(self.partitions)]
+        self.node.run()
+        calls[0][1].errback(PeerGone("n2 died"))
+        self.node.step_on()
+        self.assertEqual([len(rows) for (_what, rows), _done in calls], [self.partitions] * 2)
+        self.assertFalse(any(each.called for each in asked))
+        self.node.shares.states.here(*calls[1][0]).chainDeferred(calls[1][1])
+        self.node.run()
+        self.assertEqual([self.code(each) for each in asked], [0] * self.partitions)
+
+    def test_durable_before_confirmed(self) -> None:
+        """If this failed, a job whose acknowledgement was confirmed could be delivered again after a failure."""
+        self.acquire()
+        commits: list[Any] = []
+        replica = self.node.shares.states.shard_of(self.key().text).replica
+        self.patch(replica, "append_then", lambda _batch, _header, done: commits.append(done))
+        asked = self.accept(0)
+        self.node.step_on()
+        self.assertNoResult(asked)
+        commits[0](0, None)
+        self.assertEqual(self.code(asked), 0)
+
+    def test_a_refused_batch(self) -> None:
+        """If this failed, a retry would be confirmed from a state that is in no log."""
+        shard = self.node.shares.states.shard_of(self.key().text)
+        before = shard.states[self.key()]
+        self.patch(shard, "write", lambda _rows, then: then(errors.COORDINATOR_NOT_AVAILABLE))
+        asked = [shard.replace(self.key(), before._replace(serial=before.serial + step)) for step in (1, 2)]
+        self.node.run()
+        for each in asked:
+            self.failureResultOf(each, ShareRefused)
+        self.assertEqual(shard.states[self.key()], before)
+
+    def test_a_large_turn(self) -> None:
+        """If this failed, many large states together would exceed the maximum batch size, and never be stored."""
+        self.patch(share_states, "BATCH_BYTES", 1)
+        self.acquire()
+        asked = [self.accept(index) for index in range(3)]
+        self.node.run()
+        self.assertEqual(([self.code(each) for each in asked], self.counts["write"]), ([0] * 3, 3))
+
+    def test_the_result_for_an_earlier_release(self) -> None:
+        """If this failed, a leader of release 0.3.0 could not parse the result of its write, and would stop serving."""
+        state = self.node.shares.states.shard_of(self.key().text).states[self.key()]
+        asked = self.node.shares.states.here("write", [[*self.key(), [*state._replace(serial=state.serial + 1)]]])
+        self.node.run()
+        [(code, fields)] = self.successResultOf(asked)
+        self.assertEqual((code, ShareState(*fields).state_epoch), (0, state.state_epoch))
