@@ -17,6 +17,7 @@ from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Turns, WaitList, turn_end
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica_state import Batches
 from nebula.cluster.group_configs import ISOLATION, RESET, in_effect, share_settings
 from nebula.cluster.shares import Acquired, RecordSpan, SharePartition, ShareRefused, ShareSettings
 from nebula.cluster.shares.partition import (
@@ -30,7 +31,7 @@ from nebula.cluster.shares.partition import (
 )
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
 from nebula.model import Buffer, Offset
-from nebula.records.batch import walk
+from nebula.records.batch import read_header, walk
 from nebula.records.tier_objects import AbortedRow
 from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import errors
@@ -221,6 +222,7 @@ class LedSharePartition:
         self.outcomes = outcomes
         self._catch_up = catch_up
         self.replica = replica
+        self.reader = ShareReader(replica)
         self.term = replica.term
         self._states = states
         self._clock = clock
@@ -461,6 +463,7 @@ class LedSharePartition:
         machine = self.machine
         if machine is None:
             return
+        self.reader.forget()
         deleted = machine.trim(self.replica.log_start)
         expired = machine.expire(now, self.settings)
         if expired or deleted or (self.place not in self._queue.ready and self.has_news()):  # configs may have changed
@@ -482,6 +485,35 @@ READS = 20
 BATCHES = 2_000
 """Batches scanned per member and reactor turn, which takes a few milliseconds."""
 MANY = 1 << 31
+
+
+class ShareReader:
+    """Reads about as much of a partition as a member may take. Members allow megabytes, even if they take one record of a backlog."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        self._offset_bytes = 1024
+        """The bytes per offset of the latest read."""
+        self._kept: tuple[Offset, Batches] | None = None
+        """The latest read and its offset, if it was one batch with several offsets: further members may take their parts of it."""
+
+    def read(self, offset: Offset, count: int, max_bytes: int, below: Offset) -> Batches:
+        """Read the batch that has `offset`, and further ones up to about `count` offsets, within the other two limits.
+
+        :raises CorruptLog, NotLocal, OSError: the log cannot be read.
+        """
+        if self._kept is not None and self._kept[0] <= offset < self._kept[1].end <= below:
+            return self._kept[1]
+        found = self._replica.batches_at(offset, max(1, min(max_bytes, count * self._offset_bytes)), below)
+        if found.chunks:
+            first, size = read_header(found.chunks[0]), found.size
+            self._offset_bytes = -(-size // max(1, found.end - first.base_offset))
+            self._kept = (offset, found) if first.size == size and offset + count < found.end else None
+        return found
+
+    def forget(self) -> None:
+        """Release the batch that is kept."""
+        self._kept = None
 
 
 class FetchLimits(NamedTuple):
@@ -531,18 +563,18 @@ def give(led: LedSharePartition, member: str, wanted: FetchLimits, now: float) -
         return AcquiredRecords([], [])
     machine.trim(replica.log_start)
     below, giving = _below(replica, settings), RecordCollector(machine, member, wanted, now, settings)
-    for _ in range(READS):
+    for reads in range(READS):
         portion = machine.portion(settings)
         if portion is None or portion.first >= below or (portion.suspect and giving.rows):
             break
         if portion.last_try and not wanted.alone:
             return AcquiredRecords([], [], last_try=True)
         at, room = portion.first, wanted.nbytes - giving.nbytes
-        limit = min(wanted.records, giving.records + machine.end - at + max(0, settings.most_out - machine.held))
+        limit = min(wanted.records, giving.records + machine.end - at + machine.room(wanted.records, settings))
         if giving.records >= limit or (giving.rows and room <= 0):
             break
         try:
-            found = replica.batches_at(at, 1 if portion.last_try else max(1, room), below)
+            found = led.reader.read(at, (limit - giving.records) << reads, 1 if portion.last_try else room, below)
         except NotLocal:
             if not giving.rows:
                 raise

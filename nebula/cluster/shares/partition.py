@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntEnum, StrEnum
 from functools import partial
 from itertools import groupby, takewhile
+from operator import itemgetter
 from typing import NamedTuple
 
 from nebula.model import NebulaError, Offset
@@ -87,7 +88,7 @@ class RecordSpan(NamedTuple):
 
     def part(self, first: Offset, end: Offset) -> RecordSpan:
         """The part of the span between two offsets."""
-        return self._replace(first=max(first, self.first), end=min(end, self.end))
+        return RecordSpan(max(first, self.first), min(end, self.end), *self[2:])
 
     @property
     def size(self) -> int:
@@ -143,6 +144,7 @@ NEVER = float("inf")
 AVAILABLE, ACQUIRED, ACKNOWLEDGED, ARCHIVING, ARCHIVED = RecordState
 """Module-level aliases for the loops over thousands of spans per acknowledgement, where attribute lookups would dominate."""
 GIVEN_UP = (ARCHIVING, ARCHIVED)
+_FIRST = itemgetter(0)
 MAX_DELAY_MS = 24 * 3_600_000
 """The longest delay with which a record may be given back."""
 ENDLESS: Offset = 1 << 63
@@ -232,6 +234,12 @@ class SharePartition:
             if deliveries or (state is not ACKNOWLEDGED and state is not ARCHIVED)
         )
 
+    def room(self, wanted: int, settings: ShareSettings) -> int:
+        """How many of `wanted` records after `end` may be given out."""
+        if self.end - self.start + wanted <= settings.most_out:  # usually, which saves a pass over the spans
+            return wanted
+        return max(0, min(wanted, settings.most_out - self.held))
+
     @property
     def settled(self) -> int:
         """Offsets behind `start` for which nothing is to be done any more."""
@@ -272,7 +280,7 @@ class SharePartition:
     def next_offset(self, settings: ShareSettings) -> Offset | None:
         """The first record that a member may get; `end` if it was never given out. None: as many are out as may be."""
         found = next(self._free(), None)
-        return found.first if found is not None else self.end if self.held < settings.most_out else None
+        return found.first if found is not None else self.end if self.room(1, settings) else None
 
     def _free(self) -> Iterator[RecordSpan]:
         return (span for span in self._spans if span.state is AVAILABLE and not span.until)
@@ -287,7 +295,7 @@ class SharePartition:
         often, free = min(last, max(2, (settings.deliveries + 1) // 2)), self._free()
         span = next(free, None)
         if span is None:
-            return Portion(self.end) if self.held < settings.most_out else None
+            return Portion(self.end) if self.room(1, settings) else None
         if span.deliveries < often:
             return Portion(span.first, next((each.first for each in free if each.deliveries >= often), ENDLESS))
         if span.deliveries > last:  # the limit was lowered, and `acquire` gives them up
@@ -303,7 +311,7 @@ class SharePartition:
     def available(self, below: Offset, settings: ShareSettings) -> list[OffsetRange]:
         """Where the records before an offset lie that a member may get, in order."""
         found = [OffsetRange(span.first, span.end) for span in self._free()]
-        if self.held < settings.most_out:
+        if self.room(1, settings):
             found.append(OffsetRange(self.end, below))
         return [OffsetRange(first, min(end, below)) for first, end in found if first < below]
 
@@ -325,9 +333,9 @@ class SharePartition:
             self.outcomes[ShareOutcome.ACQUIRED] += taken.size
             found.append(Acquired(taken.first, taken.end, taken.deliveries + 1))
             until = now + settings.lock_s
-            self._set(taken, lambda part: part._replace(
-                state=RecordState.ACQUIRED, deliveries=part.deliveries + 1, member=member, until=until,
-            ))  # fmt: skip
+            self._set(
+                taken, lambda part: RecordSpan(part.first, part.end, ACQUIRED, part.deliveries + 1, member, until)
+            )
         self._advance()
         return found
 
@@ -347,7 +355,7 @@ class SharePartition:
 
         :raises ShareRefused: this member has not acquired the records, or the request is invalid.
         """
-        before, outcomes = (self.start, list(self._spans), self.version), Counter(self.outcomes)
+        before, outcomes = (self.start, list(self._spans), self.version), dict(self.outcomes)
         try:
             for row in rows:
                 self._answer(member, row, now, settings)
@@ -455,7 +463,7 @@ class SharePartition:
             self.end = end
 
     def _index(self, offset: Offset) -> int:
-        return bisect_right(self._spans, offset, key=lambda span: span.first) - 1
+        return bisect_right(self._spans, offset, key=_FIRST) - 1
 
     def _between(self, first: Offset, end: Offset) -> list[RecordSpan]:
         """The spans, or their parts, between two offsets."""
@@ -470,9 +478,10 @@ class SharePartition:
         whole = self._spans[at]
         if changed.deliveries and changed.state in GIVEN_UP and part.state not in GIVEN_UP:
             self.outcomes[ShareOutcome.GIVEN_UP] += part.size
-        pieces = [whole.part(whole.first, part.first), changed, whole.part(part.end, whole.end)]
+        before = [whole.part(whole.first, part.first)] if whole.first < part.first else []
+        after = [whole.part(part.end, whole.end)] if part.end < whole.end else []
         low = max(0, at - 1)
-        around = [*self._spans[low:at], *(piece for piece in pieces if piece.size > 0), *self._spans[at + 1 : at + 2]]
+        around = [*self._spans[low:at], *before, changed, *after, *self._spans[at + 1 : at + 2]]
         self._spans[low : at + 2] = joined(around)
 
     def _advance(self) -> None:

@@ -90,13 +90,11 @@ class WakeTests(QueueTestCase):
 
     def test_a_member_that_takes_nothing(self) -> None:
         """If this failed, a member that waits for more bytes, or for other partitions, would keep a job from the next one."""
-        choosy, elsewhere, ready = (
-            self.take("a", min_bytes=10_000, max_records=9),
-            self.take("b", reads=[1]),
-            self.take("c"),
-        )
+        others = [self.take(f"m{number}", min_bytes=10_000, max_records=9) for number in range(5)]
+        others.append(self.take("b", reads=[1]))
+        ready = self.take("c")
         self.publish("a")
-        self.assertEqual((choosy.called, elsewhere.called, self.values(ready)), (False, False, ["a"]))
+        self.assertEqual((any(each.called for each in others), self.values(ready)), (False, ["a"]))
 
     def test_a_released_job(self) -> None:
         """If this failed, a job that was given back would wait for the next record."""
@@ -137,6 +135,26 @@ class WakeTests(QueueTestCase):
         for more in ({"reads": [0, 99]}, {}):
             rows = self.successResultOf(self.take("a", **more))["responses"][0]["partitions"]
             self.assertEqual(rows[-1]["error_code"], errors.UNKNOWN_TOPIC_OR_PARTITION)
+
+
+class ReadTests(QueueTestCase):
+    """How much of the log a job costs."""
+
+    def test_a_backlog(self) -> None:
+        """If this failed, each job would cost a read of the whole backlog, or of a batch that the last member has just read."""
+        for _ in range(30):
+            self.publish(*["x" * 500] * 4)
+        replica, sizes = self.node.replicas.by_name["t", 0], []
+        read = replica.batches_at
+        self.patch(replica, "batches_at", lambda *given: sizes.append((found := read(*given)).size) or found)
+        self.assertEqual([len(self.values(self.take("first"))) for _ in range(8)], [1] * 8)
+        self.assertEqual(sizes, [read(0, 1, 4).size] * 2)
+
+    def test_growing_records(self) -> None:
+        """If this failed, a member would get fewer records than it asks for whenever they are larger than the earlier ones."""
+        for size in (1, *[2000] * 40):
+            self.publish("x" * size)
+        self.assertEqual([len(self.values(self.take("first", max_records=count))) for count in (1, 40)], [1, 40])
 
 
 class StateTests(QueueTestCase):

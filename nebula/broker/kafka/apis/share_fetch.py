@@ -389,7 +389,7 @@ class ShareApi:
         outcomes: Mapping[TopicIdIndex, AcknowledgementOutcome],
     ) -> bodies.ShareFetchResponse:
         for place, outcome in outcomes.items():
-            row = rows.setdefault(place, blank(place))
+            row = rows[place] = rows.get(place) or blank(place)
             row["acknowledge_error_code"], row["acknowledge_error_message"] = outcome
             if outcome.code in MOVED:
                 row["current_leader"] = self.leader_hint(place, outcome.code)
