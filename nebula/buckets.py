@@ -1,7 +1,8 @@
 """Access to S3-compatible object stores, for tiered storage, backups and exports. It needs the extra `s3` (obstore).
 
 Every call blocks, and may be made from any thread. Objects are written and read whole. Nothing relies on conditional
-writes, because some stores ignore the condition.
+writes, because some stores ignore the condition. If a store demands checksums or has no bulk deletion, the client adapts after the
+first refusal.
 
 Keys come from a file of `AWS_*=value` lines or, for commands, from the environment. Without keys obstore would ask the
 cloud's metadata service, so that happens only if the caller passes `use_role`.
@@ -9,14 +10,16 @@ cloud's metadata service, so that happens only if the caller passes `use_role`.
 
 from __future__ import annotations
 
+import os
 import posixpath
 import re
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
-from datetime import timedelta
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
 from importlib.util import find_spec
+from itertools import islice
 from typing import IO, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
@@ -26,7 +29,12 @@ from nebula.text_files import UnclearText, decoded
 
 SCHEME = "s3://"
 TIMEOUT_S = 30.0
-"""Maximum duration of one request, including its body."""
+"""Maximum wait for a response, and for the next bytes of a download."""
+TRANSFER_TIMEOUTS = 10
+"""A whole request may take this many timeouts. The progress of an upload is not visible, so a large one has no other limit."""
+LARGE_UPLOAD_BYTES = 128 << 10
+NODE_RETRIES = 5
+"""How often a node repeats a request, which takes about a second. Stores respond with 500 and 503 in normal operation."""
 RETRY_S = 60.0
 """A failed request is not repeated later than this after its first attempt."""
 PART_BYTES = 16 << 20
@@ -45,8 +53,21 @@ VARIABLES = {
     "AWS_ENDPOINT_URL": "endpoint",
     "AWS_ENDPOINT_URL_S3": "endpoint",
     "AWS_CA_BUNDLE": "ca_bundle",
+    "AWS_CREDENTIAL_EXPIRATION": "expiration",
+    "AWS_SERVER_SIDE_ENCRYPTION": "server_side_encryption",
+    "AWS_SSE_KMS_KEY_ID": "sse_kms_key_id",
+    "AWS_SSE_BUCKET_KEY_ENABLED": "sse_bucket_key_enabled",
+    "AWS_CHECKSUM_ALGORITHM": "checksum_algorithm",
+    "AWS_DISABLE_BULK_DELETE": "disable_bulk_delete",
+    "AWS_VIRTUAL_HOSTED_STYLE_REQUEST": "virtual_hosted",
 }
 """The field of `BucketKeys` that each variable sets. Of two variables for one field, the later one takes precedence."""
+PASSED_ON = (
+    "server_side_encryption", "sse_kms_key_id", "sse_bucket_key_enabled", "checksum_algorithm", "disable_bulk_delete"
+)  # fmt: skip
+"""The fields of `BucketKeys` that obstore takes under the same names."""
+TRUE = ("true", "1", "yes", "y", "on")
+BOOLEAN = (*TRUE, "false", "0", "no", "n", "off")
 
 
 class StoredObject(NamedTuple):
@@ -81,8 +102,12 @@ class ObjectStore(Protocol):
         """The sorted names of the folders directly in the folder `prefix`, without the prefix and without slashes."""
         ...
 
-    def list(self, prefix: str) -> list[StoredObject]:
-        """All objects at any depth below the folder `prefix` ("" for all), sorted. Their names include the prefix."""
+    def list(self, prefix: str, after: str = "", limit: int | None = None) -> list[StoredObject]:
+        """The objects at any depth below the folder `prefix` ("" for all), sorted. Their names include the prefix.
+
+        :param after: only names that sort after this one.
+        :param limit: only this many. Up to 1,000 take one request.
+        """
         ...
 
     def get(self, name: str) -> memoryview:
@@ -136,6 +161,26 @@ class BucketKeys:
     """Empty for Amazon S3."""
     ca_bundle: str = ""
     """The path of a PEM file with additional certificate authorities."""
+    expiration: str = ""
+    """When temporary keys expire, in ISO 8601."""
+    server_side_encryption: str = ""
+    sse_kms_key_id: str = ""
+    sse_bucket_key_enabled: str = ""
+    checksum_algorithm: str = ""
+    disable_bulk_delete: str = ""
+    virtual_hosted: str = ""
+    """Whether the bucket's name is a part of the host name, and not of the path."""
+
+    def address(self, bucket: str) -> str:
+        """The URL to which requests are sent."""
+        endpoint = self.endpoint.rstrip("/") or f"https://s3.{self.region}.amazonaws.com"
+        if self.virtual_hosted.lower() not in TRUE or f"://{bucket}." in endpoint:
+            return endpoint
+        return endpoint.replace("://", f"://{bucket}.", 1)
+
+    @property
+    def has_expired(self) -> bool:
+        return bool(self.expiration) and datetime.fromisoformat(self.expiration).astimezone(UTC) < datetime.now(UTC)
 
 
 def _checked_keys(variables: Mapping[str, str], source: str, use_role: bool) -> BucketKeys:
@@ -151,7 +196,34 @@ def _checked_keys(variables: Mapping[str, str], source: str, use_role: bool) -> 
         raise InvalidBucket(f"The region in {source} is invalid. Use a name such as us-east-1")
     if keys.endpoint and not _is_endpoint(keys.endpoint):
         raise InvalidBucket(f"The endpoint in {source} is invalid. Use https://HOST[:PORT] or http://HOST[:PORT]")
+    _check_options(keys, source)
     return keys
+
+
+def _check_options(keys: BucketKeys, source: str) -> None:
+    """:raises InvalidBucket: an optional variable has an invalid value."""
+    for name in ("AWS_SSE_BUCKET_KEY_ENABLED", "AWS_DISABLE_BULK_DELETE", "AWS_VIRTUAL_HOSTED_STYLE_REQUEST"):
+        if getattr(keys, VARIABLES[name]).lower() not in ("", *BOOLEAN):
+            raise InvalidBucket(f"{name} in {source} is invalid. Use true or false")
+    if keys.server_side_encryption not in ("", "AES256", "aws:kms", "aws:kms:dsse", "sse-c"):
+        raise InvalidBucket(f"AWS_SERVER_SIDE_ENCRYPTION in {source} is invalid. Use AES256, aws:kms or aws:kms:dsse")
+    if keys.checksum_algorithm.upper() not in ("", "SHA256", "CRC64NVME"):
+        raise InvalidBucket(f"AWS_CHECKSUM_ALGORITHM in {source} is invalid. Use SHA256 or CRC64NVME")
+    if keys.virtual_hosted.lower() in TRUE and re.match(r"https?://(\[|[\d.]+(:|/|$))", keys.endpoint):
+        raise InvalidBucket(f"AWS_VIRTUAL_HOSTED_STYLE_REQUEST in {source} needs an endpoint with a host name")
+    try:
+        _ = keys.has_expired
+    except (ValueError, OverflowError):
+        raise InvalidBucket(
+            f"AWS_CREDENTIAL_EXPIRATION in {source} is invalid. Use a time such as 2027-01-31T12:00:00+00:00"
+        ) from None
+
+
+def _with_region_of_role(variables: Mapping[str, str]) -> Mapping[str, str]:
+    """Add the region that a pod or machine has in its environment, unless the variables name a region, a store or keys."""
+    if any(VARIABLES[name] in ("region", "endpoint", "access_key_id") for name in variables.keys() & VARIABLES.keys()):
+        return variables
+    return {**variables, **{name: os.environ.get(name, "") for name in VARIABLES if VARIABLES[name] == "region"}}
 
 
 def _is_endpoint(text: str) -> bool:
@@ -188,7 +260,7 @@ def _parse_keys_file(content: bytes, path: str) -> dict[str, str]:
     return variables
 
 
-def _cause(error: Exception, keys: BucketKeys) -> str:
+def _cause(error: BaseException, keys: BucketKeys) -> str:
     """One line from obstore's message, which has a debug dump and the response. Responses can quote the access key."""
     text = str(error)
     for secret in filter(None, (keys.session_token, keys.secret_access_key)):
@@ -196,7 +268,8 @@ def _cause(error: Exception, keys: BucketKeys) -> str:
     if keys.access_key_id:
         text = re.sub(rf"(?<![\w./-]){re.escape(keys.access_key_id)}(?![\w-])", "***", text)
     server = keys.endpoint or "Amazon S3"
-    if code := re.search(r"<Code>(\w+)</Code>(?:<Message>([^<]*)<)?", text):
+    refused_row = re.search(r'DeleteFailed \{[^}]*?code: "(\w+)",\s*message: "([^"]*)"', text)
+    if code := refused_row or re.search(r"<Code>(\w+)</Code>\s*(?:<Message>([^<]*)<)?", text):
         explanation = " ".join((code[2] or "").split()).rstrip(".")
         return f"{server} responded with {code[1]}" + (f" ({explanation[:200]})" if explanation else "")
     if status := re.search(r"status code: (\d{3}[\w ]*)", text):
@@ -233,6 +306,10 @@ class S3Bucket:
         self._timeout_s = timeout_s
         self._lock = threading.Lock()
         self._keys_content: bytes | None = None
+        self._authorities = b""
+        """The content of AWS_CA_BUNDLE."""
+        self._learned: dict[str, str] = {}
+        """Fields of `BucketKeys` that the store has turned out to need."""
         if find_spec("obstore") is None:
             raise InvalidBucket(f"{self.url} needs the package obstore. Install it: {install_hint('s3')}")
         if keys_file is not None:
@@ -240,26 +317,56 @@ class S3Bucket:
         elif environ is None and not use_role:
             raise InvalidBucket(f"There are no keys for {self.url}. Name a keys file, or use the machine's role")
         else:
-            self._connect(_checked_keys(environ or {}, "the environment or a keys file", use_role))
+            variables = environ if environ is not None else _with_region_of_role({})
+            self._connect(_checked_keys(variables, "the environment or a keys file", use_role))
 
     def _load_keys_file(self, path: str) -> None:
         content = _read_file(path, MAX_KEYS_FILE_BYTES + 1)
         if content != self._keys_content:
             # A file that is caught empty while it is rewritten must not switch from its keys to the role.
             use_role = self._use_role and (self._keys_content is None or not self._keys.access_key_id)
-            self._connect(_checked_keys(_parse_keys_file(content, path), path, use_role))
+            variables = _parse_keys_file(content, path)
+            self._connect(_checked_keys(_with_region_of_role(variables) if use_role else variables, path, use_role))
             self._keys_content = content
 
+    def _reload(self) -> None:
+        """Follow changes of the keys file and of the certificate authorities."""
+        try:
+            if self._keys_file is not None:
+                self._load_keys_file(self._keys_file)
+            if self._keys.ca_bundle and _read_file(self._keys.ca_bundle) != self._authorities:
+                self._connect(self._keys)
+            self.keys_error = None
+        except InvalidBucket as error:
+            self.keys_error = str(error)
+
     def _connect(self, keys: BucketKeys) -> None:
-        """Create the client, which sends nothing yet. Explicit values override what obstore finds in the environment."""
+        """Switch to these keys. Nothing is sent yet. :raises InvalidBucket: they are invalid, and the previous ones stay."""
+        authorities = _read_file(keys.ca_bundle) if keys.ca_bundle else b""
+        self._clients = {False: self._new_client(keys, authorities, is_large_upload=False)}
+        self._keys = keys
+        self._authorities = authorities
+
+    def _learn(self, **fields: str) -> None:
+        with self._lock:
+            self._learned |= fields
+            self._clients = {}
+
+    def _new_client(self, keys: BucketKeys, authorities: bytes, is_large_upload: bool) -> Any:
+        """An obstore client. Explicit values override what obstore finds in the environment."""
         from obstore.store import S3Store
 
-        endpoint = keys.endpoint.rstrip("/") or f"https://s3.{keys.region}.amazonaws.com"
+        keys = replace(keys, **self._learned)
+        endpoint = keys.address(self._bucket)
         config: Any = {"region": keys.region, "endpoint": endpoint, "aws_endpoint_url_s3": endpoint}
-        config |= {"skip_signature": False, "virtual_hosted_style_request": False}
-        options: Any = {"timeout": timedelta(seconds=self._timeout_s), "allow_http": endpoint.startswith("http://")}
-        if keys.ca_bundle:
-            options["root_certificate"] = _read_file(keys.ca_bundle)
+        config |= {"skip_signature": False, "virtual_hosted_style_request": keys.virtual_hosted.lower() in TRUE}
+        config |= {name: getattr(keys, name) for name in PASSED_ON if getattr(keys, name)}
+        timeout = timedelta(seconds=self._timeout_s)
+        options: Any = {"timeout": TRANSFER_TIMEOUTS * timeout, "allow_http": endpoint.startswith("http://")}
+        if not is_large_upload:
+            options["read_timeout"] = timeout
+        if authorities:
+            options["root_certificate"] = authorities
         credentials: Any = {
             "access_key_id": keys.access_key_id,
             "secret_access_key": keys.secret_access_key,
@@ -268,11 +375,11 @@ class S3Bucket:
         }
         retry: Any = {
             "max_retries": self._retries,
-            "retry_timeout": timedelta(seconds=RETRY_S),
-            "backoff": {"init_backoff": timedelta(seconds=0.3), "max_backoff": timedelta(seconds=4)},
+            "retry_timeout": min(timeout, timedelta(seconds=RETRY_S)),
+            "backoff": {"init_backoff": timedelta(seconds=0.05), "max_backoff": timedelta(seconds=4), "base": 3},
         }
         try:
-            self._store = S3Store(
+            return S3Store(
                 self._bucket,
                 prefix=self._prefix or None,
                 config=config,
@@ -283,26 +390,27 @@ class S3Bucket:
             )
         except Exception as error:
             raise InvalidBucket(f"The settings for {self.url} are invalid: {_cause(error, keys)}") from None
-        self._keys = keys
 
     @contextmanager
-    def _request(self, action: str, name: str) -> Iterator[Any]:
+    def _request(self, action: str, name: str, is_large_upload: bool = False) -> Iterator[Any]:
         """Yield the client with the current keys, and translate its errors."""
         with self._lock:
-            if self._keys_file is not None:
-                try:
-                    self._load_keys_file(self._keys_file)
-                    self.keys_error = None
-                except InvalidBucket as error:
-                    self.keys_error = str(error)
-            store = self._store
+            self._reload()
             keys = self._keys
+            if is_large_upload not in self._clients:
+                self._clients[is_large_upload] = self._new_client(keys, self._authorities, is_large_upload)
+            store = self._clients[is_large_upload]
         try:
             yield store
-        except Exception as error:
+        except BaseException as error:
+            # obstore panics at some unexpected responses, and that is no `Exception`.
+            if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
+                raise
             missing = action == "read" and _is_missing_object(error)
             cause = "the object does not exist" if missing else _cause(error, keys)
             message = f"Cannot {action} {f'{self.url}/{name}'.removesuffix('/')}: {cause}"
+            if keys.has_expired and not missing:
+                message += f"; the keys expired at {keys.expiration}"
             # The original is not chained, because a logged traceback would show its text.
             raise (ObjectMissing if missing else StoreError)(message) from None
 
@@ -311,13 +419,16 @@ class S3Bucket:
             found = store.list_with_delimiter(prefix.strip("/") or None)["common_prefixes"]
         return sorted(each.rstrip("/").rpartition("/")[2] for each in found)
 
-    def list(self, prefix: str) -> list[StoredObject]:
+    def list(self, prefix: str, after: str = "", limit: int | None = None) -> list[StoredObject]:
         with self._request("list", prefix) as store:
-            return sorted(
+            pages = store.list(prefix.strip("/") or None, offset=after or None, chunk_size=min(limit or 1000, 1000))
+            found = (
                 StoredObject(each["path"], each["size"], round(each["last_modified"].timestamp() * 1000))
-                for page in store.list(prefix.strip("/") or None, chunk_size=1000)
+                for page in pages
                 for each in page
+                if each["path"] > after
             )
+            return sorted(islice(found, limit))
 
     def get(self, name: str) -> memoryview:
         with self._request("read", name) as store:
@@ -331,8 +442,20 @@ class S3Bucket:
             return memoryview(buffer)[: buffer.tell()]
 
     def put(self, name: str, data: bytes | bytearray | memoryview) -> None:
-        with self._request("write", name) as store:
-            store.put(name, data, use_multipart=False)
+        self._write(name, len(data) >= LARGE_UPLOAD_BYTES, lambda store: store.put(name, data, use_multipart=False))
+
+    def _write(self, name: str, is_large: bool, send: Callable[[Any], object]) -> None:
+        """Send an object. Amazon S3 demands a checksum in a bucket with Object Lock, and some other stores refuse one."""
+        with self._request("write", name, is_large) as store:
+            try:
+                send(store)
+                return
+            except Exception as error:
+                if not re.search(r"Content-MD5|x-amz-checksum", str(error), re.I) or self._keys.checksum_algorithm:
+                    raise
+        self._learn(checksum_algorithm="SHA256")
+        with self._request("write", name, is_large) as store:
+            send(store)
 
     def exists(self, name: str) -> bool:
         try:
@@ -344,28 +467,43 @@ class S3Bucket:
 
     def upload(self, name: str, file: IO[bytes]) -> None:
         """Like `put`, for a file that may be larger than memory."""
-        with self._request("write", name) as store:
+        start = file.tell()
+
+        def send(store: Any) -> None:
+            file.seek(start)
             store.put(name, file, chunk_size=PART_BYTES, max_concurrency=2)
+
+        self._write(name, True, send)
 
     def delete(self, names: Sequence[str]) -> None:
         if not names:
             return
-        with self._request("delete", posixpath.commonpath(names)) as store:
+        folder = posixpath.commonpath(names)
+        with self._request("delete", folder) as store:
             try:
-                store.delete([*names])
+                return _delete(store, names)
             except Exception as error:
-                if not _is_missing_object(error):
+                if not re.search(r"NotImplemented|MethodNotAllowed|status code: (400|405|501)", str(error)):
                     raise
-                # Some stores, such as Garage, report missing objects. That hides the outcome for the others.
-                for name in names:
-                    try:
-                        store.delete(name)
-                    except Exception as single:
-                        if not _is_missing_object(single):
-                            raise
+        with self._lock:
+            keys = replace(self._keys, disable_bulk_delete="true")
+        with self._request("delete", folder):
+            _delete(self._new_client(keys, self._authorities, is_large_upload=False), names)
+        self._learn(disable_bulk_delete="true")  # only now, because a status of 400 may have had another reason
 
 
-def _is_missing_object(error: Exception) -> bool:
+def _delete(store: Any, names: Sequence[str]) -> None:
+    try:
+        store.delete([*names])
+    except Exception as error:
+        if not _is_missing_object(error):
+            raise
+        # Some stores, such as Garage, report missing objects. That hides the outcome for the others.
+        for name in names if len(names) > 1 else ():
+            _delete(store, [name])
+
+
+def _is_missing_object(error: BaseException) -> bool:
     return "NoSuchKey" in str(error) or (isinstance(error, FileNotFoundError) and "NoSuchBucket" not in str(error))
 
 
@@ -381,7 +519,7 @@ def open_bucket(
     """The objects below `s3://BUCKET/PREFIX`. The URL and the keys are validated without any request.
 
     :param keys_file: a file of `VARIABLES`. It is read before each request; while it is invalid, the last valid keys stay in use.
-    :param use_role: without keys, get credentials from the machine's role.
+    :param use_role: without keys, get credentials from the machine's role, and by default the region from the process's environment.
     :param environ: variables to use if there is no keys file.
     :param retries: how often a request is repeated after a connection error or a status of 5xx.
     :raises InvalidBucket: the URL or the keys are invalid or missing, or obstore is not installed.

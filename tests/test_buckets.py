@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from unittest import mock
 
@@ -75,9 +76,44 @@ class ValidationTests(SynchronousTestCase):
             KEYS + "AWS_REGION=a/b": "region",
             KEYS + "AWS_SESSION_TOKEN=hunter2 é": "AWS_SESSION_TOKEN",
             KEYS + "AWS_CA_BUNDLE=absent.pem": "absent.pem",
+            KEYS + "AWS_SERVER_SIDE_ENCRYPTION=yes": "Use AES256",
+            KEYS + "AWS_CHECKSUM_ALGORITHM=md5": "Use SHA256",
+            KEYS + "AWS_DISABLE_BULK_DELETE=perhaps": "Use true or false",
+            KEYS + "AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true": "with a host name",
+            KEYS + "AWS_CREDENTIAL_EXPIRATION=soon": "Use a time",
             KEYS + "#" * 70_000: "too large",
         }.items():
             self.assertIn(expected, self.refusal("s3://events", self.keys_file(text)))
+
+    def test_virtual_hosts(self) -> None:
+        """If this failed, a store that takes the bucket only from the host name could not be used."""
+        for endpoint in ("https://store.invalid:9000/", "https://events.store.invalid:9000"):
+            keys = self.keys_file(f"{KEYS}AWS_ENDPOINT_URL={endpoint}\nAWS_VIRTUAL_HOSTED_STYLE_REQUEST=true")
+            config = open_bucket("s3://events", keys)._clients[False].config
+            self.assertEqual(config["endpoint"], "https://events.store.invalid:9000")
+            self.assertEqual(config["virtual_hosted_style_request"], "true")
+
+    def test_the_region_of_a_role(self) -> None:
+        """If this failed, a pod with a role would look for its bucket in us-east-1. No request is sent."""
+        self.enterContext(mock.patch.dict(os.environ, {"AWS_REGION": "eu-west-3"}))
+        for keys_file, region in (
+            (None, "eu-west-3"),
+            (self.keys_file("AWS_SERVER_SIDE_ENCRYPTION=AES256"), "eu-west-3"),
+            (self.keys_file("AWS_DEFAULT_REGION=sa-east-1"), "sa-east-1"),
+        ):
+            config = open_bucket("s3://events", keys_file, use_role=True)._clients[False].config
+            self.assertEqual((config["region"], config["endpoint"]), (region, f"https://s3.{region}.amazonaws.com"))
+
+    def test_changed_certificate_authorities(self) -> None:
+        """If this failed, a node would need a restart when the store gets a certificate from a new authority."""
+        bundle = self.keys_file("# first")
+        with mock.patch("obstore.store.S3Store") as client:
+            store = open_bucket("s3://events", self.keys_file(f"{KEYS}AWS_CA_BUNDLE={bundle}"))
+            store.put("a", b"")
+            Path(bundle).write_text("# second")
+            store.put("a", b"")
+        used = [each.kwargs["client_options"]["root_certificate"] for each in client.call_args_list]
+        self.assertEqual(used, [b"# first", b"# second"])
 
     def test_missing_library(self) -> None:
         """If this failed, a user without the extra would get a traceback instead of the command that installs it."""

@@ -12,10 +12,10 @@ if TYPE_CHECKING:
     from nebula.buckets import S3Bucket
 
 F = TypeVar("F", bound=Callable[..., Any])
-RETRIES = 8
+RETRIES = 11
 """Enough for a restart of the store, while a wrong address still fails within half a minute."""
 TIMEOUT_S = 120.0
-"""Long enough for a chunk of 32 MB on a slow link."""
+"""See `nebula.buckets.TIMEOUT_S`. A command has nothing else to do meanwhile, so it waits longer than a node."""
 
 
 def bucket_options(command: F) -> F:

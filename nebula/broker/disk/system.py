@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol, TypeVar
 
 from nebula.broker.process.jobs import JobRunner, JobThread, ThreadedReactor, Worker
-from nebula.buckets import ObjectStore, open_bucket
+from nebula.buckets import NODE_RETRIES, ObjectStore, open_bucket
 from nebula.model import Buffer
 from nebula.platforms import FILES
 
@@ -253,7 +253,7 @@ class RealSystem:
         return JobThread(reactor)
 
     def bucket(self, url: str, keys_file: str | None, use_role: bool) -> ObjectStore:
-        return open_bucket(url, keys_file, use_role)
+        return open_bucket(url, keys_file, use_role, retries=NODE_RETRIES)
 
 
 SYSTEM: System = RealSystem()

@@ -95,14 +95,14 @@ class BucketClient:
     def delete(self, names):
         self._request("delete", lambda: self._bucket.remove(names))
 
-    def list(self, prefix):
+    def list(self, prefix, after="", limit=None):
         bucket = self._bucket
-        return self._request(
-            "list",
-            lambda: [
-                StoredObject(each, len(bucket.objects[each]), bucket.modified_ms[each]) for each in bucket.names(prefix)
-            ],
-        )
+
+        def read():
+            names = [each for each in bucket.names(prefix) if each > after][:limit]
+            return [StoredObject(each, len(bucket.objects[each]), bucket.modified_ms[each]) for each in names]
+
+        return self._request("list", read)
 
     def folders(self, prefix):
         names = self._request("list", lambda: self._bucket.names(prefix))
