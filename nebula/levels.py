@@ -44,6 +44,8 @@ JOURNAL: Level = FIFTH
 """Acknowledged records may be only in the node's journal, which earlier releases do not replay."""
 TIERS: Level = FIFTH
 """Tiered storage: start records whose log begins in the bucket, and the cluster's list of tiered topics."""
+TIER_METADATA: Level = SIXTH
+"""The cluster records its store, the bucket describes its topics, and start records have the largest timestamp in the bucket."""
 STEADY_GROUPS: Level = FIFTH
 """Raft groups send no heartbeats while records flow; per-node peer calls replace them."""
 MEMBERS_IN_MARKERS: Level = FIFTH

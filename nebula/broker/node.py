@@ -70,7 +70,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.samples import ReplicaSamples
 from nebula.broker.settings import NodeSettings
 from nebula.broker.start_checks import tier_bucket
-from nebula.broker.tiers.service import Tiers
+from nebula.broker.tiers.service import TIER_ORDERS, Tiers
 from nebula.broker.tiers.store import TierStore
 from nebula.broker.upkeep.upkeep import Upkeep
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
@@ -266,6 +266,7 @@ class NebulaNode(MultiService):
             self.replicas,
             peers,
             clock,
+            self.rng,
             self.upkeep.clean,
         )
 
@@ -385,6 +386,9 @@ class NebulaNode(MultiService):
         if name in ORDERS:
             await self.maintenance.order(name, value)
             return self.broker.audit.changed(caller, ORDERS[name], [value], "")
+        if name in TIER_ORDERS:
+            await self.tiers.order(name, value)
+            return self.broker.audit.changed(caller, TIER_ORDERS[name], [value], "")
         if name in MIRROR_ORDERS:
             return await self.mirrors.order(name, value, caller)
         if name != "finalize":
@@ -402,11 +406,11 @@ class NebulaNode(MultiService):
             return self.security.security_report(reader)
         if path == "tier/check":
             self.broker.authorizer.require(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
-            return {"problems": await self.tiers.check(), **self.tiers.status()}
+            return await self.tiers.check_report()
         if path.startswith("tier/topics/"):
             topic = path.removeprefix("tier/topics/")
             self.broker.authorizer.require(reader, Operation.DESCRIBE, Resource.TOPIC, topic)
-            return {"partitions": self.tiers.status(topic)["partitions"] if topic else []}
+            return {"partitions": self.tiers.topic_report(topic)}
         return {"missing": await self.health.ready()} if path == "ready" else await self.console.report(path, reader)
 
     def startService(self) -> None:

@@ -68,6 +68,8 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     ),
     "tier": ("nebula tier check",),
     "tier check": ("nebula tier check", "nebula tier check -o json"),
+    "tier adopt": ("nebula tier adopt",),
+    "tier skip": ("nebula tier skip clicks 0 1500 --yes",),
     "backup list": ("nebula backup list ./kept",),
     "backup restore": (
         "nebula backup restore ./kept -b 10.0.0.9:7001",

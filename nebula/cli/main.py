@@ -22,7 +22,7 @@ COMMANDS = {
     "txn": ("nebula.cli.transactions:txn", "List and abort open transactions."),
     "backup": ("nebula.cli.backup:backup", "Back up a running cluster, and restore it."),
     "mirror": ("nebula.cli.mirror:mirror", "Follow a Kafka or Nebula cluster with the same offsets, and take over."),
-    "tier": ("nebula.cli.tier:tier", "Check tiered storage."),
+    "tier": ("nebula.cli.tier:tier", "Check, move and repair tiered storage."),
     "acl": ("nebula.cli.acl:acl", "Manage and test ACLs."),
     "quota": ("nebula.cli.quotas:quota", "Manage quotas for users, client ids and IP addresses."),
     "bench": ("nebula.cli.bench:bench", "Measure throughput and latency."),

@@ -1,13 +1,14 @@
-"""`nebula tier check`, and the columns that `nebula topic describe` adds for a tiered topic."""
+"""The commands of `nebula tier`, and the columns that `nebula topic describe` adds for a tiered topic."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from nebula.cli import replica_moves
+from nebula.cli import names, replica_moves
 from nebula.cli.cluster import brokers_option, connect, fetch_report, together
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import counted, output_option, printable, show
@@ -17,46 +18,70 @@ from nebula.errors.client import ClientError
 if TYPE_CHECKING:
     from nebula.client import NebulaClient
 
-COMMANDS = {"check": ("nebula.cli.tier:check", "Test each node's access to the bucket, and look for missing objects.")}
+COMMANDS = {
+    "check": ("nebula.cli.tier:check", "Test each node's access to the bucket, and look for missing objects."),
+    "adopt": ("nebula.cli.tier:adopt", "Make the bucket that the nodes now have the cluster's, after a move."),
+    "skip": ("nebula.cli.tier:skip", "Give up the records of a lost object, and keep all others."),
+}
+NAMED = 5
+"""Partitions that one message names."""
 COLUMNS = ("local_start", "uploaded", "stored_bytes")
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS)
 def tier() -> None:
-    """Check tiered storage. `nebula topic describe` shows how much of a topic is in the bucket."""
+    """Check, move and repair tiered storage. `nebula topic describe` shows how much of a topic is in the bucket."""
 
 
-@click.command()
-@click.option(
+timeout_option = click.option(
     "--timeout",
     type=click.FloatRange(1),
     default=120,
     show_default=True,
     help="Seconds to wait for each node's result.",
 )
+
+
+@click.command()
+@timeout_option
 @brokers_option
 @output_option
 def check(timeout: float, brokers: Any, output: str) -> int:
-    """Make each node write, list, read and delete a test object. Leaders also look for holes in their partitions' objects.
+    """Make each node write, list, read and delete a test object, and verify that its store is the cluster's.
 
-    Exits with status 10 if there is a problem, or if a node could not be checked. Requires ALTER on the cluster.
+    Leaders also look for holes in their partitions' objects, and download a few. Exits with status 10 if there is a problem, or if
+    a node or a partition could not be checked. Requires ALTER on the cluster.
     """
     with connect(brokers, request_timeout=timeout) as client:
-        rows = together(lambda node: _check_node(client, node, timeout), replica_moves.members(client))
+        reports = _check_nodes(client, timeout)
+    rows = [{name: row[name] for name in ("node", "tier", "partitions", "problems")} for row in reports]
     urls = {row["tier"] for row in rows}
-    if urls == {""}:
-        raise click.ClickException("no node has a tier. Start the nodes with --tier s3://BUCKET/PREFIX")
     problems = [f"{row['node']}: {problem}" for row in rows for problem in row["problems"]]
     if len(urls - {None}) > 1:
         problems.append(
             "the nodes have different tiers, so nothing is uploaded. Start all of them with the same --tier"
         )
+    if not problems:
+        problems += _unchecked(reports)
     show(rows if output == "json" else [{**row, "problems": len(row["problems"])} for row in rows], output)
     for problem in problems:
         click.echo(printable(problem), err=True)
     if not problems:
         click.echo(f"{urls.pop()} works on {counted(len(rows), 'node')}, and no object is missing", err=True)
     return UNHEALTHY if problems else 0
+
+
+def _check_nodes(client: NebulaClient, timeout: float) -> list[dict[str, Any]]:
+    rows = together(lambda node: _check_node(client, node, timeout), replica_moves.members(client))
+    if {row["tier"] for row in rows} == {""}:
+        raise click.ClickException("no node has a tier. Start the nodes with --tier s3://BUCKET/PREFIX")
+    return rows
+
+
+def _unchecked(rows: list[dict[str, Any]]) -> list[str]:
+    """A sentence about the tiered partitions that no leader has checked, if there are any."""
+    count = max(row.get("tiered", 0) for row in rows) - sum(row["partitions"] or 0 for row in rows)
+    return [f"{counted(count, 'tiered partition')} could not be checked, for lack of a leader"] if count > 0 else []
 
 
 def _check_node(client: NebulaClient, node: replica_moves.NamedNode, timeout: float) -> dict[str, Any]:
@@ -75,9 +100,75 @@ def _check_node(client: NebulaClient, node: replica_moves.NamedNode, timeout: fl
                     "tier": report["url"],
                     "partitions": partitions,
                     "problems": report["problems"],
+                    "id": node.id,
+                    "missing": report.get("missing", []),
+                    "tiered": report.get("tiered", 0),
                 }
             reason = "it is not Nebula" if report is None else report["error"]["text"]
     return {"node": node.name, "tier": None, "partitions": None, "problems": [f"not checked: {reason}"]}
+
+
+@click.command()
+@click.option(
+    "--accept-missing", is_flag=True, help="Adopt the bucket although it lacks objects, or was not checked in full."
+)
+@timeout_option
+@brokers_option
+def adopt(accept_missing: bool, timeout: float, brokers: Any) -> None:
+    """Make the bucket that all nodes now have as --tier the cluster's, so that they upload and delete there.
+
+    This is the last step of a move to another bucket. It is refused unless the bucket has all records that are not on the disks.
+    The previous bucket is not changed. Requires ALTER on the cluster.
+    """
+    with connect(brokers, request_timeout=timeout) as client:
+        rows = _check_nodes(client, timeout)
+        checked = [row for row in rows if row["tier"] is not None]
+        if not checked or len({row["tier"] for row in checked}) > 1:
+            tiers = ", ".join(f"{row['node']} has {row['tier'] or 'none'}" for row in checked) or "none has responded"
+            raise click.ClickException(
+                f"the nodes do not have one bucket: {tiers}. Start all of them with the same --tier"
+            )
+        url = checked[0]["tier"]
+        if not any(row["tiered"] for row in checked):
+            raise click.ClickException("no topic uses tiered storage. The first one adopts the bucket by itself")
+        doubts = [f"{row['node']} was {row['problems'][0]}" for row in rows if row["tier"] is None] + _unchecked(rows)
+        if missing := sorted(name for row in checked for name in row["missing"]):
+            more = f" and {len(missing) - NAMED:,} more" if len(missing) > NAMED else ""
+            doubts.append(f"objects of {', '.join(missing[:NAMED])}{more} are missing or unusable in {url}")
+        if doubts and not accept_missing:
+            raise click.ClickException(
+                f"{'; '.join(doubts)}. Check that {url} is right, and copy the objects to it. If they are lost, add --accept-missing"
+            )
+        client.order(checked[0]["id"], "tier-adopt", url, timeout=timeout)
+    click.echo(f"{url} is now the cluster's bucket" + (f", although {'; '.join(doubts)}" if doubts else ""), err=True)
+
+
+@click.command()
+@click.argument("topic", shell_complete=names.topics)
+@click.argument("partition", type=click.IntRange(0))
+@click.argument("offset", type=click.IntRange(0))
+@click.option("--yes", is_flag=True, help="Give up the records. Without --yes, only show their offsets.")
+@timeout_option
+@brokers_option
+def skip(topic: str, partition: int, offset: int, yes: bool, timeout: float, brokers: Any) -> None:
+    """Give up the missing or corrupt objects at OFFSET in a PARTITION of TOPIC, so that consumers continue after them.
+
+    All records before and after them stay. A corrupt object is deleted. `nebula tier check` names the offsets. Requires ALTER on the
+    cluster.
+    """
+    with connect(brokers, request_timeout=timeout) as client:
+        leader = client.leader(topic, partition).id
+        rows = (fetch_report(client, f"tier/topics/{topic}", leader) or {}).get("partitions", ())
+        holes = [hole for row in rows if row["partition"] == partition for hole in row.get("holes", ())]
+        lost = [(first, end) for first, end, why in holes if first <= offset < end and why != "unreadable"]
+        if not lost:
+            raise click.ClickException(
+                f"no missing or corrupt object is known at offset {offset} of {topic}-{partition}. Run `nebula tier check`"
+            )
+        if yes:
+            client.order(leader, "tier-skip", json.dumps([topic, partition, offset]), timeout=timeout)
+    what = f"offsets {lost[0][0]} to {lost[0][1] - 1} of {topic}-{partition}"
+    click.echo(f"consumers now skip {what}" if yes else f"would give up {what}; add --yes to do it", err=True)
 
 
 def tier_columns(client: NebulaClient, topic: str, leaders: Iterable[int]) -> dict[int, dict[str, int | None]]:

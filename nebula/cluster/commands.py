@@ -46,9 +46,19 @@ class DeleteTopic:
 
 @dataclass(frozen=True, slots=True)
 class ForgetTier:
-    """The objects of a deleted topic are removed from tiered storage."""
+    """The objects of a deleted topic, or of one in `ClusterState.tier_purges`, are removed from tiered storage."""
 
     topic_id: str
+
+
+@dataclass(frozen=True, slots=True)
+class RecordTierStore:
+    """Make the store at this URL, which has the marker with this id, the only one that nodes upload to and delete from."""
+
+    store_id: str
+    url: str
+    replaces: str = ""
+    """The id that the proposer knew; empty if there was none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,7 +175,8 @@ class FinishReassign:
 
 Command = (
     CreateTopic | DeleteTopic | RegisterNode | AllocateProducerIds | SetConfigs | EditConfigs | AddPartitions | Reassign
-    | FinishReassign | UnregisterNode | FinalizeLevel | AccessCommand | SetDrained | RecreatePartition | ForgetTier | MirrorCommand
+    | FinishReassign | UnregisterNode | FinalizeLevel | AccessCommand | SetDrained | RecreatePartition | ForgetTier | RecordTierStore
+    | MirrorCommand
 )  # fmt: skip
 _KINDS: dict[str, type[Command]] = {kind.__name__: kind for kind in get_args(Command)}
 

@@ -16,6 +16,7 @@ from nebula.cluster.commands import (
     CreateTopic,
     EditConfigs,
     ForgetTier,
+    RecordTierStore,
     RecreatePartition,
     RegisterNode,
     SetConfigs,
@@ -25,7 +26,7 @@ from nebula.cluster.config_edits import BROKER, CLUSTER
 from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.mirrors import MirrorCommand
-from nebula.levels import CONSUMER_PROTOCOL, FIFTH, FIRST, FOURTH, SECOND, THIRD, TIERS, Level
+from nebula.levels import CONSUMER_PROTOCOL, FIFTH, FIRST, FOURTH, SECOND, THIRD, TIER_METADATA, TIERS, Level
 from nebula.wire.scram import USUAL_SALT
 
 SCOPES = {"topic": DEFINITIONS, "broker": BROKER, "cluster": CLUSTER}
@@ -36,6 +37,8 @@ def needed_level(command: Command) -> Level:
     """The lowest level at which all nodes carry out this command in the same way."""
     if isinstance(command, SetDrained | RecreatePartition | JoinTokenCommand | MirrorCommand):
         return FIFTH
+    if isinstance(command, RecordTierStore):
+        return TIER_METADATA
     if isinstance(command, ForgetTier) or _enables_tiering(command):
         return TIERS
     if isinstance(command, SetCredential) and len(command.salt) < 2 * USUAL_SALT:

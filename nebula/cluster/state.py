@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import astuple, dataclass, replace
 from functools import cache
 from itertools import islice
@@ -22,6 +22,7 @@ from nebula.cluster.commands import (
     FinishReassign,
     ForgetTier,
     Reassign,
+    RecordTierStore,
     RecreatePartition,
     RegisterNode,
     ReplicaAssignment,
@@ -31,7 +32,7 @@ from nebula.cluster.commands import (
     decode,
 )
 from nebula.cluster.config_edits import BROKER, CLUSTER, edited, topic_defaults
-from nebula.cluster.configs import BadConfig, is_tiered, restored, validated
+from nebula.cluster.configs import BadConfig, effective, is_tiered, restored, validated
 from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.mirrors import CopyMirrorAcls, MirrorRegistry, PromoteMirror, ReportMirrorLoss, SetMirror
@@ -45,7 +46,7 @@ from nebula.cluster.topics import (
     topic_row,
     validate_name,
 )
-from nebula.levels import FIRST, FOURTH, MEMBERS_IN_MARKERS, NEWEST, SECOND, THIRD, Level
+from nebula.levels import FIRST, FOURTH, MEMBERS_IN_MARKERS, NEWEST, SECOND, THIRD, TIER_METADATA, Level
 from nebula.model import DecodeError, GroupID, NodeName, Voter
 from nebula.ports import Ports
 
@@ -120,6 +121,10 @@ class ClusterState:
         self.topics = TopicManager()
         self.tiered: set[str] = set()
         """The ids of the topics that have ever used tiered storage. A deleted topic stays until its objects are deleted."""
+        self.tier_purges: set[str] = set()
+        """Those of them that are compacted since tiered storage was switched off. Their objects are outdated (tier rule 11)."""
+        self.tier_store: RecordTierStore | None = None
+        """The store of these topics. It is recorded from level 6 on."""
         self.cluster_configs: dict[str, str] = {}
         """The defaults for all topics and nodes, under the names of broker configs."""
         self.broker_configs: dict[str, dict[str, str]] = {}
@@ -172,9 +177,9 @@ class ClusterState:
             case DeleteTopic() as delete:
                 return self._delete(delete)
             case ForgetTier(topic_id):
-                if topic_id not in self.topics.by_id:
-                    self.tiered.discard(topic_id)
-                return {}
+                return self._forget_tier(topic_id)
+            case RecordTierStore() as store:
+                return self._record_tier_store(store)
             case RegisterNode() as register:
                 return self._register(register)
             case UnregisterNode(name):
@@ -185,6 +190,7 @@ class ClusterState:
                 return self._recreate(recreate)
             case FinalizeLevel(level):
                 self.level = max(self.level, level)
+                self._note_purges(self.tiered)
                 return {"level": self.level}
             case AllocateProducerIds() as allocate:
                 return self._allocate(allocate)
@@ -217,6 +223,35 @@ class ClusterState:
         topic = self.topics.topics[name]
         if is_tiered(topic.configs):
             self.tiered.add(topic.topic_id)
+        self._note_purges({topic.topic_id})
+
+    def _note_purges(self, topic_ids: set[str]) -> None:
+        for topic_id in topic_ids & self.tiered if self.finalized(TIER_METADATA) else ():
+            topic = self.topics.by_id.get(topic_id)
+            if topic and not is_tiered(topic.configs) and "compact" in effective(topic.configs, "cleanup.policy"):
+                self.tier_purges.add(topic_id)
+
+    def _check_not_purging(self, name: str, configs: Mapping[str, str]) -> None:
+        """:raises BadConfig: the configs enable tiered storage for a topic whose outdated objects may still exist."""
+        if is_tiered(configs) and self.topics.topics[name].topic_id in self.tier_purges:
+            raise BadConfig(
+                f"{name} was compacted after tiered storage was switched off, so its old objects must be deleted first. That takes"
+                " about an hour; then enable remote.storage.enable again. `nebula doctor` reports a store that fails."
+            )
+
+    def _forget_tier(self, topic_id: str) -> Result:
+        if topic_id not in self.topics.by_id or topic_id in self.tier_purges:
+            self.tiered.discard(topic_id)
+            self.tier_purges.discard(topic_id)
+        if not self.tiered:
+            self.tier_store = None
+        return {}
+
+    def _record_tier_store(self, command: RecordTierStore) -> Result:
+        if (self.tier_store.store_id if self.tier_store else "") not in (command.replaces, command.store_id):
+            return refused("InvalidConfig", "Another store was recorded in the meantime. Run `nebula tier check`.")
+        self.tier_store = command if self.tiered else None
+        return {}
 
     def _numbered(self, assignments: tuple[ReplicaAssignment, ...]) -> tuple[PartitionPlacement, ...]:
         """New partitions with these replicas. Each gets a new Raft group, founded by the replicas on their present disks."""
@@ -350,7 +385,9 @@ class ClusterState:
         if command.topic not in self.topics.topics:
             return refused("UnknownTopic", f"Topic '{command.topic}' does not exist.")
         try:
-            self.topics.set_configs(command.topic, validated(command.configs))
+            configs = validated(command.configs)
+            self._check_not_purging(command.topic, configs)
+            self.topics.set_configs(command.topic, configs)
             self._note_tier(command.topic)
         except BadConfig as bad:
             return refused("InvalidConfig", str(bad))
@@ -366,12 +403,14 @@ class ClusterState:
                 after = edited(base, command.edits)
                 if refusal := self.mirrors.refusal(after):
                     return refusal
+                self._check_not_purging(command.name, after)
                 self.topics.set_configs(command.name, after)
                 self._note_tier(command.name)
             elif command.scope == "cluster":
                 base = {} if command.replace else self.cluster_configs
                 self.cluster_configs = edited(base, command.edits, CLUSTER)
                 self.topics.set_defaults(topic_defaults(self.cluster_configs))
+                self._note_purges(self.tiered)
             elif command.scope == "group":
                 base = {} if command.replace else self.group_configs.get(command.name, {})
                 if after := edited(base, command.edits, GROUPS):
@@ -463,6 +502,10 @@ class ClusterState:
             state["group_configs"] = self.group_configs
         if self.tiered:
             state["tiered"] = sorted(self.tiered)
+        if self.tier_purges:
+            state["tier_purges"] = sorted(self.tier_purges)
+        if self.tier_store is not None:
+            state["tier_store"] = astuple(self.tier_store)
         if self.drained:
             state["drained"] = sorted(self.drained)
         if self.mirrors.definitions:
@@ -500,6 +543,8 @@ class ClusterState:
             state.former = {str(name): int(number) for name, number in fields.get("former", {}).items()}
             state.drained = set(map(str, fields.get("drained", ())))
             state.tiered = set(map(str, fields.get("tiered", ())))
+            state.tier_purges = set(map(str, fields.get("tier_purges", ())))
+            state.tier_store = from_json(RecordTierStore, fields["tier_store"]) if "tier_store" in fields else None
             state.topics = TopicManager.from_json(fields["topics"])
             state.cluster_configs = restored(fields.get("cluster_configs", {}), CLUSTER)
             state.broker_configs = {

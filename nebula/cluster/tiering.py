@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import compress, count
 from typing import NamedTuple
 
@@ -136,9 +136,17 @@ class ObjectList:
         """The bytes in the bucket, without the objects that lie within others."""
         return sum(self._sizes)
 
-    def newest(self, number: int) -> list[ObjectName]:
-        """The names of up to `number` objects with the highest offsets."""
-        return [self._at(each).name for each in range(len(self._ends))[-number:]]
+    def tail(self, matches: Callable[[ObjectName], bool], compared: int) -> list[ObjectName]:
+        """The objects from the first that matches on, if one of the newest `compared` does. Older ones are searched by bisection."""
+
+        def is_match(number: int) -> bool:
+            return matches(self._at(number).name)
+
+        numbers = range(len(self._ends))
+        known = next(filter(is_match, numbers[-compared:]), None)
+        if known is None:
+            return []
+        return [self._at(each).name for each in numbers[bisect_left(numbers, True, hi=known, key=is_match) :]]
 
     def find(self, offset: Offset) -> ListedObject | None:
         """The object that has `offset`."""
@@ -152,10 +160,12 @@ class ObjectList:
         number = bisect_right(self._gaps, start)
         return self._gaps[number] if number < len(self._gaps) else self._ends[-1]
 
-    def next_first(self, offset: Offset, default: Offset) -> Offset:
-        """The first offset of the next object that begins after `offset`."""
-        number = bisect_right(self._firsts, offset)
-        return self._firsts[number] if number < len(self._firsts) else default
+    def gaps(self, start: Offset, end: Offset) -> Iterator[tuple[Offset, Offset]]:
+        """The ranges from `start` to before `end` that no object has."""
+        while (first := self.covered_until(start)) < end:
+            number = bisect_right(self._firsts, first)
+            start = min(end, self._firsts[number]) if number < len(self._firsts) else end
+            yield first, start
 
     def first_at_time(self, timestamp_ms: int, start: Offset) -> ListedObject | None:
         """The first object that ends after `start` and has a timestamp at or after `timestamp_ms`."""

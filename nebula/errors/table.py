@@ -130,8 +130,8 @@ NEB-1290 UnsupportedPlatform
   what: The feature is not available on this operating system. The broker needs Linux or macOS; workers and `nebula storm` need Linux.
   do: Run it in WSL 2 or in a Linux container. The client and the other commands work on Linux, macOS and Windows.
 NEB-1301 StorageFailed kafka 56 again
-  what: A write or fsync of the log failed. The node acknowledges no more writes to this directory until it is restarted.
-  do: Check whether the disk is full or failing (`df`, `dmesg`), then restart the node. The other replicas keep serving meanwhile.
+  what: A write or fsync failed, and the node has stopped. Clients also get this code for a full disk, and for an unreadable bucket.
+  do: Run `nebula doctor`, which names a full disk or a failing bucket. If a node has stopped, check its disk (`dmesg`), and start it.
 NEB-1302 UnsafePath
   what: A name resolves to a path outside the data directory.
   do: Choose a name without path components. If a file on disk has this name, Nebula did not write it.

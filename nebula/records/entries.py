@@ -103,6 +103,8 @@ class StartRecord:
     """First offset that a consumer may read. It can be after `position`, because only whole segments are deleted."""
     tiered: bool = False
     """Whether `visible` is before `position`, because the records in between are in tiered storage."""
+    cold_newest_ms: int | None = None
+    """With `tiered`: no record before `position` has a larger timestamp. None if that is unknown, as it is below level 6."""
 
     @property
     def log_start(self) -> Offset:
@@ -122,6 +124,7 @@ class StartRecord:
                 "visible": self.visible,
             }
             | ({"tiered": True} if self.tiered else {})
+            | ({"cold_newest_ms": self.cold_newest_ms} if self.cold_newest_ms is not None else {})
         ).encode()
         at = body.rindex(b'""') + 1  # JSON would look for characters to escape in megabytes that have none
         return checksummed(b"".join((body[:at], base64.b64encode(self.snapshot), body[at:])))
@@ -141,6 +144,7 @@ class StartRecord:
                 base64.b64decode(raw["snapshot"]),
                 int(raw.get("visible", -1)),
                 bool(raw.get("tiered")),
+                int(raw["cold_newest_ms"]) if "cold_newest_ms" in raw else None,
             )
         except (ValueError, KeyError, TypeError) as bad:
             raise DecodeError(f"a start record that cannot be decoded: {bad}") from bad

@@ -21,9 +21,10 @@ from typing import NamedTuple
 
 from crc32c import crc32c
 
-from nebula.model import Buffer, DecodeError, InvalidBatch, Offset
+from nebula.model import Buffer, DecodeError, InvalidBatch, Offset, Term
 from nebula.native import follow
 from nebula.records.batch import HORIZON, Header, crc_ok, read_header
+from nebula.records.compaction import filler
 from nebula.records.entries import MARKED_EVERY
 from nebula.records.record import timed_records
 
@@ -31,6 +32,7 @@ OBJECT_BYTES = 8 << 20
 """The maximum size of an object's batches, unless a single batch is larger."""
 FORMAT = 1
 MAGIC = b"NEBt"
+MAX_FILLER_WIDTH = (1 << 31) - 1
 _INDEX_ROW = struct.Struct(">Iqq")
 _ABORTED_ROW = struct.Struct(">qqq")
 _FOOTER = struct.Struct(">IIIH4s")
@@ -166,6 +168,15 @@ class ObjectWriter:
         for part in parts:
             crc = crc32c(part, crc)
         return b"".join([*parts, crc.to_bytes(_CRC_SIZE, "big")])
+
+
+def placeholder(first: Offset, end: Offset, term: Term, newest_ms: int) -> tuple[ObjectName, bytes]:
+    """An object without records, in place of lost ones. Consumers pass its offsets like those that compaction has removed."""
+    writer = ObjectWriter()
+    for base in range(first, end, MAX_FILLER_WIDTH):
+        for _ in writer.add(filler(base, min(end, base + MAX_FILLER_WIDTH), term)):
+            pass
+    return writer.name._replace(newest_ms=newest_ms), writer.encode()
 
 
 class TierObject:

@@ -44,6 +44,7 @@ WRITTEN = {
     '"SetDrained","drained":true,"name":"n"': c.SetDrained("n", True),
     '"RecreatePartition","group":1,"hosts":["n1"],"term":7': c.RecreatePartition(1, ("n1",), 7),
     '"ForgetTier","topic_id":"ab"': c.ForgetTier("ab"),
+    '"RecordTierStore","replaces":"ab","store_id":"cd","url":"s3://b/p"': c.RecordTierStore("cd", "s3://b/p", "ab"),
     '"SetMirror","access":true,"cluster_id":"c","created_ms":1,"groups":"g","name":"m","topics":"t"':
         SetMirror("m", "c", "t", "g", True, 1),
     '"PromoteMirror","delete":true,"name":"m"': PromoteMirror("m", True),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from nebula.broker.tiers.cache import ObjectCache
+from nebula.broker.tiers.health import TierHealth
 from nebula.broker.tiers.partition import TieredPartition
 from nebula.broker.tiers.reading import ColdReader
 from nebula.broker.upkeep.cleaner import Cleaner
@@ -11,6 +12,7 @@ from tests.mutants.catchers import Seeds, Test
 from tests.mutants.mutation import Mutant
 
 SCENES = "simulation.test_tiers"
+REPAIRS = "simulation.test_tier_repairs"
 
 # fmt: off
 TIERS = (
@@ -44,6 +46,12 @@ TIERS = (
     Mutant("objects of another history count as uploaded",
            TieredPartition._is_foreign, "(header.end_offset, fingerprint(header)) != (name.end, name.last_crc)", "False",
            (Test(f"{SCENES}.Failures.test_objects_of_another_history"),)),
+    Mutant("a node uploads to a store that is not the cluster's",
+           TierHealth.may_change, "self._marker.is_verified and", "",
+           (Test(f"{REPAIRS}.TheStore.test_a_mistyped_prefix_and_a_move"),)),
+    Mutant("local files are deleted while the partition has a gap",
+           TieredPartition.release_local, " or self.gap is not None", "",
+           (Test(f"{REPAIRS}.Losses.test_skipping_lost_objects"),)),
     Mutant("objects are evicted while they are being read",
            ObjectCache._make_space, "each.is_finished or", "True or",
            (Test(f"{SCENES}.Reading.test_more_partitions_than_the_cache_holds"),)),

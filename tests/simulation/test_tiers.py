@@ -74,8 +74,13 @@ class TierCase(SynchronousTestCase):
         self.wait("the files are deleted", lambda: [len(each.log.rows()) for each in self.replicas()] == [1] * 3)
 
     def fill(self, count=20, **configs):
+        """Produce records that make an object of each segment, and wait until they have left the disks."""
         self.create(**configs)
-        self.produce(count)
+        self.wait("the store is recorded", lambda: self.leader.node.tiers.health.may_change())
+        for _ in range(count):
+            self.produce(1)
+            self.replica.tier.tick()
+            self.scene.wait("the upload has ended", lambda: not self.replica.tier._is_working, every=1)
         self.offload()
 
     def consume(self, timeout=20.0, **arguments):
@@ -311,7 +316,7 @@ class Failures(TierCase):
         """A store that is briefly the wrong one would make retention give up everything that the right one has."""
         self.fill(retention_bytes="100000")
         self.scene.tier_rules = False
-        objects, self.bucket.objects = self.bucket.objects, {}
+        objects = {name: self.bucket.objects.pop(name) for name in self.bucket.names()}
         self.change_leader()
         self.scene.run_for(4)
         self.assertIn("offsets 0 to", self.problems())
@@ -325,7 +330,7 @@ class Failures(TierCase):
         self.scene.tier_rules = False
         for end, crc in ((1000, 7), (4, 7)):
             foreign = f"{path.rpartition('/')[0]}/{ObjectName(end, 3, NOW_MS, crc)}"
-            self.bucket.store(foreign, b"")
+            self.bucket.store(foreign, b"x")
             (problem,) = self.do(self.leader.node.tiers.check())[0]
             self.assertIn(f"{foreign} is not from the log of t-0", problem)
             self.produce(6)
@@ -349,8 +354,11 @@ class Failures(TierCase):
         self.wait("the marker is committed", lambda: self.replica.high_watermark == 2)
         self.scene.tier_rules = False
         foreign = f"{self.replica.tier.prefix}/{ObjectName(2, 0, NOW_MS, 7)}"
-        self.bucket.store(foreign, b"")
-        self.assertIn(f"{foreign} is not from the log of t-0", " ".join(self.do(self.leader.node.tiers.check())[0]))
+        self.bucket.store(foreign, b"x")
+        for end in range(3, 14):
+            self.bucket.store(f"{self.replica.tier.prefix}/{ObjectName(end, end - 1, NOW_MS, 7)}", b"x")
+        expected = f"{foreign} is not from the log of t-0, and neither are the 11 objects after it"
+        self.assertIn(expected, " ".join(self.do(self.leader.node.tiers.check())[0]))
 
     def test_many_waiting_uploads_are_dropped(self):
         """If hundreds of waiting partitions had nothing to upload any more, as after a topic's deletion, all uploads would end."""
@@ -408,7 +416,8 @@ class Failures(TierCase):
         self.scene.run_for(5)
         self.produce(10)
         self.offload()
-        self.assertIn("denies access", self.problems())
+        self.assertIn("denies access. Uploads and reads continue", self.problems())
+        self.assertLess(self.bucket.requests["delete"], 8)
         self.assertIn("denies access", self.do(self.leader.node.tiers.check())[0][0])
 
 
@@ -516,11 +525,13 @@ class Deleting(TierCase):
         self.enterContext(mock.patch.object(service, "LATE_UPLOAD_S", 8.0))
         self.enterContext(mock.patch.object(service, "PROBE_S", 2.0))
         self.fill()
-        path, data = next(iter(self.bucket.objects.items()))
+        path = self.bucket.names()[0]
+        data = self.bucket.objects[path]
         unknown = "/".join([*path.split("/")[:2], "f" * 32, "0", "x"])
         self.bucket.store(unknown, b"")
         self.do(self.admin.delete_topic("t"))
         self.wait("the objects are deleted", lambda: self.bucket.names() == [unknown])
+        self.assertEqual([name for name in self.bucket.names("metadata") if name.endswith(".json")], [])
         self.bucket.store(path, data)  # a late upload
         self.fill(5)
         self.assert_all_readable()

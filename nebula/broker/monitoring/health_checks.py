@@ -30,7 +30,7 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.stalls import StallProfiler
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.tiers.health import TierHealth
+from nebula.broker.tiers.health import CHECK_STORE, TierHealth
 from nebula.broker.trust.own_certificates import SOON, OwnCertificates, name_of
 from nebula.errors.words import ABORT_TRANSACTION, MAKE_DISK_SPACE, counted, span
 from nebula.model import NodeName, Offset, TopicPartition
@@ -285,12 +285,12 @@ class HealthChecks:
         if outage is not None:
             full_in_s = self._full_without_store_s()
             disk = "is not filling up now" if full_in_s is None else f"is full in {span(full_in_s)} at this pace"
-            text = (
-                f"The object store has failed for {span(self._clock.seconds() - outage.since)} on {self._me}: "
-                f"{outage.error}. Records stay on the disk until they are uploaded; it {disk}."
+            effect = (
+                self._tiers.effect_without_uploads or f"Records stay on the disk until they are uploaded; it {disk}."
             )
-            todo = "Check the store and the keys with `nebula tier check`. Uploads resume by themselves."
-            yield _problem("store", self._me, text, todo, bad=True)
+            since = span(self._clock.seconds() - outage.since)
+            text = f"The object store has failed for {since} on {self._me}: {outage.error}. {effect}"
+            yield _problem("store", self._me, text, CHECK_STORE, bad=True)
 
     def _tier(self) -> Iterator[HealthProblem]:
         return (_problem("tier", *problem) for problem in self._tiers.problems())

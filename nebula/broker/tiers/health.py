@@ -9,14 +9,20 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.tiers.marker import StoreMarker
 from nebula.broker.tiers.partition import TieredPartition
-from nebula.broker.tiers.store import StoreFailure, TierStore
+from nebula.broker.tiers.store import StoreFailure, StoreOperation, TierStore
 from nebula.cluster.configs import is_tiered
 from nebula.model import GroupID
+from nebula.records.tier_metadata import marker_path
 from nebula.records.tier_objects import cluster_prefix
 
-FAILING_S = 3.0
-"""Seconds for which requests must have failed before that is a problem."""
+EFFECTS: dict[StoreOperation, str] = {
+    "list": "cannot list its objects",
+    "put": "cannot upload",
+    "delete": "cannot delete its expired objects",
+}
+CHECK_STORE = "Check the store and the keys with `nebula tier check`. The node retries by itself."
 
 
 class TierProblem(NamedTuple):
@@ -30,6 +36,7 @@ class TierHealth:
     def __init__(
         self,
         store: TierStore | None,
+        marker: StoreMarker | None,
         identity: Identity,
         view: ClusterView,
         replicas: Replicas,
@@ -37,6 +44,7 @@ class TierHealth:
         led: Mapping[GroupID, TieredPartition],
     ) -> None:
         self._store = store
+        self._marker = marker
         self._identity = identity
         self._view = view
         self._replicas = replicas
@@ -49,15 +57,30 @@ class TierHealth:
     def _differing(self) -> list[str]:
         return sorted(name for name, hello in self._links.hellos().items() if hello.get("tier", "") != self.url)
 
-    def is_agreed(self) -> bool:
-        """Whether all connected nodes have this node's bucket. Otherwise the next leader might not find what is uploaded."""
-        return not self._differing()
+    def may_change(self) -> bool:
+        """Whether this node may upload and delete. If a connected node has another URL, the next leader might not find the objects."""
+        return self._marker is not None and self._marker.is_verified and not self._differing()
+
+    def _lasting(self) -> dict[StoreOperation, StoreFailure]:
+        failures = self._store.failures if self._store is not None else {}
+        return {operation: each for operation, each in failures.items() if each.has_lasted}
 
     @property
     def outage(self) -> StoreFailure | None:
-        """The store's failure, if it has lasted."""
-        failure = self._store.failure if self._store is not None else None
-        return failure if failure is not None and failure.latest - failure.since >= FAILING_S else None
+        """The failures of the store that have lasted, as one. Operations that fail for the same cause are named once."""
+        failures = sorted(self._lasting().values())
+        errors = {each.error.partition(": ")[2]: each.error for each in reversed(failures)}
+        return failures[0]._replace(error="; ".join(reversed(errors.values()))) if failures else None
+
+    @property
+    def effect_without_uploads(self) -> str:
+        """The effect of an outage that does not stop uploads; empty if it does."""
+        failing = self._lasting().keys()
+        if failing & {"put", "list"} or not self.may_change():
+            return ""
+        if "get" in failing:
+            return "Consumers of records that are only in the bucket wait."
+        return "Uploads and reads continue, but expired and deleted records stay in the bucket."
 
     def problems(self) -> Iterator[TierProblem]:
         """All problems but the outage."""
@@ -69,6 +92,7 @@ class TierHealth:
             if self._needs_bucket():
                 yield TierProblem(me, f"{me} has no bucket, so it cannot serve records in tiered storage.", same, True)
             return
+        yield from self._of_marker()
         if differing := self._differing():
             text = f"The bucket of {me}, {self.url}, is not that of {', '.join(differing)}, so nothing is uploaded."
             yield TierProblem(me, text, same)
@@ -78,7 +102,33 @@ class TierHealth:
             yield from self._of_partition(partition)
         for folder in sorted(self.unknown - state.tiered):
             text = f"{self.url}/{cluster_prefix(self._identity.cluster)}/{folder} belongs to no topic of this cluster."
-            yield TierProblem(folder, text, "Nebula never deletes it. Delete it yourself if you do not need it.")
+            action = (
+                f"Nebula never deletes it. Read it with {self._restore(folder)}, or delete it if you do not need it."
+            )
+            yield TierProblem(folder, text, action)
+
+    def _restore(self, topic_id: str) -> str:
+        return f"`nebula backup restore {self.url} --tier-only -t {topic_id}=NEW_NAME`"
+
+    def _of_marker(self) -> Iterator[TierProblem]:
+        assert self._marker is not None
+        recorded, me = self._view.state.tier_store, self._view.me.node
+        idle = f"so {me} uploads and deletes nothing"
+        if recorded is not None and recorded.url != self.url:
+            text = f"The cluster's bucket is {recorded.url}, but {me} has --tier {self.url}, {idle}."
+            action = f"Start {me} with --tier {recorded.url}. If you have copied the bucket to move it, run `nebula tier adopt`."
+            yield TierProblem(me, text, action, True)
+        elif recorded is not None and self._marker.is_wrong:
+            marker = f"{self.url}/{marker_path(self._identity.cluster, recorded.store_id)}"
+            text = f"The store of {me} is not the cluster's, because {marker} does not exist there, {idle}."
+            action = f"Correct the endpoint in the keys file of {me}. If only that object was deleted, run `nebula tier adopt`."
+            yield TierProblem(me, text, action, True)
+        elif recorded is None and self._marker.refusal and self._view.controller_id == self._view.my_id:
+            text = f"Nothing is uploaded until all nodes have the same, right store: {self._marker.refusal}."
+            action = (
+                "Correct --tier and the keys files. If they are right and objects are lost, run `nebula tier adopt`."
+            )
+            yield TierProblem(me, text, action, True)
 
     def _needs_bucket(self) -> bool:
         """False once every tiered topic is deleted or switched off."""
@@ -88,26 +138,42 @@ class TierHealth:
         return any(is_tiered(topic.configs) for topic in topics) or any(each.has_cold_records for each in replicas)
 
     def _of_partition(self, partition: TieredPartition) -> Iterator[TierProblem]:
-        name, place = partition.replica.name, partition.replica.place
-        assert place is not None
-        folder = f"{self.url}/{partition.prefix}"
-        trim = f"`nebula topic trim {place.topic} {place.partition} {{}}`"
-        if partition.foreign is not None:
-            text = f"{folder}/{partition.foreign} is not from the log of {name}, so the partition uploads nothing."
-            action = (
-                "After a restore of data directories, move the object out of the folder; after `nebula topic recreate`, all"
-                " of its objects. Then run `nebula tier check`."
-            )
-            yield TierProblem(name, text, action)
-        if (gap := partition.gap) is not None:
-            text = f"The offsets {gap[0]} to {gap[1] - 1} of {name} are missing in {folder}. Consumers wait there."
-            action = f"Restore the objects, or delete the records up to there with {trim.format(gap[1])}."
-            yield TierProblem(name, text, action, True)
-        for corrupt, why in partition.corrupt.items():
-            if corrupt.end > partition.replica.log_start:
-                text = f"{folder}/{corrupt} is corrupt: {why}. Consumers of {name} wait there."
-                action = f"Restore the object, or delete the records up to there with {trim.format(corrupt.end)}."
-                yield TierProblem(name, text, action, True)
+        assert self._marker is not None
+        name, lasting = partition.replica.name, self._lasting()
+        if not self._marker.is_wrong:  # another store says nothing about the objects
+            yield from self._of_objects(partition)
+        for operation, failure in partition.failures.items():
+            if failure.has_lasted and operation not in lasting:
+                yield TierProblem(name, f"{name} {EFFECTS[operation]}: {failure.error}.", CHECK_STORE)
+        for failure in partition.unreadable.values() if "list" not in lasting else ():
+            if failure.has_lasted:
+                action = "Make the object readable: check its storage class, its encryption key, and the permissions of the keys."
+                yield TierProblem(name, f"{failure.error}. Consumers of {name} wait there.", action, True)
         if partition.is_blocked:
             text = f"{name} uploads nothing, because its local log cannot be read: {partition.error}."
             yield TierProblem(name, text, "Check the disk, and run `nebula log verify`.")
+
+    def _of_objects(self, partition: TieredPartition) -> Iterator[TierProblem]:
+        name, place = partition.replica.name, partition.replica.place
+        assert place is not None
+        folder = f"{self.url}/{partition.prefix}"
+        skip = f"If that is impossible, give up only these records with `nebula tier skip {place.topic} {place.partition} {{}}`."
+        if foreign := partition.foreign:
+            later = f", and neither are the {len(foreign) - 1:,} objects after it" if foreign[1:] else ""
+            text = f"{folder}/{foreign[0]} is not from the log of {name}{later}, so the partition uploads nothing."
+            action = (
+                f"Their records were acknowledged: save them with {self._restore(partition.prefix.split('/')[-2])}. Then move"
+                " them out of the folder (after `nebula topic recreate`, all objects), and run `nebula tier check`."
+            )
+            yield TierProblem(name, text, action)
+        if (gap := partition.gap) is not None:
+            text = (
+                f"The offsets {gap[0]} to {gap[1] - 1} of {name} are missing in {folder}. Consumers wait there, and the"
+                " partition deletes no local files."
+            )
+            action = f"Check that --tier is right, and restore the objects. {skip.format(gap[0])}"
+            yield TierProblem(name, text, action, True)
+        for corrupt, why in partition.corrupt.items():
+            if corrupt.end > (start := partition.replica.log_start):
+                text = f"{folder}/{corrupt} is corrupt: {why}. Consumers of {name} wait there."
+                yield TierProblem(name, text, f"Restore the object. {skip.format(max(start, corrupt.first))}", True)

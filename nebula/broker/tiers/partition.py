@@ -1,14 +1,15 @@
-"""A leader's work for one tiered partition: it lists, uploads and deletes objects, one request at a time."""
+"""A leader's work for one tiered partition: it lists, describes, uploads and deletes objects, one request at a time."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TypedDict
+from itertools import islice
+from typing import TypedDict, TypeVar
 
-from twisted.internet.defer import Deferred, DeferredSemaphore
+from twisted.internet.defer import Deferred, DeferredSemaphore, succeed
 from twisted.logger import Logger
 
 from nebula.broker.control.view import ClusterView
@@ -16,20 +17,31 @@ from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.tiers.cache import ObjectCache
-from nebula.broker.tiers.reading import RETRY_S, ColdReader
-from nebula.broker.tiers.store import TierStore
-from nebula.buckets import ObjectStore, StoreError
+from nebula.broker.tiers.marker import StoreMarker, TierRefused, has_offset
+from nebula.broker.tiers.reading import MAX_PAUSE_S, RETRY_S, ColdReader
+from nebula.broker.tiers.store import StoreFailure, StoreOperation, TierStore
+from nebula.broker.tiers.switching_off import discard_cold_records, must_discard
+from nebula.buckets import ObjectMissing, ObjectStore, StoreError
 from nebula.cluster.cleaning import SegmentSummary
+from nebula.cluster.config_edits import INHERITED
 from nebula.cluster.tiering import ListedObject, ObjectList, TierConfig
-from nebula.model import InvalidBatch, NebulaError, Offset
+from nebula.levels import TIER_METADATA
+from nebula.model import DecodeError, InvalidBatch, NebulaError, Offset
 from nebula.records.batch import read_header
-from nebula.records.tier_objects import OBJECT_BYTES, ObjectName, ObjectWriter, fingerprint
+from nebula.records.tier_metadata import PartitionDescription, description_path
+from nebula.records.tier_objects import (
+    OBJECT_BYTES,
+    ObjectName,
+    ObjectWriter,
+    fingerprint,
+    partition_prefix,
+    placeholder,
+)
 from nebula.storage import CorruptLog
 
+T = TypeVar("T")
 READ_BYTES = 1 << 20
 """Bytes that an upload reads in one reactor turn."""
-MAX_PAUSE_S = 60.0
-"""The pause after a failure doubles up to this."""
 LATE_UPLOAD_S = 3600.0
 """Seconds after which an upload that failed, or one of an earlier leader, has either arrived or never will."""
 LIST_EVERY_S, LIST_AGAIN_S = 86_400.0, 10.0
@@ -38,7 +50,8 @@ COMPARED = 8
 """The newest objects of a listing that are compared with the local log."""
 MAX_DELETED = 1000
 """Objects in one request, which is S3's limit."""
-CONFIRM_S = 5.0
+MAX_HOLES = 100
+"""Ranges of one partition in a report."""
 
 
 class PartitionTierStatus(TypedDict):
@@ -56,21 +69,22 @@ class TierContext:
     """The dependencies that all tiered partitions of a node share."""
 
     store: TierStore
+    marker: StoreMarker
     cache: ObjectCache
     view: ClusterView
     clock: DatedClock
     turns: Turns
     uploads: DeferredSemaphore
     """Bounds the objects that are in memory for upload."""
-    is_agreed: Callable[[], bool]
-    """Whether all nodes have the same bucket."""
+    may_change: Callable[[], bool]
+    """Whether this node has the cluster's store, and all nodes have the same URL."""
     announce: Callable[[Replica], None]
     """Sends a replica's local goal to its followers."""
 
 
 def list_objects(prefix: str, bucket: ObjectStore) -> ObjectList:
-    """List a partition's folder, on a thread. Files that Nebula has not made are ignored."""
-    stored = ((ObjectName.parse(each.name[len(prefix) + 1 :]), each) for each in bucket.list(prefix))
+    """List a partition's folder, on a thread. Files that Nebula has not made are ignored, and an empty object counts as missing."""
+    stored = ((ObjectName.parse(each.name[len(prefix) + 1 :]), each) for each in bucket.list(prefix) if each.size)
     return ObjectList(ListedObject(name, each.size, each.modified_ms) for name, each in stored if name is not None)
 
 
@@ -79,14 +93,27 @@ class TieredPartition(ColdReader):
 
     log = Logger()
 
-    def __init__(self, replica: Replica, topic_id: str, prefix: str, context: TierContext) -> None:
-        super().__init__(replica, prefix, context.cache, context.clock)
+    def __init__(self, replica: Replica, cluster_id: str, topic_id: str, number: int, context: TierContext) -> None:
+        super().__init__(replica, partition_prefix(cluster_id, topic_id, number), context.cache, context.clock)
+        self._number = number
+        self._description_path = description_path(cluster_id, topic_id, number)
+        self._described: PartitionDescription | None = None
         self._topic_id = topic_id
         self._context = context
         self._is_working = False
         self._list_at = -math.inf
         self._listed_at = -math.inf
         self._listing = WaitList[None]()
+        self._gap_checked_at = -math.inf
+        self._gap_check_at = math.inf
+        self._gap_wanted: Offset | None = None
+        """A missing offset that a consumer has asked for."""
+        self._wrong_since: float | None = None
+        """Since when the listings have had a gap or a foreign object."""
+        self._delete_at = -math.inf
+        self.failures: dict[StoreOperation, StoreFailure] = {}
+        """The operations of this partition whose latest request has failed, and that are still needed."""
+        self._retried = WaitList[None]()
         self._failed_at = -math.inf
         self._pause_s = 0.0
         self.error = ""
@@ -107,24 +134,29 @@ class TieredPartition(ColdReader):
         self._is_closed = True
         self.error = "this node is no longer the leader"
         self._listing.fire(None)
+        self._retried.fire(None)
 
     # ── state ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
     @property
     def uploaded(self) -> Offset | None:
         """The offset before which the bucket has all of the local log; None if that is unknown."""
-        if self.objects is None or self.foreign is not None:
+        if self.objects is None or self.foreign:
             return None
         return self.objects.covered_until(self.replica.local_start)
 
     @property
     def gap(self) -> tuple[Offset, Offset] | None:
         """The first range of offsets that is neither in the bucket nor on this disk."""
-        if self.objects is None:
-            return None
-        first = self.objects.covered_until(self.replica.log_start)
-        end = self._local_start
-        return (first, min(end, self.objects.next_first(first, end))) if first < end else None
+        return next(self.objects.gaps(self.replica.log_start, self._local_start), None) if self.objects else None
+
+    def holes(self) -> list[tuple[Offset, Offset, str]]:
+        """The ranges at which consumers wait: first offset, end, and one of missing, corrupt and unreadable."""
+        start, end = self.replica.log_start, self._local_start
+        holes = [(*gap, "missing") for gap in islice(self.objects.gaps(start, end) if self.objects else (), MAX_HOLES)]
+        for why, names in (("corrupt", self.corrupt), ("unreadable", self.unreadable)):
+            holes += [(max(start, name.first), min(end, name.end), why) for name in names]
+        return sorted(hole for hole in holes if hole[0] < hole[1])
 
     @property
     def overdue_s(self) -> float:
@@ -156,7 +188,7 @@ class TieredPartition(ColdReader):
         """Let all replicas delete their files before this offset, as far as the bucket has them (tier rule 3)."""
         replica = self.replica
         uploaded = self.uploaded
-        if self.objects is None or uploaded is None or not self._context.is_agreed():
+        if self.objects is None or uploaded is None or not self._context.may_change() or self.gap is not None:
             return
         if self.objects.covered_until(max(replica.log.log_start, self._local_start)) < replica.local_start:
             return  # uploads have skipped records for a log start that is not durable yet, and that the next leader may not know
@@ -166,8 +198,11 @@ class TieredPartition(ColdReader):
 
     # ── listing ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def list_soon(self) -> None:
-        if self.objects is not None:
+    def list_soon(self, gap: Offset | None = None) -> None:
+        if self.objects is not None and gap is not None:
+            self._gap_wanted = gap
+            self._gap_check_at = min(self._gap_check_at, self._gap_checked_at + LIST_AGAIN_S)
+        elif self.objects is not None:
             self._list_at = min(self._list_at, self._listed_at + LIST_AGAIN_S)
         elif self._clock.seconds() < self._failed_at + RETRY_S:
             raise self._unreadable(self.error)
@@ -185,28 +220,52 @@ class TieredPartition(ColdReader):
     def list_now(self) -> Deferred[None]:
         """List the bucket. Fires when that has succeeded or failed."""
         done = self._listing.add()
-        self._list_at = -math.inf
+        self._list_at = self._delete_at = -math.inf
         self._start()
         return done
+
+    def retried(self) -> Deferred[None]:
+        """Fires when the operations that had failed before `list_now` have been tried again."""
+        return self._retried.add() if self.failures and self._is_working else succeed(None)
 
     async def _list(self) -> None:
         """List, and then confirm the leadership. So no later leader can have uploaded anything that is listed."""
         replica = self.replica
-        objects = await self._context.store.request("list", partial(list_objects, self.prefix))
+        objects = await self._tracked("list", self._context.store.request("list", partial(list_objects, self.prefix)))
         await replica.confirmed()
         if not self._is_alive:
             return
-        self.foreign = next(filter(self._is_foreign, objects.newest(COMPARED)), None)
+        self.foreign = objects.tail(self._is_foreign, COMPARED)
         is_first = self.objects is None
         self.objects = objects
-        self.corrupt = {name: why for name, why in self.corrupt.items() if objects.find(name.end - 1)}
+        self.corrupt = {name: why for name, why in self.corrupt.items() if self._listed_as(name)}
+        self.unreadable = {name: failure for name, failure in self.unreadable.items() if self._listed_as(name)}
+        self._described = None  # an earlier leader's description may have arrived late
         replica.local_goal = min(replica.local_goal, self.uploaded or 0)
-        self._listed_at = self._clock.seconds()
-        is_wrong = self.foreign is not None or self.gap is not None
-        self._list_at = self._listed_at + (MAX_PAUSE_S if is_wrong else LATE_UPLOAD_S if is_first else LIST_EVERY_S)
+        self._listed_at = now = self._clock.seconds()
+        self._wrong_since = (self._wrong_since or now) if self.foreign or self.gap is not None else None
+        self._list_at = now + (self._wrong_pause_s() if self.foreign else LATE_UPLOAD_S if is_first else LIST_EVERY_S)
+        self._schedule_gap_check()
         self.error = ""
         self._listing.fire(None)
         replica.wake_readers()
+
+    def _wrong_pause_s(self) -> float:
+        """Seconds until a gap or a foreign object is checked again. They double, because either may last for months."""
+        return min(LATE_UPLOAD_S, max(MAX_PAUSE_S, self._clock.seconds() - (self._wrong_since or math.inf)))
+
+    def _schedule_gap_check(self) -> None:
+        self._gap_checked_at = self._clock.seconds()
+        self._gap_check_at = self._gap_checked_at + self._wrong_pause_s() if self.gap is not None else math.inf
+
+    async def _check_gap(self) -> None:
+        """Look for a missing object with one request, and list all objects only if it is back."""
+        gap, wanted, self._gap_wanted = self.gap, self._gap_wanted, None
+        if gap is not None:
+            look = partial(has_offset, self.prefix, max(gap[0], wanted or 0))
+            if await self._tracked("list", self._context.store.request("list", look)):
+                self._list_at = -math.inf
+        self._schedule_gap_check()
 
     def _is_foreign(self, name: ObjectName) -> bool:
         """Whether an object is of another history, as after a restore of copied data directories."""
@@ -228,6 +287,7 @@ class TieredPartition(ColdReader):
         if not self.replica.serving:
             return
         self._due_limit()
+        self._retry_unreadable()
         if self._clock.seconds() >= self._failed_at + self._pause_s:
             self._start()
 
@@ -241,6 +301,7 @@ class TieredPartition(ColdReader):
             while self._is_alive and await self._step():
                 self._pause_s = 0.0
                 self.error = ""
+            self.failures = {operation: each for operation, each in self.failures.items() if operation == "delete"}
         except Exception as error:
             self._failed_at = self._clock.seconds()
             self._pause_s = min(MAX_PAUSE_S, max(RETRY_S, 2 * self._pause_s))
@@ -255,49 +316,125 @@ class TieredPartition(ColdReader):
                 self.replica.wake_readers()
         self._is_working = False
         self._listing.fire(None)
+        self._retried.fire(None)
+
+    async def _tracked(self, operation: StoreOperation, request: Awaitable[T]) -> T:
+        """Await a request and note its outcome, because the successes of other partitions hide a failure from `TierStore`."""
+        try:
+            result = await request
+        except StoreError as error:
+            self.failures[operation] = StoreFailure.after(self.failures.get(operation), self._clock.seconds(), error)
+            raise
+        if self.failures.pop(operation, None) is not None and not self.failures:
+            self._retried.fire(None)
+        return result
 
     async def _step(self) -> bool:
         """Do the most urgent thing. Return False if there was none."""
-        replica = self.replica
+        replica, view = self.replica, self._context.view
         # This needs no bucket, so tiered storage can be switched off after the store is gone.
-        has_cold = max(self._local_start, replica.local_goal) > replica.log_start
-        if has_cold and replica.serving and self.config.discards and await self._discard():
+        if must_discard(replica, view.state) and await discard_cold_records(replica, view):
             return True
         if self.objects is None or self._clock.seconds() >= self._list_at:
             await self._list()
             return True
-        if self.foreign is not None or not replica.serving or not self._context.is_agreed():
+        if self._clock.seconds() >= self._gap_check_at:
+            await self._check_gap()
+            return True
+        if self.foreign or not replica.serving or not self._context.may_change():
             return False
-        if expired := self.objects.expired(replica.log_start, MAX_DELETED):
-            try:
-                await self._delete(self.objects, expired)
+        try:
+            if await self._describe():  # first, so that the bucket never lacks an object that it does not explain
                 return True
-            except StoreError:
-                if self._due_limit() is None:  # keys that may not delete must not stop the uploads
-                    raise
+        except StoreError:
+            await self._delete_expired(self.objects)  # a bucket that is over its quota takes no description before that
+            raise
+        if await self._delete_expired(self.objects):
+            return True
         return self._due_limit() is not None and bool(await self._context.uploads.run(self._upload))
+
+    async def _describe(self) -> bool:
+        """Replace the partition's description in the bucket. Return False if it is current."""
+        view = self._context.view
+        topic = view.state.topics.by_id.get(self._topic_id)
+        if topic is None or view.controller is None or not view.finalized(TIER_METADATA):
+            return False
+        description = PartitionDescription(
+            topic=topic.name,
+            partitions=len(topic.partitions),
+            replicas=len(topic.partitions[self._number].goal),
+            configs={name: value for name, value in topic.configs.items() if name in INHERITED or name in topic.own},
+            log_start=self.replica.log_start,
+            uploaded=self.uploaded or 0,
+            revision=view.controller.applied,
+        )
+        if description == self._described:
+            return False
+        await self._tracked("put", self._context.marker.put(self._description_path, description.encode))
+        self._described = description
+        return True
+
+    async def _delete_expired(self, objects: ObjectList) -> bool:
+        """Delete some objects before the log start. A failure has its own pause, so keys that may not delete stop no uploads."""
+        expired = objects.expired(self.replica.log_start, MAX_DELETED)
+        if not expired:
+            self.failures.pop("delete", None)
+        if not expired or self._clock.seconds() < self._delete_at:
+            return False
+        try:
+            await self._delete(objects, expired)
+        except StoreError:
+            failure = self.failures["delete"]
+            self._delete_at = failure.latest + min(MAX_PAUSE_S, max(RETRY_S, failure.latest - failure.since))
+            return False
+        return True
 
     async def _delete(self, objects: ObjectList, expired: list[ObjectName]) -> None:
         """Delete objects, once the logs of a majority durably begin after them (tier rule 4)."""
         await self.replica.delete_records(max(name.end for name in expired))
         paths = [f"{self.prefix}/{name}" for name in expired]
-        await self._context.store.request("delete", lambda bucket: bucket.delete(paths))
+        await self._tracked("delete", self._context.store.request("delete", lambda bucket: bucket.delete(paths)))
         objects.remove(expired)
         for name in self.corrupt.keys() & set(expired):
             del self.corrupt[name]
 
-    async def _discard(self) -> bool:
-        """Move the log start to the local start, if the controller's latest state says that tiered storage is switched off."""
-        view = self._context.view
-        controller = view.controller
-        if controller is None:
-            return False
-        decided = await controller.read_point()
-        await view.wait_until(lambda: controller.applied >= decided, CONFIRM_S)
-        if controller.applied < decided or not self._is_alive or not self.config.discards:
-            return False
-        await self.replica.delete_records(max(self._local_start, self.replica.local_goal))
-        return True
+    # ── giving up records ───────────────────────────────────────────────────────────────────────────────────────────
+
+    async def skip(self, offset: Offset) -> None:
+        """Replace the missing or corrupt objects at `offset` with one that has no records, so that consumers continue after it.
+
+        :raises TierRefused: the records are not lost. :raises StoreError: the store fails.
+        """
+        objects = await self._listed_for_skip(offset)
+        if (listed := objects.find(offset)) is not None:
+            path = f"{self.prefix}/{listed.name}"
+            try:
+                await self._cache.load(self, listed)
+            except (DecodeError, ObjectMissing):
+                await self._context.store.request("delete", lambda bucket: bucket.delete([path]))
+            else:
+                raise TierRefused(f"{path} has offset {offset} and is intact, so nothing is skipped.")
+            objects = await self._listed_for_skip(offset)
+        for first, end in list(objects.gaps(self.replica.log_start, self._local_start)):
+            if first <= offset < end:
+                # Retention and lag need a time, and that of a neighbor is the best estimate.
+                neighbor = objects.find(first - 1) or objects.find(end)
+                newest_ms = neighbor.name.newest_ms if neighbor is not None else -1
+                name, data = placeholder(first, end, self.replica.log.term_at(first), newest_ms)
+                await self._context.marker.put(f"{self.prefix}/{name}", partial(bytes, data))
+                objects.add(ListedObject(name, len(data), self._clock.wall_ms()))
+        self.replica.wake_readers()
+
+    async def _listed_for_skip(self, offset: Offset) -> ObjectList:
+        before = self.objects
+        await self.list_now()
+        if self.objects is None or self.objects is before or not self._is_alive:
+            raise TierRefused(f"{self.replica.name} could not be listed: {self.error}. Try again.")
+        if self.foreign or not self._context.may_change():
+            raise TierRefused("The bucket has other problems, and may be the wrong one. Run `nebula tier check`.")
+        if not self.replica.log_start <= offset < self._local_start:
+            raise TierRefused(f"Offset {offset} of {self.replica.name} is not among those that are only in the bucket.")
+        return self.objects
 
     # ── uploading ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -323,7 +460,7 @@ class TieredPartition(ColdReader):
         """Upload one object. Return False if the state has changed so that there is none."""
         # The semaphore starts the next waiter from within this one's end, so hundreds that end at once would overflow the stack.
         await self._context.turns.next()
-        limit = self._due_limit() if self._is_alive else None
+        limit = self._due_limit() if self._is_alive and self._context.may_change() else None
         if limit is None or self.uploaded is None or self.objects is None:
             return False
         try:
@@ -333,14 +470,7 @@ class TieredPartition(ColdReader):
         if writer is None:
             return False
         self.is_blocked = False
-        path = f"{self.prefix}/{writer.name}"
-
-        def put(bucket: ObjectStore) -> int:
-            data = writer.encode()
-            bucket.put(path, data)
-            return len(data)
-
-        size = await self._context.store.request("put", put)
+        size = await self._tracked("put", self._context.marker.put(f"{self.prefix}/{writer.name}", writer.encode))
         self.objects.add(ListedObject(writer.name, size, self._clock.wall_ms()))
         if writer.name.end >= limit:
             self._pending_since = self._due_since = None

@@ -12,6 +12,7 @@ from nebula.broker.process.clock import DatedClock
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_state import Batches
 from nebula.broker.tiers.cache import ObjectCache
+from nebula.broker.tiers.store import FAILING_S, StoreFailure
 from nebula.buckets import ObjectMissing, StoreError
 from nebula.cluster.tiering import ListedObject, ObjectList
 from nebula.model import DecodeError, Offset
@@ -23,7 +24,9 @@ PREFETCHED = 2
 RETRY_S, CORRUPT_RETRY_S = 1.0, 5.0
 """Seconds for which reads fail after a failed request, and after a download that was corrupt."""
 MAX_CORRUPT = 20
-"""Corrupt objects that a partition remembers for `nebula doctor`."""
+"""Corrupt objects, and unreadable ones, that a partition remembers for `nebula doctor`."""
+MAX_PAUSE_S = 60.0
+"""The pause after a failure doubles up to this."""
 
 
 class ColdReader(ABC):
@@ -37,18 +40,23 @@ class ColdReader(ABC):
         self._is_closed = False
         self.objects: ObjectList | None = None
         """None until the bucket was listed in this term."""
-        self.foreign: ObjectName | None = None
-        """An object of another history than this log's. While there is one, nothing is uploaded or deleted."""
+        self.foreign: list[ObjectName] = []
+        """The objects of another history than this log's. While there are any, nothing is uploaded or deleted."""
         self.corrupt: dict[ObjectName, str] = {}
         """Objects whose latest download was invalid, and why."""
+        self.unreadable: dict[ObjectName, StoreFailure] = {}
+        """Objects that are listed, and whose latest download has failed."""
         self._failed: dict[ObjectName, tuple[float, str]] = {}
         """Objects whose download has just failed: when it may be retried, and the error."""
         self._last_lookup = (-1, (-1, -1))
         """A timestamp, and the record that was found for it. So the retries of a request for many partitions make progress."""
 
     @abstractmethod
-    def list_soon(self) -> None:
-        """Begin to list the bucket. :raises NotLocal: that has just failed, and there is no earlier listing."""
+    def list_soon(self, gap: Offset | None = None) -> None:
+        """Begin to list the bucket, or only to look for the offset `gap`.
+
+        :raises NotLocal: that has just failed, and there is no earlier listing.
+        """
 
     @abstractmethod
     async def listed(self) -> ObjectList:
@@ -68,7 +76,7 @@ class ColdReader(ABC):
     def _find(self, objects: ObjectList, offset: Offset) -> ListedObject:
         listed = objects.find(offset)
         if listed is None:
-            self.list_soon()
+            self.list_soon(offset)
             raise self._unreadable(f"no object in {self.prefix} has offset {offset}")
         retry_at, error = self._failed.get(listed.name, (-math.inf, ""))
         if self._clock.seconds() < retry_at:
@@ -78,6 +86,11 @@ class ColdReader(ABC):
     def downloaded(self, name: ObjectName, error: BaseException | None) -> None:
         now = self._clock.seconds()
         self._failed = {each: failure for each, failure in self._failed.items() if failure[0] > now}
+        earlier = self.unreadable.pop(name, None)
+        if isinstance(error, StoreError) and not isinstance(error, ObjectMissing):
+            if len(self.unreadable) >= MAX_CORRUPT:
+                del self.unreadable[next(iter(self.unreadable))]
+            self.unreadable[name] = StoreFailure.after(earlier, now, error)
         if error is None:
             self.corrupt.pop(name, None)
         elif isinstance(error, StoreError):
@@ -89,6 +102,35 @@ class ColdReader(ABC):
         if isinstance(error, ObjectMissing):
             self.list_soon()
         self.replica.wake_readers()
+
+    def _retry_unreadable(self) -> None:
+        """Download one unreadable object again. Consumers may have left, and the problem must end when the store recovers."""
+        start = self.replica.log_start
+        self.unreadable = {name: failure for name, failure in self.unreadable.items() if name.end > start}
+        for name, failure in self.unreadable.items():
+            pause_s = min(MAX_PAUSE_S, max(FAILING_S, failure.latest - failure.since))
+            if self._clock.seconds() >= failure.latest + pause_s and (listed := self._listed_as(name)) is not None:
+                self._cache.get(self, listed)
+                return
+
+    def _listed_as(self, name: ObjectName) -> ListedObject | None:
+        listed = self.objects.find(name.end - 1) if self.objects is not None else None
+        return listed if listed is not None and listed.name == name else None
+
+    async def test_downloads(self, with_oldest: bool) -> list[str]:
+        """Download the objects that have failed, and optionally the oldest one. Return the errors of the store."""
+        oldest = self.objects.find(self.replica.log_start) if with_oldest and self.objects is not None else None
+        errors = []
+        for name in sorted({*self.unreadable, *self.corrupt, *([oldest.name] if oldest else ())}):
+            try:
+                if (listed := self._listed_as(name)) is not None:
+                    await self._cache.load(self, listed)
+            except (ObjectMissing, DecodeError):
+                pass  # these become health problems at once
+            except StoreError as error:
+                errors.append(str(error))
+                break
+        return errors
 
     # ── by offset ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -112,7 +154,7 @@ class ColdReader(ABC):
         return self._read(await self._load(offset), offset, max_bytes, below)
 
     def _read(self, content: TierObject, offset: Offset, max_bytes: int, below: Offset) -> Batches:
-        if self.foreign is not None:  # both histories are the same before the local start
+        if self.foreign:  # both histories are the same before the local start
             below = min(below, self._local_start)
         data, end = content.read(offset, max_bytes, below)
         # A copy, because a view in the buffer of a slow client would keep the whole object in memory.
@@ -140,6 +182,11 @@ class ColdReader(ABC):
         listed = self.objects.find(offset) if self.objects is not None else None
         return listed.name.newest_ms if listed is not None else -1
 
+    def _is_after_cold(self, timestamp_ms: int) -> bool:
+        """Whether all records that are only in the bucket are known to be older, so that a lookup does not need the store."""
+        newest_ms = self.replica.log.outline.start.cold_newest_ms
+        return newest_ms is not None and timestamp_ms > newest_ms
+
     def _check_serving(self) -> None:
         if not self._is_alive:
             raise self._unreadable("this node is no longer the leader")
@@ -150,6 +197,8 @@ class ColdReader(ABC):
         Both the log start and the local start may move during a download, so each step reads them again.
         """
         replica = self.replica
+        if self._is_after_cold(timestamp_ms):
+            return replica.log.offset_for_time(timestamp_ms)
         if self._last_lookup[0] == timestamp_ms and self._last_lookup[1][1] >= replica.log_start:
             return self._last_lookup[1]
         searched = 0
@@ -167,13 +216,16 @@ class ColdReader(ABC):
             self._check_serving()
             searched = max(searched, replica.log_start)
             found = content.offset_for_time(timestamp_ms, searched)
-            if found is not None and (self.foreign is None or found[1] < self._local_start):
+            if found is not None and (not self.foreign or found[1] < self._local_start):
                 self._last_lookup = timestamp_ms, found
                 return found
             searched = max(searched, content.name.end)
 
     async def max_timestamp(self) -> tuple[int, Offset] | None:
         """(timestamp, offset) of the record with the largest timestamp, in both tiers."""
+        local = self.replica.log.max_timestamp()
+        if local is not None and self._is_after_cold(local[0]):
+            return local
         objects = await self.listed()
         self._check_serving()
         start = self.replica.log_start

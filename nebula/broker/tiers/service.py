@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import json
+import random
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any, TypedDict
@@ -10,6 +13,8 @@ from typing import Any, TypedDict
 from twisted.internet.defer import Deferred, DeferredSemaphore, gatherResults
 from twisted.logger import Logger
 
+from nebula.broker.control.change_refusals import result_or_raise
+from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
@@ -21,6 +26,7 @@ from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.tiers.cache import ObjectCache
 from nebula.broker.tiers.health import TierHealth
+from nebula.broker.tiers.marker import CALL, StoreMarker, TierRefused
 from nebula.broker.tiers.partition import (
     LATE_UPLOAD_S,
     MAX_DELETED,
@@ -28,16 +34,26 @@ from nebula.broker.tiers.partition import (
     TierContext,
     TieredPartition,
 )
+from nebula.broker.tiers.reading import MAX_PAUSE_S
 from nebula.broker.tiers.store import THREADS, TierStore
+from nebula.broker.tiers.switching_off import OtherLeaders
 from nebula.buckets import ObjectStore, StoreError
 from nebula.cluster.commands import ForgetTier
-from nebula.model import OFFSETS, GroupID, NebulaError, NodeName, Offset, Term, Voter
-from nebula.records.tier_objects import cluster_prefix, partition_prefix
+from nebula.levels import TIER_METADATA
+from nebula.model import OFFSETS, GroupID, NebulaError, NodeName, Offset, Term, TopicPartition, Voter
+from nebula.records.tier_metadata import descriptions_prefix
+from nebula.records.tier_objects import cluster_prefix
 
 CHECKED_PER_TICK = 100
 """Partitions that are checked for due work each second. A check takes a leader's progress from the fast path."""
 PROBE_S, FAILING_PROBE_S = 60.0, 2.0
-"""Seconds between two listings of the cluster's folder, usually and while the store fails. They show whether the store works."""
+"""Seconds between two probes, which read the marker and list the cluster's folder: usually, and when the store has just failed."""
+TESTED_DOWNLOADS = 3
+"""Partitions of a node whose oldest object `nebula tier check` downloads. Lifecycle rules affect the oldest objects first."""
+TIER_ORDERS = {"tier-adopt": "Adopt tier store", "tier-skip": "Skip lost records"}
+"""The orders, and their names in the audit log."""
+MAX_LOGGED = 20
+"""Problems that one probe writes to the log."""
 MAX_ROWS = 100
 """Partitions in one call between nodes. Each may begin to delete files."""
 
@@ -50,7 +66,7 @@ class TierStatus(TypedDict):
 
 
 class Tiers(ReplicaListener):
-    """Without a bucket it only follows its leaders' local goals, and reports that the bucket is missing."""
+    """Without a bucket it only reports that the bucket is missing, and lets topics switch tiered storage off."""
 
     log = Logger()
 
@@ -63,6 +79,7 @@ class Tiers(ReplicaListener):
         replicas: Replicas,
         links: Links,
         clock: DatedClock,
+        rng: random.Random,
         clean: Callable[[Replica], object],
     ) -> None:
         """:param clean: deletes a replica's files before its local goal."""
@@ -73,24 +90,38 @@ class Tiers(ReplicaListener):
         self._clock = clock
         self._clean = clean
         self._led: dict[GroupID, TieredPartition] = {}
-        self.health = TierHealth(store, identity, view, replicas, links, self._led)
+        self._others = OtherLeaders(view)
+        marker = StoreMarker(store, identity, view, replicas, links, rng) if store is not None else None
+        self.health = TierHealth(store, marker, identity, view, replicas, links, self._led)
         self._context: TierContext | None = None
-        if store is not None:
+        if store is not None and marker is not None:
             cache = ObjectCache(store, cache_bytes, clock.seconds)
             uploads = DeferredSemaphore(THREADS)
             self._context = TierContext(
-                store, cache, view, clock, Turns(clock), uploads, self.health.is_agreed, self._announce
+                store, marker, cache, view, clock, Turns(clock), uploads, self.health.may_change, self._announce
             )
         self._to_announce: dict[Replica, None] = {}
         self._announce_soon = Once(partial(clock.callLater, 0.1), self._send_announcements)
         self._probed_at: float | None = -PROBE_S + clock.seconds()
         """When the last probe ended; None during a probe."""
+        self._failing_since: float | None = None
+        """Since when the probes have failed, or have found another store."""
+        self._was_wrong = False
+        self._logged: set[str] = set()
+        """The problems that the log has reported, and that continue."""
+        self._logged_outage = False
         self._emptied: dict[str, float] = {}
         """Deleted topics whose folders this node has emptied, and when."""
         replicas.listen(self)
 
     def serve_peers(self, serve: ServeCall) -> None:
         serve("local_goals", self._on_local_goals, [(int, OFFSETS)])
+        serve(CALL, self._objection, (str, str, bool))
+
+    async def _objection(self, store_id: str, url: str, needs_records: bool) -> str:
+        if self._context is None:
+            return f"{self._view.me.node} has no --tier"
+        return await self._context.marker.objection(store_id, url, needs_records)
 
     def stop(self) -> None:
         for partition in list(self._led.values()):
@@ -100,22 +131,42 @@ class Tiers(ReplicaListener):
 
     def tick(self) -> None:
         """Called about once a second."""
+        if self._view.caught_up:
+            self._others.tick()
         context = self._context
         if context is None:
             return
         context.cache.tick()
-        if not self._view.state.tiered or not self._view.caught_up:
+        if not (self._view.state.tiered or self._led) or not self._view.caught_up:
             return
         for group in sorted(self._replicas.leading.keys() - self._led.keys()):
             self._lead(self._replicas.groups[group])
         for group in list(islice(self._led, CHECKED_PER_TICK)):
             if group in self._led:
-                self._led[group] = self._led.pop(group)
-                self._led[group].tick()
-        pause_s = PROBE_S if context.store.failure is None and not self._to_empty() else FAILING_PROBE_S
-        if self._probed_at is not None and self._clock.seconds() >= self._probed_at + pause_s:
+                self._led[group] = partition = self._led.pop(group)
+                if self._tiered_place(partition.replica) is not None:
+                    partition.tick()
+                else:
+                    self.closing(partition.replica)
+                    self._lead(partition.replica)
+        self._log_outage()
+        if self._probed_at is not None and self._clock.seconds() >= self._probed_at + self._probe_pause_s(context):
             self._probed_at = None
-            Deferred.fromCoroutine(self._probe(context.store))
+            Deferred.fromCoroutine(self._probe(context))
+
+    def _log_outage(self) -> None:
+        outage = self.health.outage
+        if outage is not None and not self._logged_outage:
+            self.log.warn("Requests to the object store fail, and are retried: {error}", error=outage.error)
+        elif outage is None and self._logged_outage:
+            self.log.info("Requests to the object store no longer fail.")
+        self._logged_outage = outage is not None
+
+    def _log_problems(self) -> None:
+        problems = {problem.text: problem.action for problem in islice(self.health.problems(), MAX_LOGGED)}
+        for text in sorted(problems.keys() - self._logged):
+            self.log.warn("{problem} {action}", problem=text, action=problems[text])
+        self._logged = set(problems)
 
     # ── partitions ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -125,17 +176,26 @@ class Tiers(ReplicaListener):
             self._lead(replica)
 
     def closing(self, replica: Replica) -> None:
+        self._others.remove(replica)
         partition = self._led.pop(replica.group, None)
         if partition is not None:
             partition.close()
 
-    def _lead(self, replica: Replica) -> None:
+    def _tiered_place(self, replica: Replica) -> tuple[str, int] | None:
+        """The topic id and the partition number of a replica whose objects are in use."""
         state = self._view.state
         place = state.topics.by_group.get(replica.group)
         topic_id = state.topics.topics[place[0]].topic_id if place is not None else ""
-        if self._context is not None and place is not None and topic_id in state.tiered:
-            prefix = partition_prefix(self._identity.cluster, topic_id, place[1])
-            replica.tier = self._led[replica.group] = TieredPartition(replica, topic_id, prefix, self._context)
+        is_used = topic_id in state.tiered and topic_id not in state.tier_purges
+        return (topic_id, place[1]) if place is not None and is_used else None
+
+    def _lead(self, replica: Replica) -> None:
+        if self._context is not None and (place := self._tiered_place(replica)) is not None:
+            self._others.remove(replica)
+            partition = TieredPartition(replica, self._identity.cluster, *place, self._context)
+            replica.tier = self._led[replica.group] = partition
+        else:
+            self._others.add(replica)
 
     def _announce(self, replica: Replica) -> None:
         self._to_announce[replica] = None
@@ -157,6 +217,8 @@ class Tiers(ReplicaListener):
             await self._links.call(name, "local_goals", rows[first : first + MAX_ROWS])
 
     def _on_local_goals(self, rows: Iterable[tuple[GroupID, Offset]]) -> None:
+        if self._context is None or not self._context.marker.is_verified:
+            return  # as a leader, this node could not read the records that it would delete
         for group, goal in rows:
             replica = self._replicas.groups.get(group)
             if replica is not None and group != CONTROLLER and not replica.leads:
@@ -166,36 +228,81 @@ class Tiers(ReplicaListener):
 
     # ── the cluster's folder ────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _probe(self, store: TierStore) -> None:
-        prefix = cluster_prefix(self._identity.cluster)
+    def _probe_pause_s(self, context: TierContext) -> float:
+        """Seconds between probes. While they fail, the pause grows with the time for which they have."""
+        if self._failing_since is not None:
+            return min(MAX_PAUSE_S, max(FAILING_PROBE_S, (self._clock.seconds() - self._failing_since) / 4))
+        is_usual = context.marker.is_verified and not context.store.failures.keys() & {"list", "get"}
+        return PROBE_S if is_usual and not self._to_empty() else FAILING_PROBE_S
+
+    async def _probe(self, context: TierContext) -> None:
+        prefix, known = cluster_prefix(self._identity.cluster), set(self._view.state.tiered)
+        began, has_failed = self._clock.seconds(), True
         try:
-            known = set(self._view.state.tiered)
-            self.health.unknown = set(await store.request("list", lambda bucket: bucket.folders(prefix))) - known
+            self.health.unknown = (
+                set(await context.store.request("list", lambda bucket: bucket.folders(prefix))) - known
+            )
+            await self._verify(context.marker)
+            if self._is_controller and self._is_unrecorded:
+                await context.marker.record(is_ordered=False)
             for topic_id in self._to_empty():
-                await self._empty(store, topic_id)
+                await self._empty(context.store, topic_id)
+            has_failed = context.marker.is_wrong
         except (StoreError, NebulaError):
-            pass  # the store has recorded its failure, and the next probe tries again
+            pass  # the store or the marker has recorded its failure, and the next probe tries again
         except Exception:
             self.log.failure("The cluster's folder in tiered storage could not be checked.")
+        self._failing_since = (self._failing_since or began) if has_failed else None
         self._probed_at = self._clock.seconds()
+        self._log_problems()
+
+    async def _verify(self, marker: StoreMarker) -> None:
+        """Read the marker. Listings are repeated after a time with another store, because they may be of that one."""
+        self._was_wrong |= marker.is_wrong
+        await marker.verify()
+        if self._was_wrong and marker.is_verified:
+            for partition in list(self._led.values()):
+                partition.list_now()
+        self._was_wrong = marker.is_wrong
+
+    @property
+    def _is_controller(self) -> bool:
+        return CONTROLLER in self._replicas.groups and self._replicas.groups[CONTROLLER].serving
+
+    @property
+    def _is_unrecorded(self) -> bool:
+        state = self._view.state
+        return bool(state.tiered) and state.tier_store is None and state.finalized(TIER_METADATA)
+
+    def _unneeded(self) -> set[str]:
+        """The topics whose objects are all to be deleted. That is the controller's job."""
+        state = self._view.state
+        if not self._is_controller or not self.health.may_change():
+            return set()
+        return (state.tiered - state.topics.by_id.keys()) | state.tier_purges
 
     def _to_empty(self) -> list[str]:
-        """The deleted topics whose folders are to be emptied now. That is the controller's job."""
-        state = self._view.state
-        if not self._replicas.groups[CONTROLLER].serving or not self.health.is_agreed():
-            return []
         since = self._clock.seconds() - LATE_UPLOAD_S
-        deleted = state.tiered - state.topics.by_id.keys()
-        return sorted(topic_id for topic_id in deleted if self._emptied.get(topic_id, since) <= since)
+        return sorted(topic_id for topic_id in self._unneeded() if self._emptied.get(topic_id, since) <= since)
 
     async def _empty(self, store: TierStore, topic_id: str) -> None:
-        """Delete a deleted topic's objects. The second time, which is for late uploads, the cluster also forgets the topic."""
+        """Delete a topic's descriptions and objects. The second time, which is for late uploads, the cluster also forgets them."""
         prefix = f"{cluster_prefix(self._identity.cluster)}/{topic_id}"
-        for folder in await store.request("list", lambda bucket: bucket.folders(prefix)):
-            paths = await store.request("list", partial(_paths, f"{prefix}/{folder}"))
+        numbers = await store.request("list", lambda bucket: bucket.folders(prefix))
+        for folder in (
+            descriptions_prefix(self._identity.cluster, topic_id),
+            *(f"{prefix}/{each}" for each in numbers),
+        ):
+            paths = await store.request("list", partial(_paths, folder))
+            await self._replicas.groups[
+                CONTROLLER
+            ].confirmed()  # under another controller, the topic may be tiered again
+            if topic_id not in self._unneeded():
+                return
             for first in range(0, len(paths), MAX_DELETED):
                 await store.request("delete", partial(_delete, paths[first : first + MAX_DELETED]))
-        if topic_id in self._emptied:
+        # A topic that still exists may upload objects with the same names, which a late deletion must not remove.
+        if topic_id in self._emptied and not (numbers and topic_id in self._view.state.topics.by_id):
             await self._view.submit(ForgetTier(topic_id))
             del self._emptied[topic_id]
         else:
@@ -208,8 +315,48 @@ class Tiers(ReplicaListener):
         led = (each for each in self._led.values() if each.replica.place and topic in ("", each.replica.place.topic))
         return {"url": self.health.url, "partitions": [partition.status() for partition in led]}
 
+    def topic_report(self, topic: str) -> list[dict[str, Any]]:
+        """The status and the holes of a topic's partitions that this node leads."""
+        led = (each for each in self._led.values() if each.replica.place and each.replica.place.topic == topic)
+        return [{**partition.status(), "holes": partition.holes()} for partition in led]
+
+    async def check_report(self) -> dict[str, Any]:
+        """The result of `check`. `missing` has the partitions that may lack objects, and `tiered` counts those of all nodes."""
+        problems, state = await self.check(), self._view.state
+        missing = [each.replica.name for each in self._led.values() if each.uploaded is None or each.holes()]
+        topics = (state.topics.by_id[each] for each in (state.tiered - state.tier_purges) & state.topics.by_id.keys())
+        tiered = sum(len(topic.partitions) for topic in topics)
+        return {"problems": problems, "missing": missing, "tiered": tiered, **self.status()}
+
+    async def order(self, name: str, value: str) -> None:
+        """Carry out one of `TIER_ORDERS`. :raises NebulaError: it is refused, or the store fails."""
+        if self._context is None:
+            raise TierRefused(f"{self._view.me.node} has no tiered storage. Start it with --tier s3://BUCKET/PREFIX.")
+        try:
+            await (self._skip(value) if name == "tier-skip" else self._adopt(self._context.marker))
+        except StoreError as error:
+            raise TierRefused(f"{error}.") from error
+
+    async def _adopt(self, marker: StoreMarker) -> None:
+        if not self._view.finalized(TIER_METADATA):
+            result_or_raise(OLDER_NODES)
+        await marker.record(is_ordered=True)
+
+    async def _skip(self, value: str) -> None:
+        """`value` is a JSON list of topic, partition and offset."""
+        try:
+            topic, number, offset = json.loads(value)
+            replica, offset = self._replicas.by_name.get(TopicPartition(str(topic), int(number))), int(offset)
+        except (ValueError, TypeError, OverflowError):
+            raise TierRefused(
+                "The value of this operation must be a JSON list of topic, partition and offset."
+            ) from None
+        if replica is None or replica.group not in self._led:
+            raise TierRefused(f"{self._view.me.node} leads no tiered partition {topic}-{number}. Try again.")
+        await self._led[replica.group].skip(offset)
+
     async def check(self) -> list[str]:
-        """Write, list, read and delete an object, list this node's partitions again, and return the problems."""
+        """Write, list, read and delete an object, read the marker, test this node's partitions, and return the problems."""
         if self._context is None:
             return [f"{self._view.me.node} has no tiered storage. Start it with --tier s3://BUCKET/PREFIX."]
         store = self._context.store
@@ -220,13 +367,28 @@ class Tiers(ReplicaListener):
             paths = await store.request("list", partial(_paths, folder))
             is_same = await store.request("get", lambda bucket: bucket.get(path) == data)
             await store.request("delete", partial(_delete, paths))
+            await self._verify(self._context.marker)
+            if self._is_controller and self._is_unrecorded:
+                with suppress(NebulaError):  # a refusal is among the health problems
+                    await self._context.marker.record(is_ordered=False)
         except StoreError as error:
             return [f"{self._view.me.node} cannot use the object store: {error}"]
         if path not in paths or not is_same:
             return [f"{self.health.url} does not list and return an object as it was written. Use another store."]
-        await gatherResults([partition.list_now() for partition in list(self._led.values())])
-        failed = [f"{each.replica.name} could not be listed: {each.error}" for each in self._led.values() if each.error]
+        failed = await self._check_partitions()
         return failed + [f"{problem.text} {problem.action}" for problem in self.health.problems()]
+
+    async def _check_partitions(self) -> list[str]:
+        """List all partitions, repeat what has failed, and download some objects. Return the errors that are no health problems yet."""
+        await gatherResults([partition.list_now() for partition in list(self._led.values())])
+        await gatherResults([partition.retried() for partition in list(self._led.values())])
+        led = list(self._led.values())
+        failed = [f"{each.replica.name} could not be checked: {each.error}" for each in led if each.error]
+        sample = [each for each in led if each.replica.has_cold_records][:TESTED_DOWNLOADS]
+        for partition in led:
+            errors = await partition.test_downloads(with_oldest=partition in sample)
+            failed += [f"{partition.replica.name} could not be checked: {error}" for error in errors]
+        return failed
 
     def samples(self) -> Iterator[Sample]:
         if self._context is None:

@@ -20,6 +20,10 @@ FAILURES_IN_A_ROW = 3
 """The consecutive failures after which queued requests fail unsent. Otherwise each would wait for its own timeout at a hung store."""
 FORGOTTEN_S = 180.0
 """Seconds after which a failure no longer counts. A request that is still needed has been retried by then."""
+FAILING_S = 3.0
+"""Seconds for which requests must have failed before that is a problem."""
+SLOW_UPLOAD_S = 60.0
+"""After an upload that takes longer, one fewer runs at a time. Uploads share the link, and all of them would time out together."""
 
 
 class StoreFailure(NamedTuple):
@@ -28,6 +32,14 @@ class StoreFailure(NamedTuple):
     since: float
     latest: float
     error: str
+
+    @classmethod
+    def after(cls, earlier: StoreFailure | None, now: float, error: object) -> StoreFailure:
+        return cls(earlier.since if earlier is not None else now, now, str(error))
+
+    @property
+    def has_lasted(self) -> bool:
+        return self.latest - self.since >= FAILING_S
 
 
 @dataclass(slots=True)
@@ -49,6 +61,8 @@ class _Pool:
     idle: list[Thread[StoreRequest]]
     queue: deque[StoreRequest] = field(default_factory=deque)
     failures: int = 0
+    unused: int = 0
+    """Threads that are kept idle, because the link is slow."""
 
 
 class TierStore:
@@ -68,7 +82,10 @@ class TierStore:
         """The number of requests by operation and outcome."""
 
     def request(self, operation: StoreOperation, work: Callable[[ObjectStore], T]) -> Deferred[T]:
-        """Call `work` on a thread. Fires with its result or fails with its exception; never fires after `stop`."""
+        """Call `work` on a thread. Fires with its result or fails with its exception; never fires after `stop`.
+
+        `work` must hold only values. A replica, its log and its producers belong to the reactor's thread, even for reading.
+        """
         request = StoreRequest(operation, work)
         done: Deferred[T] = request.done
         self._pools[operation].queue.append(request)
@@ -76,11 +93,11 @@ class TierStore:
         return done
 
     @property
-    def failure(self) -> StoreFailure | None:
-        """The oldest failure that continues."""
+    def failures(self) -> dict[StoreOperation, StoreFailure]:
+        """The failures that continue. Only a success of the same operation ends one."""
         since = self._seconds() - FORGOTTEN_S
         self._failures = {operation: each for operation, each in self._failures.items() if each.latest > since}
-        return min(self._failures.values(), default=None)
+        return self._failures
 
     def stop(self) -> None:
         """End the idle threads. The others end after their requests, which nobody waits for."""
@@ -91,7 +108,7 @@ class TierStore:
                 pool.idle.pop().stop()
 
     def _dispatch(self, pool: _Pool) -> None:
-        while pool.queue and pool.idle:
+        while pool.queue and len(pool.idle) > pool.unused:
             request = pool.queue.popleft()
             request.began = self._seconds()
             request.thread = pool.idle.pop()
@@ -117,6 +134,8 @@ class TierStore:
         self._record(request, str(error) if has_failed else None)
         self.requests[request.operation, "ok" if error is None else "error"] += 1
         pool.failures = pool.failures + 1 if has_failed else 0
+        if request.operation == "put":
+            self._adapt_to_link(pool, self._seconds() - request.began, has_failed)
         abandoned = [pool.queue.popleft() for _ in range(len(pool.queue) if pool.failures >= FAILURES_IN_A_ROW else 0)]
         self._dispatch(pool)
         if error is None:
@@ -126,10 +145,14 @@ class TierStore:
         for each in abandoned:
             each.done.errback(StoreError(str(error)))
 
+    def _adapt_to_link(self, pool: _Pool, seconds: float, has_failed: bool) -> None:
+        if seconds > SLOW_UPLOAD_S:
+            pool.unused = min(THREADS - 1, pool.unused + 1)
+        elif not has_failed and seconds < SLOW_UPLOAD_S / 2:
+            pool.unused = max(0, pool.unused - 1)
+
     def _record(self, request: StoreRequest, error: str | None) -> None:
         earlier = self._failures.pop(request.operation, None)
         if error is not None:
             since = earlier.since if earlier is not None else request.began
             self._failures[request.operation] = StoreFailure(since, self._seconds(), error)
-        elif request.operation == "list":
-            self._failures.pop("get", None)  # downloads are retried only while a consumer asks

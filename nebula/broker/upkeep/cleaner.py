@@ -14,6 +14,7 @@ from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.cluster.producers import ProducerState
+from nebula.levels import TIER_METADATA
 from nebula.model import GroupID, InvalidBatch, Offset, Position
 from nebula.records.entries import StartRecord
 from nebula.storage import CorruptLog
@@ -84,6 +85,8 @@ class Cleaner(ReplicaListener):
     def _begin_at(self, replica: Replica, place: Position, visible: Offset, producers: bytes) -> None:
         """Write the start record, then continue. If the log is truncated before that, the next tick starts over."""
         start = replace(replica.log.record_at(place, visible, producers), tiered=visible < place.offset)
+        if start.tiered and replica.producers.level.now >= TIER_METADATA:
+            start = replace(start, cold_newest_ms=_newest_ms_before(replica, place))
 
         def written(error: BaseException | None) -> None:
             self.call_replica(replica, self._written, replica, start, error)
@@ -99,6 +102,14 @@ class Cleaner(ReplicaListener):
             raise error
         elif replica.report_disk_full():
             self.move(replica)
+
+
+def _newest_ms_before(replica: Replica, place: Position) -> int | None:
+    """The largest timestamp of a tiered log's records before `place`; None if it is unknown."""
+    earlier = replica.log.outline.start.cold_newest_ms if replica.has_cold_records else -1
+    if earlier is None:
+        return None
+    return max([earlier, *(row.newest_ms for row in replica.log.rows() if row.base < place)])
 
 
 def _failed(replica: Replica, error: BaseException) -> None:

@@ -6,6 +6,7 @@ import random
 from collections import Counter
 
 from nebula.buckets import TIMEOUT_S, ObjectMissing, StoredObject, StoreError
+from nebula.records.tier_metadata import METADATA
 from tests.simulator.cluster.machine import EPOCH_S
 
 URL = "s3://bucket/nebula"
@@ -25,8 +26,8 @@ class SimulatedBucket:
         """One of `FAULTS`; empty while the store works."""
         self.share = 1.0
         """The share of requests that the fault affects."""
-        self.forbidden: set[str] = set()
-        """Operations that the keys do not permit."""
+        self.forbidden: set[str | tuple[str, str]] = set()
+        """Operations that the keys do not permit: on any object, or on the one with a name."""
         self.late_s = 8.0
         """The maximum delay of a request that arrives late."""
         self.requests = Counter()
@@ -61,14 +62,14 @@ class BucketClient:
         self._process = process
         self.url = bucket.url
 
-    def _request(self, operation: str, act):
+    def _request(self, operation: str, act, name: str = ""):
         bucket, rng = self._bucket, self._bucket.rng
         assert self._process.get_ident() != id(None), "the reactor's thread must not wait for the store"
-        bucket.requests[operation] += 1
+        bucket.requests[f"{operation} metadata" if name.startswith(METADATA) else operation] += 1
         fault = bucket.fault if rng.random() < bucket.share else ""
         bucket.faults[fault] += 1
         self._process.spend(TIMEOUT_S if fault == "hangs" else rng.expovariate(0.5 if fault == "slow" else 50))
-        if fault in ("refuses", "hangs") or operation in bucket.forbidden:
+        if fault in ("refuses", "hangs") or {operation, (operation, name)} & bucket.forbidden:
             raise StoreError(f"{self.url}: the store {fault or 'denies access'}")
         if fault == "late" and operation in ("put", "delete"):
             bucket.clock.later(rng.uniform(0.1, bucket.late_s), act)
@@ -87,10 +88,10 @@ class BucketClient:
                 raise ObjectMissing(f"{self.url}/{name} does not exist")
             return self._bucket.objects[name]
 
-        return memoryview(self._request("get", read))
+        return memoryview(self._request("get", read, name))
 
     def put(self, name, data):
-        self._request("put", lambda: self._bucket.store(name, bytes(data)))
+        self._request("put", lambda: self._bucket.store(name, bytes(data)), name)
 
     def delete(self, names):
         self._request("delete", lambda: self._bucket.remove(names))

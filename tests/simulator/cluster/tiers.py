@@ -103,12 +103,18 @@ class WithTiers:
             if terms - {header.leader_epoch}:
                 self.fail(f"tier rule 1: {path} has a batch of another term at offset {header.base_offset}")
 
+    def _is_unneeded(self, folder: str) -> bool:
+        """Whether the topic is deleted, or is compacted since tiered storage was switched off."""
+        states = (member.node.view.state for member in self.members.values() if member.node is not None)
+        is_purged = any(folder.split("/")[2] in state.tier_purges for state in states)
+        return is_purged or self._invariants[self._groups[folder]].deleted
+
     def _check_delete(self, path: str) -> None:
         folder, _, text = path.rpartition("/")
         if self.tier_rules and folder in self._groups:
             self.seen["deletions"] += 1
             group = self._groups[folder]
-            if ObjectName.parse(text).end > self._agreed_starts[group] and not self._invariants[group].deleted:
+            if ObjectName.parse(text).end > self._agreed_starts[group] and not self._is_unneeded(folder):
                 self.fail(f"tier rule 4: {path} is deleted, and the logs begin at {self._starts[group]}")
 
     def acknowledged(self, topic, partition, value) -> None:

@@ -312,7 +312,7 @@ def verdict(
             if len(full) > 1
             else f"The disk of {full[0]} is full: {rest}."
         )
-        return _verdict("bad", text, MAKE_DISK_SPACE)
+        return _verdict("bad", text, _full_disk_advice(problems))
     problem = next((each for each in problems if each["kind"] not in MINOR_PROBLEMS), None)
     if problem is not None and (problem["status"] == "bad" or not missing):
         works = "Everything works. " if problem["kind"] == "disk" else ""
@@ -359,6 +359,17 @@ def _stops(few: Sequence[PartitionHealth]) -> str:
     topics = f"{', '.join(names[:-1])} or {names[-1]}" if len(names) > 1 else names[0]
     has, most = "has" if len(replicas) == 1 else "have", max(replicas.values())
     return f"may stop {topics}, which {has} {'a single replica' if most == 1 else 'fewer than three replicas'}"
+
+
+def _full_disk_advice(problems: Sequence[HealthProblem]) -> str:
+    if any(each["kind"] in ("store", "tier") for each in problems):
+        return (
+            "Repair tiered storage (`nebula tier check`), or add disk space: records stay on the disks until they are uploaded."
+            " Shortening retention.* of a tiered topic deletes its history in the bucket first."
+        )
+    return (
+        MAKE_DISK_SPACE
+    )
 
 
 def _verdict(status: VerdictStatus, text: str, todo: str | None) -> Verdict:

@@ -1,0 +1,175 @@
+"""Ties the cluster to one store (tier rule 10).
+
+The controller writes a marker with a random id. When every connected node has read it, the controller records the id and the URL. A node
+then uploads and deletes only while it has that URL and finds that marker. So a mistyped prefix, or a keys file that names another server,
+splits no log. Markers are never deleted.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from functools import partial
+
+from twisted.internet.defer import Deferred, gatherResults
+
+from nebula.broker.control.change_refusals import result_or_raise
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.links import Links
+from nebula.broker.control.view import ClusterView
+from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.tiers.store import TierStore
+from nebula.buckets import ObjectMissing, ObjectStore, StoreError
+from nebula.cluster.commands import RecordTierStore
+from nebula.levels import TIER_METADATA
+from nebula.model import NebulaError, NodeName, Offset
+from nebula.records.tier_metadata import marker_path
+from nebula.records.tier_objects import ObjectName, partition_prefix
+
+CALL = "tier_marker"
+"""The peer call that is served by `StoreMarker.objection`."""
+SAMPLED = 4
+"""Partitions whose oldest object a node looks for before a store is recorded without an operator's order."""
+Encoder = Callable[[], bytes]
+
+
+class TierRefused(NebulaError):
+    """An operation on tiered storage is not possible; the text says why."""
+
+
+def has_offset(prefix: str, offset: Offset, bucket: ObjectStore) -> bool:
+    """Whether the next object of a partition's folder has this offset. It takes one request, on a thread."""
+    found = bucket.list(prefix, f"{prefix}/{offset + 1:020}", 1)
+    name = ObjectName.parse(found[0].name[len(prefix) + 1 :]) if found and found[0].size else None
+    return name is not None and name.first <= offset
+
+
+class StoreMarker:
+    def __init__(
+        self,
+        store: TierStore,
+        identity: Identity,
+        view: ClusterView,
+        replicas: Replicas,
+        links: Links,
+        rng: random.Random,
+    ) -> None:
+        self._store = store
+        self._identity = identity
+        self._view = view
+        self._replicas = replicas
+        self._links = links
+        self._rng = rng
+        self._found: dict[str, bool] = {}
+        """For each marker that this node has looked for, whether the store had it the last time."""
+        self._proposed = ""
+        """The id that this node has tried to record. Further attempts reuse it, so they leave only one marker."""
+        self.refusal = ""
+        """Why this node, as the controller, could not record the store."""
+
+    @property
+    def is_verified(self) -> bool:
+        """Whether this node may upload and delete. Below level 6 there is no marker to verify."""
+        recorded = self._view.state.tier_store
+        if recorded is None:
+            return not self._view.finalized(TIER_METADATA)
+        return recorded.url == self._store.bucket.url and self._found.get(recorded.store_id, False)
+
+    @property
+    def is_wrong(self) -> bool:
+        """Whether this node's store is known not to be the cluster's."""
+        recorded = self._view.state.tier_store
+        if recorded is None:
+            return False
+        return recorded.url != self._store.bucket.url or not self._found.get(recorded.store_id, True)
+
+    async def verify(self) -> None:
+        """Read the recorded marker again. :raises StoreError: the store fails."""
+        if (recorded := self._view.state.tier_store) is not None:
+            await self._look_for(recorded.store_id)
+
+    async def _look_for(self, store_id: str) -> bool:
+        path = marker_path(self._identity.cluster, store_id)
+        self._found[store_id] = await self._store.request("get", partial(_exists, path))
+        return self._found[store_id]
+
+    async def put(self, path: str, encode: Encoder) -> int:
+        """Upload what `encode` returns on a thread, and return its size.
+
+        The marker is read after each object, because a keys file or a DNS record may name another server at any time.
+
+        :raises StoreError: the upload has failed, or has gone to another store.
+        """
+        recorded = self._view.state.tier_store
+        marker = marker_path(self._identity.cluster, recorded.store_id) if recorded is not None else ""
+        size, has_marker = await self._store.request("put", partial(_put, path, encode, marker))
+        if recorded is not None and not has_marker:
+            self._found[recorded.store_id] = False
+            raise StoreError(f"{self._store.bucket.url}/{marker} does not exist")
+        return size
+
+    async def record(self, is_ordered: bool) -> None:
+        """Make this node's store the cluster's.
+
+        :param is_ordered: an operator has checked the store, and it may replace a recorded one.
+        :raises TierRefused: a node cannot use it. :raises StoreError, NebulaError: the store or the controller fails.
+        """
+        url, before = self._store.bucket.url, self._view.state.tier_store
+        if not self._proposed or is_ordered:
+            self._proposed = f"{self._rng.getrandbits(128):032x}"
+        store_id = self._proposed
+        text = f"Nebula's nodes use this store only while this object exists. It was written to {url}.\n".encode()
+        await self._store.request("put", partial(_put, marker_path(self._identity.cluster, store_id), lambda: text, ""))
+        question = [store_id, url, not is_ordered]
+        answers = [Deferred.fromCoroutine(self._ask(name, question)) for name in sorted(self._links.hellos())]
+        objections = [await self.objection(store_id, url, not is_ordered), *await gatherResults(answers)]
+        refusal = "; ".join(filter(None, objections))
+        self.refusal = refusal if not is_ordered else ""
+        if refusal:
+            raise TierRefused(f"{refusal}.")
+        result_or_raise(await self._view.submit(RecordTierStore(store_id, url, before.store_id if before else "")))
+        self._proposed = ""
+
+    async def _ask(self, name: NodeName, question: list[object]) -> str:
+        try:
+            return str(await self._links.call(name, CALL, question))
+        except NebulaError as error:
+            return f"{name} could not be asked: {error}"
+
+    async def objection(self, store_id: str, url: str, needs_records: bool) -> str:
+        """Why this node does not accept the store with this marker; empty if it does."""
+        me = self._view.me.node
+        if url != self._store.bucket.url:
+            return f"{me} has --tier {self._store.bucket.url}, not {url}"
+        try:
+            if not await self._look_for(store_id):
+                return f"{me} does not find the marker that was just written to {url}, so its endpoint is another store"
+            if needs_records and not await self._has_cold_records():
+                return f"{url} lacks the records that {me} has deleted from its disk"
+        except StoreError as error:
+            return f"{me} cannot use the store: {error}"
+        return ""
+
+    async def _has_cold_records(self) -> bool:
+        """Whether the store has most of a sample of the records that were uploaded below level 6, if there are any."""
+        cold = [(place, each.log_start) for place, each in self._replicas.by_name.items() if each.has_cold_records]
+        found = []
+        for place, start in sorted(cold)[:: max(1, len(cold) // SAMPLED)][:SAMPLED]:
+            if (topic := self._view.topic(place.topic)) is not None:
+                prefix = partition_prefix(self._identity.cluster, topic.topic_id, place.partition)
+                found.append(await self._store.request("list", partial(has_offset, prefix, start)))
+        return not found or 2 * sum(found) > len(found)
+
+
+def _exists(path: str, bucket: ObjectStore) -> bool:
+    try:
+        bucket.get(path)
+    except ObjectMissing:
+        return False
+    return True
+
+
+def _put(path: str, encode: Encoder, marker: str, bucket: ObjectStore) -> tuple[int, bool]:
+    data = encode()
+    bucket.put(path, data)
+    return len(data), not marker or _exists(marker, bucket)

@@ -1,0 +1,65 @@
+"""The small objects with which a bucket of tiered storage describes itself. Nodes write them from cluster level 6 on.
+
+    metadata/CLUSTER_ID/store-STORE_ID                the marker, which identifies the store that the cluster has recorded
+    metadata/CLUSTER_ID/TOPIC_ID/PARTITION.json       a `PartitionDescription`, which the partition's leader replaces when it changes
+
+Nodes never read a description. It lets `nebula backup restore` name the records without the cluster, and tell deleted from lost ones.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+
+from nebula.model import DecodeError, Offset
+
+METADATA = "metadata"
+FORMAT = 1
+
+
+def marker_path(cluster_id: str, store_id: str) -> str:
+    """A marker has its id in its name, so one that is written late replaces no other."""
+    return f"{METADATA}/{cluster_id}/store-{store_id}"
+
+
+def descriptions_prefix(cluster_id: str, topic_id: str) -> str:
+    return f"{METADATA}/{cluster_id}/{topic_id}"
+
+
+def description_path(cluster_id: str, topic_id: str, partition: int) -> str:
+    return f"{descriptions_prefix(cluster_id, topic_id)}/{partition}.json"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PartitionDescription:
+    """A tiered partition and its topic. A change of the last two fields alone is not worth a request, so they are not compared."""
+
+    topic: str
+    partitions: int
+    replicas: int
+    configs: Mapping[str, str]
+    """The topic's own configs, and those that it inherits from the cluster's."""
+    log_start: Offset
+    uploaded: Offset = field(compare=False)
+    """The bucket had all records before this offset."""
+    revision: int = field(compare=False)
+    """The offset of the controller's log. Of a topic's descriptions, the one with the highest revision is current."""
+
+    def encode(self) -> bytes:
+        return json.dumps({"format": FORMAT, **asdict(self)}, indent=1, sort_keys=True).encode()
+
+    @classmethod
+    def decode(cls, data: bytes) -> PartitionDescription:
+        """:raises DecodeError: it is corrupt, or its format is unknown."""
+        try:
+            fields = json.loads(data)
+            if fields["format"] != FORMAT:
+                raise DecodeError(f"it has the unknown format {fields['format']}")
+            numbers = {
+                name: int(fields[name]) for name in ("partitions", "replicas", "log_start", "uploaded", "revision")
+            }
+            configs = {str(name): str(value) for name, value in fields["configs"].items()}
+            return cls(topic=str(fields["topic"]), configs=configs, **numbers)
+        except (ValueError, KeyError, TypeError, AttributeError) as error:
+            raise DecodeError(f"it is corrupt: {error!r}") from error
