@@ -5,8 +5,10 @@ from __future__ import annotations
 import contextlib
 import json
 import shutil
+import tracemalloc
 from typing import Any
 
+from longtests import s3_proxy
 from longtests.process.test_bucket_backups import BucketCase
 from nebula.client import NebulaClient
 from nebula.client.core.acls import Acl
@@ -102,6 +104,117 @@ class TieredBackupTests(TierCase):
         self.assertEqual(records(client, "then"), then)
         self.assertEqual(self.store.list(""), before)
 
+    def test_the_cluster_and_all_its_backups_are_deleted(self) -> None:
+        """If this failed, an intact bucket could not be read back, or trimmed records would return from it."""
+        self.backup("create", self.old)
+        self.client.create_topic("later", 3, 1, TIERED | {"max.message.bytes": "54321"})
+        self.client.publish("later", "k", "v", partition=1)
+        self.client.delete_records("clicks", 1, 5)
+        description = f"{self.client.describe_topic('clicks').id.hex()}/1.json"
+        (path,) = (name for name in self.names("metadata") if name.endswith(description))
+        eventually("the log start is described", lambda: json.loads(bytes(self.store.get(path)))["log_start"] == 5)
+        eventually(
+            "it is uploaded", lambda: self.client.describe_topic("later").id.hex() in " ".join(self.names("tiers"))
+        )
+
+        def content(client: NebulaClient) -> list[object]:
+            configs = {name: each.value for name, each in client.topic_configs("later").items()}
+            return [configs, *((records(client, name), client.offsets(name)) for name in ("clicks", "later"))]
+
+        expected = content(self.client)
+        self.old.stop()
+        with_backup = self.tiered_broker(self.server.new_url())
+        self.assertIn("later is not in the backup", self.backup("restore", with_backup).err)
+        self.assertEqual(records(with_backup.client(), "later"), expected[2][0])
+
+        self.store.delete(self.names("backup"))
+        new = self.tiered_broker(self.server.new_url())
+        self.assertRegex(self.backup("restore", new).err, "(?s)no backup is used.*2 topics from tiered storage")
+        self.assertEqual(content(new.client()), expected)
+
+        self.store.delete([path, path.replace("1.json", "0.json")])
+        with Broker() as plain:
+            said = self.backup("restore", plain, "-c", "remote.storage.enable=false", code=1).err
+            self.assertIn(f"restore them with -t {description[:32]}=NEW_NAME", said)
+
+    def test_a_lost_object(self) -> None:
+        """If this failed, one lost object would keep the records after it out of backups, or a backup would hide the loss."""
+        before = self.names("tiers")
+        for _ in range(2):
+            self.publish(1)
+            self.wait_for_uploads(self.old)
+        eventually("none is local", lambda: all(row["local_start"] == row["end"] for row in self.describe(self.old)))
+        path = min(set(self.names("tiers")) - set(before))
+        lost, data = ObjectName.parse(path.rpartition("/")[2]), self.store.get(path)
+        everything = records(self.client, "clicks")
+        intact = {at: row for at, row in everything.items() if at[0] or not lost.first <= at[1] < lost.end}
+        hole, at, full = (
+            f"offsets {lost.first} to {lost.end - 1} of clicks-0",
+            ("-b", self.old.bootstrap),
+            self.server.new_url(),
+        )
+        self.store.delete([path])
+        self.assertEqual(nebula("tier", "check", *at).code, 10)
+        for url in (self.url, full):
+            self.assertIn(hole, self.backup("create", self.old, url=url, code=1).err)
+        self.assertEqual(self.names("backup/topics"), [])
+        self.backup("restore", self.old, "-t", "clicks=intact", url=full, code=1)
+        self.assertEqual(records(self.client, "intact"), intact)
+
+        self.store.put(path, data)
+        self.assertEqual(nebula("tier", "check", *at).code, 0)
+        self.backup("create", self.old, url=full)
+        self.backup("restore", self.old, "-t", "clicks=repaired", url=full)
+        self.assertEqual(records(self.client, "repaired"), everything)
+
+        self.store.delete([path])
+        self.assertIn("--accept-missing", nebula("tier", "adopt", *at).err)
+        self.assertIn("no missing or corrupt object", nebula("tier", "skip", "clicks", "1", "0", "--yes", *at).err)
+        self.assertIn(f"would give up {hole}", nebula("tier", "skip", "clicks", "0", str(lost.first), *at).err)
+        self.assertEqual(nebula("tier", "skip", "clicks", "0", str(lost.first), "--yes", *at).code, 0)
+        self.assertEqual(records(self.client, "clicks"), intact)
+        self.assertEqual([nebula("tier", command, *at).code for command in ("adopt", "check")], [0, 0])
+
+    def test_requests_and_memory_of_a_backup(self) -> None:
+        """If this failed, each hourly backup would list the whole history, and keep all its objects in memory."""
+        count = 20_000
+        self.client.create_topic("long", 1, 1, TIERED)
+        self.client.publish_many("long", [(None, b"")] * count)
+        eventually(
+            "it is uploaded", lambda: self.client.report("tier/topics/long")["partitions"][0]["uploaded"] == count
+        )
+        folder = partition_prefix(self.client.cluster_id(), self.client.describe_topic("long").id.hex(), 0)
+        folder = f"{self.url.rpartition('/')[2]}/{folder}"
+        names = [f"{folder}/{ObjectName(offset + 1, offset, 1, 1)}" for offset in range(count)]
+        listings: list[str] = []
+        rules = (
+            lambda request: listings.append(request.key),
+            s3_proxy.generated_listing(folder, lambda _prefix: names),
+        )
+        proxy = self.enterContext(s3_proxy.S3Proxy(self.server, *rules))
+
+        def pages() -> int:
+            listings.clear()
+            ran = nebula(
+                "backup", "create", self.url, "-t", "long", "--s3-keys-file", proxy.keys_file, "-b", self.old.bootstrap
+            )
+            self.assertIn(" 0 of them new", ran.err)
+            return listings.count(f"{folder}/")
+
+        self.backup("create", self.old, "-t", "clicks")  # imports everything
+        tracemalloc.start()
+        self.addCleanup(tracemalloc.stop)
+        self.assertLessEqual(pages(), 22)
+        self.assertLess(tracemalloc.get_traced_memory()[1], 150 * count)
+        tracemalloc.stop()
+        self.assertEqual(pages(), 0)
+        self.client.publish("long", None, b"")
+        eventually(
+            "it is uploaded", lambda: self.client.report("tier/topics/long")["partitions"][0]["uploaded"] > count
+        )
+        names.append(f"{folder}/{ObjectName(count + 1, count, 1, 1)}")
+        self.assertEqual(pages(), 1)
+
     def test_records_that_are_not_uploaded(self) -> None:
         """If this failed, a backup would lack the newest records, or a cluster without a tier could not take a tiered topic."""
         self.client.alter_topic_configs("clicks", LOCAL_FROM_NOW)
@@ -175,6 +288,9 @@ class TieredBackupTests(TierCase):
         ran = nebula("log", "rescue", directory, "-t", "clicks", "--to", "rescued", "--yes", "-b", self.old.bootstrap)
         self.assertEqual(ran.code, 0, ran.err)
         self.assertIn("are only in tiered storage", ran.err)
+        _nebula, *advised = ran.err.split("`")[1].split()
+        self.assertEqual(nebula(*advised, "--s3-keys-file", self.server.keys_file, "-b", self.old.bootstrap).code, 0)
+        self.assertEqual(records(self.client, "clicks-uploaded"), cold)
         self.assertEqual(sorted(records(self.client, "rescued").values()), sorted(local))
 
 
@@ -194,7 +310,7 @@ class TierCommandTests(TierCase):
             self.assertApproximates(row["stored_bytes"], stored, stored / 10)
         self.assertRegex(nebula("topic", "describe", "clicks", "-b", self.old.bootstrap).out, "LOCAL START +UPLOADED")
         self.assertIn(f"{self.url} works on 3 nodes", self.check(0).err)
-        self.assertEqual(self.store.list(""), objects)
+        self.assertEqual((self.store.list("tiers"), self.store.list("checks")), (objects, []))
 
         self.addCleanup(self.server.start)
         self.server.kill()

@@ -90,6 +90,8 @@ class Catalog:
     """By topic and partition number: the records before this offset are in objects of the cluster's tier, and are not copied."""
     mirrors: list[dict[str, Any]] = field(default_factory=list)
     """The name and the options of each active mirror."""
+    is_before_0_3: bool = False
+    """Whether release 0.1 or 0.2 has written it. Those kept no configs of groups, and only the start offsets of share groups."""
 
     @property
     def records(self) -> int:
@@ -98,6 +100,7 @@ class Catalog:
 
     def encode(self) -> bytes:
         fields = {name: value for name, value in asdict(self).items() if value or name not in SINCE_FORM_2}
+        del fields["is_before_0_3"]
         form = 1 if fields.keys().isdisjoint(SINCE_FORM_2) else FORM
         return json.dumps({"form": form, **fields}, indent=1, ensure_ascii=False).encode()
 
@@ -111,6 +114,7 @@ class Catalog:
                 raise DecodeError(
                     f"the backup's catalog has format {form}, but this release of Nebula reads only formats up to {FORM}"
                 )
+            fields["is_before_0_3"] = any("epochs" not in row for row in fields["topics"].values())
             topics = {
                 name: CatalogTopic(
                     row["id"],

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from typing import NamedTuple
 
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.making import ChunkName, chunks, moments, readable
-from nebula.backup.places import Place
+from nebula.backup.places import BackupBucket, Place
 from nebula.backup.tier_references import TierChunk, TierListing, committed_batches, current_topic
 from nebula.model import DecodeError, InvalidBatch, Offset
 from nebula.records.batch import Header, crc_ok, walk
 
 BackupChunk = ChunkName | TierChunk
+DOWNLOADS = 16
+"""Objects of up to 8 MiB that are downloaded ahead. At 200 ms for each, that allows 600 MB/s."""
+CHUNK_WEIGHT = 4
+"""A backup's own chunk may be as large as this many objects."""
 NAMED = 20
 """The maximum number of problems that one message lists."""
 
@@ -35,13 +42,41 @@ def uncovered(row: Iterable[BackupChunk], at: Offset, end: Offset) -> Iterator[G
         yield Gap(at, end, "their file is missing")
 
 
+def _content(place: Place, chunk: BackupChunk) -> bytes:
+    return committed_batches(place, chunk) if isinstance(chunk, TierChunk) else place.read(chunk.name)
+
+
+def read_ahead(
+    place: Place, row: Sequence[BackupChunk], downloads: int = DOWNLOADS
+) -> Iterator[tuple[BackupChunk, Callable[[], bytes]]]:
+    """Yield each chunk with a function that returns its content, or raises. In a bucket, the next ones are downloaded meanwhile."""
+    if not isinstance(place, BackupBucket) or len(row) < 2:
+        yield from ((chunk, partial(_content, place, chunk)) for chunk in row)
+        return
+    pool = ThreadPoolExecutor(downloads, "download")
+    ahead: deque[tuple[BackupChunk, Future[bytes]]] = deque()
+    try:
+        for chunk in row:
+            ahead.append((chunk, pool.submit(_content, place, chunk)))
+            while len(ahead) > 1 and sum(_weight(each) for each, _ in ahead) > downloads:
+                yield ahead[0][0], ahead.popleft()[1].result
+        while ahead:
+            yield ahead[0][0], ahead.popleft()[1].result
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
+
+
+def _weight(chunk: BackupChunk) -> int:
+    return 1 if isinstance(chunk, TierChunk) else CHUNK_WEIGHT
+
+
 def whole_batches(
-    place: Place, chunk: BackupChunk, lost: Callable[[Gap], object]
+    chunk: BackupChunk, content: Callable[[], bytes], lost: Callable[[Gap], object]
 ) -> Iterator[tuple[memoryview, Header]]:
     """Yield the intact batches of a chunk. `lost` is called with each gap between them."""
     behind, why = chunk.first, ""
     try:
-        data = memoryview(committed_batches(place, chunk) if isinstance(chunk, TierChunk) else place.read(chunk.name))
+        data = memoryview(content())
         for where, header in walk(data):
             # The checksum does not cover a batch's offset. The first batch may begin before its chunk does.
             placed = (behind if where else 0) <= header.base_offset < chunk.end and chunk.first < header.end_offset
@@ -67,17 +102,25 @@ def merged(copied: Iterable[ChunkName], objects: Iterable[TierChunk]) -> list[Ba
 
 
 def batches_between(
-    place: Place, row: Sequence[BackupChunk], at: Offset, end: Offset, lost: Callable[[Gap], object]
+    place: Place,
+    row: Sequence[BackupChunk],
+    at: Offset,
+    end: Offset,
+    lost: Callable[[Gap], object],
+    downloads: int = DOWNLOADS,
 ) -> Iterator[tuple[memoryview, Header]]:
     """Yield each intact batch of a partition once, although its chunks may overlap. `lost` is called with each gap."""
     for gap in uncovered(row, at, end):
         lost(gap)
     reached = 0  # earlier offsets have been yielded or reported
-    for index, chunk in enumerate(row):
-        if chunk.end <= max(at, reached) or chunk.first >= end:
+    row = [chunk for chunk in row if chunk.end > at and chunk.first < end]
+    for index, (chunk, content) in enumerate(read_ahead(place, row, downloads)):
+        if chunk.end <= reached:
             continue
         gaps: list[Gap] = []
-        for batch, header in whole_batches(place, chunk, gaps.append):
+        is_empty = True  # as the object is that stands for skipped records, of which a chunk may still have a copy
+        for batch, header in whole_batches(chunk, content, gaps.append):
+            is_empty = False
             if header.end_offset > max(at, reached):
                 while gaps:
                     if (gap := gaps.pop()).end > reached:
@@ -88,7 +131,7 @@ def batches_between(
         for gap in gaps:  # later chunks may replace the end of this one
             for part in uncovered(row[index + 1 :], max(gap.first, reached), gap.end):
                 lost(part._replace(why=gap.why))
-        if not gaps:
+        if not gaps and not is_empty:
             reached = chunk.end
 
 
@@ -97,8 +140,11 @@ def listed(faults: list[str]) -> str:
     return "; ".join(faults[:NAMED]) + (f"; and {len(faults) - NAMED:,} more" if len(faults) > NAMED else "")
 
 
-def inventory(place: Place) -> tuple[list[BackupChunk], list[str]]:
-    """The chunks and tier objects of a backup, and sentences about corrupt catalogs and missing offsets."""
+def inventory(place: Place, unverified: list[str] | None = None) -> tuple[list[BackupChunk], list[str]]:
+    """The chunks and tier objects of a backup, and sentences about corrupt catalogs and missing offsets.
+
+    :param unverified: gets `CurrentTopic.unverified` of the newest restore point.
+    """
     copied = chunks(place.names())
     files: dict[str, BackupChunk] = {chunk.name: chunk for row in copied.values() for chunk in row}
     faults: list[str] = []
@@ -109,9 +155,11 @@ def inventory(place: Place) -> tuple[list[BackupChunk], list[str]]:
         for name in catalog.topics:
             objects = tier.usable(catalog, name)
             files |= {each.name: each for row in objects.values() for each in row}
-            current = current_topic(catalog, name, objects, copied, extend=False)
+            current = current_topic(catalog, name, objects, copied, False, tier.log_start)
             if catalog.made == every[-1]:  # older restore points lose tiered records whenever the cluster deletes them
                 faults += [f"the backup of {catalog.made} lacks {what}" for what in current.lost]
+                if unverified is not None:
+                    unverified += current.unverified
             for number, (first, end) in enumerate(current.topic.partitions):
                 row = merged(copied.get((current.topic.id, number), ()), objects.get(number, ()))
                 faults += [
@@ -129,8 +177,8 @@ def checked(place: Place, on_progress: Callable[[int], object]) -> int:
     files, faults = inventory(place)
     count = 0
     unreadable: list[tuple[BackupChunk, Gap]] = []
-    for chunk in files:
-        count += sum(1 for _batch in whole_batches(place, chunk, lambda gap: unreadable.append((chunk, gap))))
+    for chunk, content in read_ahead(place, files):
+        count += sum(1 for _batch in whole_batches(chunk, content, lambda gap: unreadable.append((chunk, gap))))
         on_progress(1)
     if any(isinstance(chunk, TierChunk) for chunk, _gap in unreadable):  # retention may have deleted it meanwhile
         files, faults = inventory(place)

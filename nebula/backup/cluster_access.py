@@ -43,6 +43,30 @@ class ShareProgress(NamedTuple):
     report them."""
 
 
+class Hole(NamedTuple):
+    """Offsets that a leader cannot read from the bucket."""
+
+    first: Offset
+    end: Offset
+    why: str
+    """One of missing, corrupt and unreadable."""
+
+
+class TierPartition(NamedTuple):
+    """A tiered partition as its leader reports it. The defaults stand for one that is not tiered, or not reported."""
+
+    local_start: Offset = 0
+    uploaded: Offset = -1
+    is_foreign: bool = False
+    """Whether the bucket has objects of another history."""
+    holes: Sequence[Hole] = ()
+
+    @property
+    def lost(self) -> list[Hole]:
+        """The holes that another download would not fill."""
+        return [hole for hole in self.holes if hole.why != "unreadable"]
+
+
 def is_transient(error: ClientError) -> bool:
     """Whether the error is an outage, and not a rejection that would recur."""
     return error.retriable or isinstance(error, ConnectError | TimedOut)
@@ -110,14 +134,17 @@ class ClusterAccess:
             return epoch_at(data[: whole(data)[0]], offset)
         return None
 
-    def foreign_partitions(self, topic: str) -> set[int]:
-        """The partitions of a tiered topic whose leaders have found objects of another history in the bucket."""
-        found: set[int] = set()
+    def tier_status(self, topic: str) -> dict[TopicPartition, TierPartition]:
+        """The partitions of a tiered topic, as far as their leaders report them."""
+        found = {}
         for node in {part.leader for part in self.client.describe_topic(topic, offsets=False).partitions} - {-1}:
             with suppress(ClientError):
                 report = self.client.report(f"tier/topics/{topic}", node=node, timeout=LAST_TRY_S) or {}
-                rows = report.get("partitions", ())
-                found |= {row["partition"] for row in rows if row["stored_bytes"] and row["uploaded"] < 0}
+                for row in report.get("partitions", ()):
+                    is_foreign = bool(row["stored_bytes"]) and row["uploaded"] < 0
+                    holes = [Hole(*hole) for hole in row.get("holes", ())]
+                    status = TierPartition(row["local_start"], row["uploaded"], is_foreign, holes)
+                    found[TopicPartition(topic, row["partition"])] = status
         return found
 
     def put_back(self, place: TopicPartition, batches: bytes) -> None:

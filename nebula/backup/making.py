@@ -12,9 +12,9 @@ from itertools import islice
 from typing import TypeVar
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
-from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, is_transient, side_by_side
+from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, TierPartition, is_transient, side_by_side
 from nebula.backup.places import BackupBucket, Place
-from nebula.backup.tier_references import TierListing
+from nebula.backup.tier_references import Span, TierListing
 from nebula.client import GroupRow, Node
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import Config
@@ -38,6 +38,8 @@ from nebula.wire.errors import SECURITY_DISABLED
 T = TypeVar("T")
 CHUNK = 32 << 20
 """Bytes at which a chunk ends."""
+MAX_SKIPPED_DOWNLOADS = 3
+"""Unreadable objects after which a backup takes the store for down, and copies only local records. Each costs a timeout."""
 SHARE = "share"
 """The kind of groups that commit no offsets."""
 RESTORING = "nebula.restoring"
@@ -108,6 +110,15 @@ def moments(place: Place) -> list[str]:
     return every
 
 
+def _without(span: Span, others: Iterable[Span]) -> list[Span]:
+    """The parts of a range that none of the others has."""
+    (at, end), parts = span, []
+    for first, after in sorted(others):
+        parts.append((at, min(first, end)))
+        at = max(at, after)
+    return [part for part in (*parts, (at, end)) if part[0] < part[1]]
+
+
 def _set_at(configs: Mapping[str, Config], source: int) -> dict[str, str]:
     """The configs whose values come from one source."""
     return {each.name: each.value for each in configs.values() if each.source == source and each.value is not None}
@@ -133,6 +144,10 @@ class BackupWriter:
         """The catalog of everything examined so far."""
         self._previous = Catalog("", self.catalog.cluster)
         self._tier = TierListing(place, self.catalog.cluster)
+        self._tier_status: dict[TopicPartition, TierPartition] = {}
+        self._uploaded: dict[TopicPartition, list[Span]] = {}
+        """The offsets that objects at the backup's URL cover."""
+        self._skipped_downloads = 0
         self.referenced: list[str] = []
         """Topics whose older records are not copied, because the tier has them at the same URL."""
         self.left = 0
@@ -166,42 +181,81 @@ class BackupWriter:
             if name in tiered:
                 self._refer_to_tier(name, topic)
             self.catalog.topics[name] = topic = replace(topic, id=self._folder(name, topic, configs))
-            self.left += sum(
-                end - self._begin(topic.id, place.partition, self._tier_end(place, first))
-                for place, (first, end) in zip(places[name], topic.partitions, strict=True)
-                if place not in self._unread
-            )
+            read = (place for place in places[name] if place not in self._unread)
+            self.left += sum(end - first for place in read for first, end in self._uncopied(topic, place))
 
     def _list_tier(self, topics: Mapping[str, tuple[CatalogTopic, Mapping[str, Config]]]) -> list[str]:
-        """Return the tiered topics, and list their objects at the backup's URL. Another URL than the tier's has none.
+        """List the new objects at the backup's URL, and return the topics that have this URL as their tier.
 
         Objects are listed before the partitions' ends are read, so an object beyond the end cannot belong to the partition.
         """
-        tiered = [
-            name for name, (_topic, configs) in topics.items() if TIERED in configs and configs[TIERED].value == "true"
-        ]
+        tiered = {
+            name: topic for name, (topic, configs) in topics.items() if TIERED in configs and configs[TIERED].value == "true"
+        }  # fmt: skip
+        for status in side_by_side(self._cluster.tier_status, tiered):
+            self._tier_status |= status
         if not tiered or not isinstance(self._place, BackupBucket):
             return []
-        side_by_side(lambda name: self._tier.partitions(topics[name][0]), tiered)
-        return tiered
+        places = [
+            TopicPartition(name, number)
+            for name, topic in tiered.items()
+            for number in range(len(topic.partitions) if topic.id in self._tier.topic_ids else 0)
+        ]
+        found = side_by_side(lambda place: self._list_partition(tiered[place.topic], place), places)
+        self._uploaded = dict(zip(places, found, strict=True))
+        return list(tiered)
+
+    def _list_partition(self, topic: CatalogTopic, place: TopicPartition) -> list[Span]:
+        """The offsets that a partition's objects cover. Those that the previous backup refers to are not listed again."""
+        previous = self._previous_copy(topic, place)
+        first = previous.partitions[place.partition][0] if previous is not None else 0
+        ends = self._previous.tier_ends.get(place.topic, {}) if previous is not None else {}
+        if first < (referenced := ends.get(str(place.partition), first)):
+            if self._status(place).uploaded == referenced:
+                return [(first, referenced)]
+            later = self._tier.spans(topic.id, place.partition, referenced)
+            if (
+                later and later[0][0] < referenced
+            ):  # otherwise the objects have been deleted, and perhaps uploaded again
+                return [(first, later[0][1]), *later[1:]]
+        return self._tier.spans(topic.id, place.partition)
+
+    def _status(self, place: TopicPartition) -> TierPartition:
+        return self._tier_status.get(place, TierPartition())
 
     def _refer_to_tier(self, name: str, topic: CatalogTopic) -> None:
         ends = self.catalog.tier_ends[name] = {}
-        foreign = self._cluster.foreign_partitions(name) if self._tier.partitions(topic) else ()
         for number, (first, end) in enumerate(topic.partitions):
             place = TopicPartition(name, number)
-            objects = self._tier.partitions(topic).get(number)
+            spans = self._uploaded.get(place)
             if place in self._unread:
                 previous = self._previous.tier_ends.get(name, {}) if self._previous_copy(topic, place) else {}
                 ends[str(number)] = previous.get(str(number), first)
-            elif objects and (objects[-1].end > end or number in foreign):
+            elif spans and (spans[-1][1] > end or self._status(place).is_foreign):
                 self.notes.append(
                     f"{place} is copied, because the tier has objects that are not from its log. Run `nebula tier check`"
                 )
             else:
-                ends[str(number)] = self._tier.covered_end(topic, number, first)
+                ends[str(number)] = self._covered_end(topic, place, first) if spans else first
         if any(ends.get(str(number), first) > first for number, (first, _end) in enumerate(topic.partitions)):
             self.referenced.append(name)
+
+    def _covered_end(self, topic: CatalogTopic, place: TopicPartition, first: Offset) -> Offset:
+        """The offset up to which the backup refers to a partition's objects. It passes a hole, unless a chunk has those records."""
+        spans, lost = self._uploaded[place], [hole[:2] for hole in self._status(place).lost]
+        end = max(first, spans[-1][1])
+        copied = self._copied(self._copies.get(topic.id, topic.id), place)
+        saved = [hole for hole in lost if _without(hole, copied) != [hole]]
+        return max(first, min([end, *(gap[0] for gap in (*_without((first, end), [*spans, *lost]), *saved))]))
+
+    def _copied(self, folder: str, place: TopicPartition) -> list[Span]:
+        return [(chunk.first, chunk.end) for chunk in self._chunks.get((folder, place.partition), ())]
+
+    def _uncopied(self, topic: CatalogTopic, place: TopicPartition) -> list[Span]:
+        """The ranges of a partition that are to be read. They include the holes of earlier backups, which may have been repaired."""
+        first, end = topic.partitions[place.partition]
+        lost = (hole[:2] for hole in self._status(place).lost)
+        return _without((self._tier_end(place, first), end), [*self._copied(topic.id, place), *lost])
 
     def _tier_end(self, place: TopicPartition, first: Offset) -> Offset:
         """The first offset of a partition for which the backup needs a copy."""
@@ -423,12 +477,12 @@ class BackupWriter:
         """Copy the records, and write the catalog. `on_progress` is called with the number of offsets just read."""
         for name, topic in list(self.catalog.topics.items()):
             try:
-                for number, (first, end) in enumerate(topic.partitions):
+                for number in range(len(topic.partitions)):
                     place = TopicPartition(name, number)
                     if place in self._unread:
                         self._carry_over(topic, place)
-                    elif (begin := self._begin(topic.id, number, self._tier_end(place, first))) < end:
-                        topic.partitions[number] = self._partition(topic, place, first, begin, end, on_progress)
+                    else:
+                        self._partition(topic, place, on_progress)
             except NoSuchTopic:
                 self.notes.append(f"{name} was deleted during the backup, and is skipped")
                 del self.catalog.topics[name]
@@ -445,17 +499,55 @@ class BackupWriter:
                     ChunkName(topic.id, place.partition, chunk.first, chunk.end).name, self._place.read(chunk.name)
                 )
 
-    def _partition(
-        self,
-        topic: CatalogTopic,
-        place: TopicPartition,
-        first: Offset,
-        at: Offset,
-        end: Offset,
-        on_progress: Callable[[int], object],
-    ) -> tuple[Offset, Offset]:
-        """Copy a partition from `at` to `end`. Returns its first offset, which retention may have moved, and how far the copy reaches."""
+    def _partition(self, topic: CatalogTopic, place: TopicPartition, on_progress: Callable[[int], object]) -> None:
+        """Copy what the backup lacks of a partition. The copy continues after records that tiered storage cannot deliver."""
+        first, end = topic.partitions[place.partition]
+        for hole in self._status(place).lost:
+            for span in _without((max(first, hole.first), min(end, hole.end)), self._copied(topic.id, place)):
+                self._leave_out(place, span, f"their objects in tiered storage are {hole.why}")
+        for at, stop in self._uncopied(topic, place):
+            while at < stop:
+                at, failed = self._copy(topic, place, at, stop, on_progress)
+                if failed is None:
+                    break
+                low = self._cluster.offsets([place])[place][0] if isinstance(failed, OffsetOutOfRange) else at
+                if low > at:  # the records were deleted before they were read
+                    resumed = min(low, stop)
+                    topic.partitions[place.partition] = min(low, end), end
+                else:
+                    self._client.nodes()  # raises if the whole cluster is unreachable
+                    resumed = min(stop, self._after_hole(place, at) or stop)
+                    why = failed.text or failed.what
+                    if resumed == end and at >= self._status(place).local_start:
+                        self.catalog.incomplete.append([place.topic, f"{place} from offset {at} on ({why})"])
+                        topic.partitions[place.partition] = topic.partitions[place.partition][0], at
+                        return
+                    self._leave_out(place, (at, resumed), why)
+                on_progress(resumed - at)
+                at = resumed
+
+    def _leave_out(self, place: TopicPartition, span: Span, why: str) -> None:
+        self.catalog.incomplete.append([place.topic, f"offsets {span[0]} to {span[1] - 1} of {place} ({why})"])
+
+    def _after_hole(self, place: TopicPartition, at: Offset) -> Offset | None:
+        """Where a tiered partition may be readable again after a fetch at `at` has failed; None if that offset is local."""
+        if place in self._tier_status:
+            with suppress(ClientError):
+                self._tier_status |= self._cluster.tier_status(place.topic)
+        status = self._status(place)
+        for hole in status.holes:
+            if hole.first <= at < hole.end:
+                self._skipped_downloads += hole not in status.lost
+                if hole in status.lost or self._skipped_downloads <= MAX_SKIPPED_DOWNLOADS:
+                    return hole.end
+        return status.local_start if at < status.local_start else None
+
+    def _copy(
+        self, topic: CatalogTopic, place: TopicPartition, at: Offset, end: Offset, on_progress: Callable[[int], object]
+    ) -> tuple[Offset, ClientError | None]:
+        """Copy a partition from `at` to `end`. Return how far the copy reaches, and the error that has ended it early."""
         begun, data = at, bytearray()
+        last = topic.partitions[place.partition][1] - 1
         while at < end:
             try:
                 fetched = self._cluster.fetch(place, at)
@@ -463,20 +555,11 @@ class BackupWriter:
                 raise
             except ClientError as failed:
                 self._keep(ChunkName(topic.id, place.partition, begun, at), data)
-                low = self._cluster.offsets([place])[place][0] if isinstance(failed, OffsetOutOfRange) else at
-                if low <= at:
-                    self._client.nodes()  # raises if the whole cluster is unreachable
-                    self.catalog.incomplete.append(
-                        [place.topic, f"{place} from offset {at} on ({failed.text or failed.what})"]
-                    )
-                    return first, at
-                on_progress(min(low, end) - at)  # the records were deleted before they were read
-                begun = at = first = min(low, end)
-                continue
+                return at, failed
             size, behind = whole(fetched.data)
             for _header, batch in kept(fetched.data[:size], fetched.aborted, at, end):
                 data += batch
-            if (epoch := epoch_at(fetched.data[:size], end - 1)) is not None:
+            if (epoch := epoch_at(fetched.data[:size], last)) is not None:
                 topic.epochs[str(place.partition)] = epoch
             if behind > at:
                 on_progress(min(behind, end) - at)
@@ -484,7 +567,7 @@ class BackupWriter:
             if len(data) >= CHUNK or at >= end:
                 self._keep(ChunkName(topic.id, place.partition, begun, at), data)
                 begun, data = at, bytearray()
-        return first, end
+        return end, None
 
     def _keep(self, chunk: ChunkName, data: bytearray) -> None:
         if chunk.end > chunk.first:

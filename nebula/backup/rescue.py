@@ -276,7 +276,7 @@ class Rescue:
             if start < files.start.position.offset:
                 self.notes.append(
                     f"{place}: offsets {start} to {files.start.position.offset - 1} are only in tiered storage, and are not rescued."
-                    " `nebula backup restore` can read them from the bucket"
+                    f" Read them from the bucket with `{self._restore_command(place.topic)}`"
                 )
             for _file, batch, batch_state in classified_batches(files, start):
                 records = min(batch.header.count, batch.end.offset - start)
@@ -292,6 +292,13 @@ class Rescue:
                 f"{name}: retention.ms will soon delete {count:,} of the records, which keep their timestamps. To keep them, add"
                 " -c retention.ms=-1"
             )
+
+    def _restore_command(self, name: str) -> str:
+        """The command that restores a tiered topic's uploaded records under another name."""
+        state = self._survivor.state
+        known = state.topics.topics.get(name) if state is not None else None
+        url = state.tier_store.url if state is not None and state.tier_store is not None else "s3://BUCKET/PREFIX"
+        return f"nebula backup restore {url} --tier-only -t {known.topic_id if known is not None else name}={name}-uploaded"
 
     def _planned(self, name: str) -> PlannedTopic:
         state = self._survivor.state

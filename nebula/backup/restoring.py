@@ -6,16 +6,18 @@ An interrupted restore resumes when it is rerun. What is corrupt or refused is l
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import FIRST_EXCEPTION, CancelledError, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
-from nebula.backup.checking import BackupChunk, Gap, batches_between, merged
+from nebula.backup.checking import DOWNLOADS, BackupChunk, Gap, batches_between, merged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
-from nebula.backup.making import RESTORING, chunks
-from nebula.backup.places import Place
+from nebula.backup.making import RESTORING, TIERED, chunks
+from nebula.backup.places import BackupBucket, Place
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.tier_references import TierListing, current_topic
 from nebula.client.core.commits import CommittedOffset
@@ -40,6 +42,8 @@ WHILE_FILLED = {
 than the topic asks for. A majority has each batch all the same."""
 SENT = 1 << 20
 """Bytes of one request, unless its first batch is larger."""
+PARTITIONS_AT_ONCE = 4
+"""Partitions that are restored from a bucket at the same time. They share `DOWNLOADS`."""
 TRIES, PAUSE_S = 20, 0.2
 """How often a request is sent that fails for a passing reason; and the first pause, which grows."""
 COMPARED = 100
@@ -81,6 +85,8 @@ class Restorer:
         """Topics that the cluster has refused to create."""
         self._inherited: dict[str, str] = {}
         """Topic configs that stand in for defaults of the cluster which are not restored."""
+        self._downloads = DOWNLOADS
+        """Objects that each partition downloads ahead."""
         self._writer = StateWriter(cluster)
         self.notes = self._writer.notes
         self.missing = self._writer.missing
@@ -117,6 +123,12 @@ class Restorer:
                 "topic's records are not needed, delete that topic"
             )
         self._opened = {wish.into for wish in taken}
+        for wish in wishes:
+            if self._own(wish).get(TIERED) == self._own(wish).get("remote.log.copy.disable") == "true":
+                self.notes.append(
+                    f"{wish.into} has remote.log.copy.disable=true, so all its records will stay on the disks. To upload them, add"
+                    " -c remote.log.copy.disable=false and a -c local.retention.bytes=BYTES"
+                )
         names = {wish.name for wish in wishes}
         for topic, what in self._catalog.incomplete:
             if topic in names or (not topic and names == self._catalog.topics.keys()):
@@ -126,16 +138,19 @@ class Restorer:
     def _include_tier(self, names: set[str]) -> None:
         """Add the objects of tiered topics to their chunks, and adjust their offsets."""
         tier = TierListing(self._place, self._catalog.cluster)
-        for name in sorted(names & self._catalog.tier_ends.keys()):
+        for name in sorted(names):
             before = self._catalog.topics[name]
-            objects = tier.usable(self._catalog, name)
-            current = current_topic(self._catalog, name, objects, self._copied, self._latest)
+            objects = tier.usable(self._catalog, name, self._latest)
+            if not objects and name not in self._catalog.tier_ends:
+                continue
+            current = current_topic(self._catalog, name, objects, self._copied, self._latest, tier.log_start)
             self._catalog.topics[name] = current.topic
             for number, row in objects.items():
                 self._chunks[before.id, number] = merged(self._copied.get((before.id, number), ()), row)
             self.notes += [f"not restored: {what}" for what in current.expired]
             self.missing |= dict.fromkeys(current.lost)
-            if later := sum(end for _, end in current.topic.partitions) - sum(end for _, end in before.partitions):
+            later = sum(end for _, end in current.topic.partitions) - sum(end for _, end in before.partitions)
+            if later and self._catalog.made:
                 self.notes.append(f"{name} includes {later:,} offsets that were uploaded to the tier after the backup")
 
     def _are_full(self, wishes: list[TopicToRestore]) -> bool:
@@ -182,10 +197,41 @@ class Restorer:
                     raise
 
         side_by_side(prepare, wishes)
-        for wish in wishes:
-            topic = self._catalog.topics[wish.name]
-            for number, (first, end) in enumerate(topic.partitions if wish.into not in self._refused else ()):
-                self._partition(topic, TopicPartition(wish.into, number), first, end, on_progress)
+        partitions = [
+            (self._catalog.topics[wish.name], TopicPartition(wish.into, number), first, end)
+            for wish in wishes
+            if wish.into not in self._refused
+            for number, (first, end) in enumerate(self._catalog.topics[wish.name].partitions)
+        ]
+        if isinstance(self._place, BackupBucket) and len(partitions) > 1:
+            return self._fill_concurrently(partitions, on_progress)
+        for each in partitions:
+            self._partition(*each, on_progress)
+
+    def _fill_concurrently(
+        self,
+        partitions: list[tuple[CatalogTopic, TopicPartition, Offset, Offset]],
+        on_progress: Callable[[int], object],
+    ) -> None:
+        """Fill several partitions at a time. After an error or an interruption, each stops after its current request."""
+        threads = min(PARTITIONS_AT_ONCE, max(1, sum(first < end for _topic, _place, first, end in partitions)))
+        self._downloads = DOWNLOADS // threads
+        lock, stopped = threading.Lock(), threading.Event()
+
+        def advance(count: int) -> None:
+            if stopped.is_set():
+                raise CancelledError
+            with lock:
+                on_progress(count)
+
+        pool = ThreadPoolExecutor(threads, "restore")
+        try:
+            filling = [pool.submit(self._partition, *each, advance) for each in partitions]
+            for ended in wait(filling, return_when=FIRST_EXCEPTION).done:
+                ended.result()
+        finally:
+            stopped.set()
+            pool.shutdown(cancel_futures=True)
 
     def _partition(
         self,
@@ -278,7 +324,7 @@ class Restorer:
         if at >= end:
             return
         row = self._chunks.get((topic, place.partition), ())
-        for batch, header in batches_between(self._place, row, at, end, lost):
+        for batch, header in batches_between(self._place, row, at, end, lost, self._downloads):
             yield batch, header.base_offset, header.end_offset
 
     def open(self, wishes: list[TopicToRestore]) -> None:
@@ -304,6 +350,13 @@ class Restorer:
         If topics are open already, positions were set before and may have moved on, so they stay.
         """
         self._writer.configs(self._catalog)
+        if self._catalog.is_before_0_3 and self._catalog.share_groups:
+            self.notes.append(
+                "this backup is from a release before 0.3.0, and has neither the configs of groups nor their finished and delayed jobs."
+                f" These share groups get all jobs after their first unsettled one again: {', '.join(self._catalog.share_groups)}"
+            )
+        elif self._catalog.is_before_0_3 and self._catalog.groups:
+            self.notes.append("this backup is from a release before 0.3.0, and does not have the configs of groups")
         if not self._opened:
             side_by_side(self._group, self._catalog.groups)
             side_by_side(self._share_group, self._catalog.share_groups)

@@ -7,17 +7,28 @@ may find fewer old records than the catalog describes, and more new ones.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from functools import cached_property
 from typing import NamedTuple, Protocol
 
 from nebula.backup.catalog import ID_DIGITS, Catalog, CatalogTopic
+from nebula.backup.cluster_access import side_by_side
 from nebula.backup.places import BackupBucket, Place, store_errors
+from nebula.buckets import ObjectMissing
 from nebula.client.core.committed_batches import kept
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import effective
-from nebula.model import Offset
-from nebula.records.tier_objects import ObjectName, TierObject, cluster_prefix, contiguous, outermost
+from nebula.model import DecodeError, Offset
+from nebula.records.tier_metadata import METADATA, PartitionDescription, description_path, descriptions_prefix
+from nebula.records.tier_objects import TIERS, ObjectName, TierObject, cluster_prefix, outermost
+
+PAGE = 1000
+"""Objects that one request lists."""
+Span = tuple[Offset, Offset]
+"""A first offset and an end."""
 
 
 class ChunkRange(Protocol):
@@ -46,48 +57,129 @@ class TierChunk(NamedTuple):
         return self.parsed.end
 
 
+def clusters_in(place: BackupBucket) -> list[str]:
+    """The ids of the clusters that use this URL as their tier."""
+    with store_errors():
+        return sorted({*place.store.folders(TIERS), *place.store.folders(METADATA)})
+
+
 class TierListing:
     """The objects that one cluster has uploaded to a backup's URL. There are none if the backup is not in a bucket."""
 
     def __init__(self, place: Place, cluster_id: str) -> None:
         self._store = place.store if isinstance(place, BackupBucket) else None
+        self._url = place.path
+        self._cluster_id = cluster_id
         self._prefix = cluster_prefix(cluster_id)
         self._topics: dict[str, dict[int, list[TierChunk]]] = {}
+        self._log_starts: dict[tuple[str, int], Offset | None] = {}
+
+    def folder(self, topic_id: str) -> str:
+        """The URL of a topic's objects."""
+        return f"{self._url}/{self._prefix}/{topic_id}"
+
+    def _folders(self, prefix: str) -> list[str]:
+        with store_errors():
+            return self._store.folders(prefix) if self._store is not None else []
+
+    @cached_property
+    def topic_ids(self) -> set[str]:
+        """The topics that have objects or descriptions."""
+        found = (*self._folders(self._prefix), *self._folders(f"{METADATA}/{self._cluster_id}"))
+        return {each for each in found if re.fullmatch(f"[0-9a-f]{{{ID_DIGITS}}}", each)}
+
+    def numbers(self, topic_id: str) -> list[int]:
+        """A topic's partitions that have objects."""
+        folders = self._folders(f"{self._prefix}/{topic_id}") if topic_id in self.topic_ids else ()
+        return sorted(int(each) for each in folders if re.fullmatch("[0-9]{1,6}", each))
+
+    # ── objects ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _names(self, topic_id: str, number: int, min_end: Offset = 0) -> Iterator[ObjectName]:
+        """A partition's objects that end at or after `min_end`, by their ends. Only one page is in memory."""
+        folder = f"{self._prefix}/{topic_id}/{number}/"
+        after = f"{folder}{min_end:020}"
+        while self._store is not None:
+            with store_errors():
+                page = self._store.list(folder, after, PAGE)
+            yield from filter(None, (ObjectName.parse(each.name.removeprefix(folder)) for each in page if each.size))
+            if len(page) < PAGE:
+                return
+            after = page[-1].name
+
+    def first_offset(self, topic_id: str, number: int) -> Offset:
+        return next((name.first for name in self._names(topic_id, number)), 0)
+
+    def spans(self, topic_id: str, number: int, min_end: Offset = 0) -> list[Span]:
+        """The ranges without gaps that a partition's objects cover, from those that end at or after `min_end` on."""
+        spans: list[Span] = []
+        for name in self._names(topic_id, number, min_end):
+            first = name.first
+            while spans and spans[-1][1] >= first:
+                first = min(first, spans.pop()[0])
+            spans.append((first, name.end))
+        return spans
 
     def partitions(self, topic: CatalogTopic) -> dict[int, list[TierChunk]]:
         """The objects of each partition that has some, in order. A topic is listed only once."""
         topic_id = topic.id[:ID_DIGITS]
+
+        def row(number: int) -> list[TierChunk]:
+            folder = f"{self._prefix}/{topic_id}/{number}"
+            return [TierChunk(f"{folder}/{name}", name) for name in outermost(self._names(topic_id, number))]
+
         if topic_id not in self._topics:
-            self._topics[topic_id] = self._list(f"{self._prefix}/{topic_id}/")
+            numbers = self.numbers(topic_id)
+            rows = zip(numbers, side_by_side(row, numbers), strict=True)
+            self._topics[topic_id] = {number: found for number, found in rows if found}
         return self._topics[topic_id]
 
-    def _list(self, folder: str) -> dict[int, list[TierChunk]]:
-        names: dict[int, list[ObjectName]] = {}
-        with store_errors():
-            for each in self._store.list(folder) if self._store is not None else ():
-                number, _, rest = each.name.removeprefix(folder).partition("/")
-                if number.isdecimal() and (name := ObjectName.parse(rest)):
-                    names.setdefault(int(number), []).append(name)
-        return {
-            number: [TierChunk(f"{folder}{number}/{name}", name) for name in outermost(row)]
-            for number, row in names.items()
-        }
+    def usable(self, catalog: Catalog, name: str, latest: bool = False) -> dict[int, list[TierChunk]]:
+        """The objects from which a topic of the catalog may be restored, including those of partitions that were added later.
 
-    def covered_end(self, topic: CatalogTopic, partition: int, first: Offset) -> Offset:
-        """The offset up to which objects cover a partition from `first` on, without a gap."""
-        run = contiguous((each.parsed for each in self.partitions(topic).get(partition, ())), first)
-        return run[-1].end if run else first
-
-    def usable(self, catalog: Catalog, name: str) -> dict[int, list[TierChunk]]:
-        """The objects from which a topic of the catalog may be restored, including those of partitions that were added later."""
-        if name not in catalog.tier_ends:
-            return {}
+        :param latest: if the topic became tiered after the backup, include the objects with later records.
+        """
         topic = catalog.topics[name]
-        return {
-            number: row
-            for number, row in self.partitions(topic).items()
-            if str(number) in catalog.tier_ends[name] or number >= len(topic.partitions)
-        }
+        if name in catalog.tier_ends:
+            rows = self.partitions(topic).items()
+            return {n: row for n, row in rows if str(n) in catalog.tier_ends[name] or n >= len(topic.partitions)}
+        ends = {number: end for number, (_first, end) in enumerate(topic.partitions)}
+        rows = (self.partitions(topic) if latest else {}).items()
+        return {n: later for n, row in rows if (later := [each for each in row if each.end > ends.get(n, 0)])}
+
+    # ── descriptions ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _description(self, topic_id: str, number: int) -> PartitionDescription | None:
+        with store_errors(), suppress(ObjectMissing, DecodeError):
+            if self._store is not None:
+                data = self._store.get(description_path(self._cluster_id, topic_id, number))
+                return PartitionDescription.decode(bytes(data))
+        return None
+
+    def descriptions(self, topic_id: str) -> dict[int, PartitionDescription]:
+        """The intact descriptions of a topic's partitions."""
+        with store_errors():
+            stored = (
+                self._store.list(descriptions_prefix(self._cluster_id, topic_id)) if self._store is not None else ()
+            )
+        numbers = [int(found[1]) for each in stored if (found := re.search(r"/([0-9]{1,6})\.json$", each.name))]
+        read = side_by_side(lambda number: self._description(topic_id, number), numbers)
+        return {number: each for number, each in zip(numbers, read, strict=True) if each is not None}
+
+    @cached_property
+    def _is_described(self) -> bool:
+        return self._cluster_id in self._folders(METADATA)
+
+    def log_start(self, topic_id: str, number: int) -> Offset | None:
+        """The offset before which the cluster has deleted a partition's records itself; None below level 6, where that is unknown.
+
+        Leaders write it before they delete objects, so it must be read after the listing.
+        """
+        key = topic_id[:ID_DIGITS], number
+        if key not in self._log_starts:
+            found = self._description(*key)
+            self._log_starts[key] = found.log_start if found is not None else 0 if self._is_described else None
+        return self._log_starts[key]
 
 
 def committed_batches(place: Place, chunk: TierChunk) -> bytes:
@@ -110,6 +202,8 @@ class CurrentTopic(NamedTuple):
     """Sentences about old records that are gone, as is expected under the topic's retention."""
     lost: list[str]
     """Sentences about old records that are gone although nothing in the catalog explains it."""
+    unverified: list[str]
+    """Those of `expired` for which the bucket does not say whether retention or something else has deleted them."""
 
 
 def current_topic(
@@ -118,16 +212,19 @@ def current_topic(
     objects: dict[int, list[TierChunk]],
     copied: Mapping[tuple[str, int], Sequence[ChunkRange]],
     extend: bool,
+    log_start: Callable[[str, int], Offset | None],
 ) -> CurrentTopic:
     """Adjust the offsets of a topic to its objects. Gaps between objects remain in the range, and are found by whoever reads it.
 
     :param copied: the backup's own chunks, by topic id and partition.
     :param extend: include the records and partitions that were uploaded after the backup.
+    :param log_start: see `TierListing.log_start`.
     """
     topic = catalog.topics[name]
     configs = {**topic_defaults(catalog.defaults), **topic.configs}
     expires = any(effective(configs, key) != "-1" for key in ("retention.ms", "retention.bytes"))
-    result = CurrentTopic(replace(topic, partitions=[]), [], [])
+    expires |= effective(configs, "nebula.retention.consumed") == "true"
+    result = CurrentTopic(replace(topic, partitions=[]), [], [], [])
     for number, (first, end) in enumerate(topic.partitions):
         row = objects.get(number, [])
         referenced = catalog.tier_ends.get(name, {}).get(str(number), first)
@@ -135,15 +232,34 @@ def current_topic(
         starts = [each.first for each in files if each.end > first]
         start = max(first, min([*starts, referenced, end]))
         if extend and row:
-            start = row[0].first if row[0].first > end else start  # all records of the backup's time have expired
+            if row[0].first > end and ((deleted := log_start(topic.id, number)) is None or deleted >= row[0].first):
+                start = row[0].first  # all records of the backup's time have expired
             end = max(end, row[-1].end)
         if start > first:
-            why = "are no longer in the tier, which deletes them with retention, `topic trim` or their topic"
-            (result.expired if expires and objects else result.lost).append(
-                f"offsets {first} to {start - 1} of {name}-{number} (they {why})"
+            deleted = log_start(topic.id, number)
+            _explain(
+                result, f"{name}-{number}", (first, start), deleted, expires and (deleted is not None or bool(objects))
             )
         result.topic.partitions.append((start, end))
     for number in range(len(topic.partitions), max(objects, default=-1) + 1) if extend else ():
         row = objects.get(number, [])
-        result.topic.partitions.append((row[0].first, row[-1].end) if row else (0, 0))
+        start, end = (row[0].first, row[-1].end) if row else (0, 0)
+        if start and (deleted := log_start(topic.id, number)) is not None and deleted < start:
+            _explain(result, f"{name}-{number}", (deleted, start), deleted, expires)
+        result.topic.partitions.append((start, end))
     return result
+
+
+def _explain(result: CurrentTopic, partition: str, gone: Span, log_start: Offset | None, expires: bool) -> None:
+    """Add sentences about the offsets at the beginning of a partition that the bucket no longer has."""
+    first, end = gone
+    deleted = end if log_start is None else min(end, max(first, log_start))
+    if first < deleted:
+        why = "they are no longer in the tier, which deletes them with retention, `topic trim` or their topic"
+        text = f"offsets {first} to {deleted - 1} of {partition}"
+        (result.expired if expires else result.lost).append(f"{text} ({why})")
+        if expires and log_start is None:
+            result.unverified.append(text)
+    if deleted < end:
+        why = "they are no longer in the tier, and retention has not deleted them: their objects are lost, or their topic is deleted"
+        result.lost.append(f"offsets {deleted} to {end - 1} of {partition} ({why})")

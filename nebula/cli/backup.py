@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -129,7 +130,7 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
     "--topic",
     "topics",
     multiple=True,
-    help="Restore only this topic, given as NAME or NAME=NEW_NAME, without groups, users and ACLs.",
+    help="Restore only this topic, given as NAME or NAME=NEW_NAME, without groups, users and ACLs. In a bucket, NAME may be a topic ID.",
 )
 @click.option(
     "--at",
@@ -145,6 +146,14 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
     is_flag=True,
     help="Restore only the records, and keep the topics closed to producers. The next restore adds the newer records.",
 )
+@click.option(
+    "--tier-only",
+    is_flag=True,
+    help="Ignore the backup in the bucket, and restore only what tiered storage has uploaded.",
+)
+@click.option(
+    "--cluster", default="", metavar="ID", help="If several clusters have uploaded to the bucket: the one to restore."
+)
 @bucket_options
 @brokers_option
 def restore(
@@ -153,11 +162,15 @@ def restore(
     moment: str | None,
     configs: tuple[str, ...],
     keep_closed: bool,
+    tier_only: bool,
+    cluster: str,
     s3_keys_file: str | None,
     s3_role: bool,
     brokers: Any,
 ) -> None:
     """Restore the backup in PLACE into a running cluster, which must not have these topics.
+
+    If PLACE is a cluster's --tier, everything that was uploaded is restored too, even if there is no backup.
 
     Records keep their offsets and timestamps. Records older than a topic's retention.ms are deleted soon afterwards, unless you add
     -c retention.ms=-1. If the command is interrupted, rerun it. Data that is corrupt in the backup or rejected by the cluster is
@@ -166,17 +179,26 @@ def restore(
     from nebula.backup.catalog import BackupFailed
     from nebula.backup.checking import listed
     from nebula.backup.cluster_access import ClusterAccess
-    from nebula.backup.making import chosen
     from nebula.backup.restoring import Restorer
+    from nebula.backup.tier_recovery import restore_plan
 
     where = _open(place, s3_keys_file, s3_role)
-    catalog = chosen(where, moment)
-    wishes = _wishes(topics, list(catalog.topics))
+    if (tier_only or cluster) and (moment is not None or not is_url(place)):
+        raise click.UsageError("--tier-only and --cluster need the URL of a bucket, and cannot be combined with --at")
+    plan = restore_plan(where, moment, tier_only, cluster, [each.partition("=")[0] for each in topics])
+    catalog = plan.catalog
+    wishes = _wishes(topics, list(catalog.topics), plan.names)
     with connect(brokers) as client:
         restoring = Restorer(ClusterAccess(client), where, catalog, parse_configs(configs), latest=moment is None)
         if topics:
             restoring.without_defaults()
-        with progress("restoring", restoring.check_topics(wishes)) as on_progress:
+        else:
+            restoring.missing |= dict.fromkeys(plan.left_out)
+        offsets = restoring.check_topics(wishes)
+        for note in (*plan.notes, *restoring.notes):  # now, because the rest may take hours
+            click.echo(note, err=True)
+        restoring.notes.clear()
+        with progress("restoring", offsets) as on_progress:
             restoring.topics(wishes, on_progress)
         if not keep_closed:
             if not topics:
@@ -188,19 +210,20 @@ def restore(
     for note in restoring.notes:
         click.echo(note, err=True)
     closed = ", closed to producers until a restore without --keep-closed" if keep_closed else ""
-    click.echo(f"{counted(len(wishes), 'topic')} as of {catalog.made}{closed}", err=True)
+    source = f"as of {catalog.made}" if catalog.made else "from tiered storage"
+    click.echo(f"{counted(len(wishes), 'topic')} {source}{closed}", err=True)
     if restoring.missing:
         done = "all records are restored" if keep_closed else "everything is restored and open to producers"
         raise BackupFailed(f"{done}, except for {listed(list(restoring.missing))}")
 
 
-def _wishes(given: tuple[str, ...], every: list[str]) -> list[TopicToRestore]:
+def _wishes(given: tuple[str, ...], every: list[str], by_id: Mapping[str, str]) -> list[TopicToRestore]:
     from nebula.backup.restoring import TopicToRestore
 
     pairs = [each.partition("=") for each in given]
-    return [TopicToRestore(name, new or name) for name, _, new in pairs] or [
-        TopicToRestore(name, name) for name in every
-    ]
+    return [
+        TopicToRestore(name if name in every else by_id.get(name, name), new or name) for name, _, new in pairs
+    ] or [TopicToRestore(name, name) for name in every]
 
 
 def parse_configs(given: tuple[str, ...]) -> dict[str, str]:
@@ -219,8 +242,12 @@ def parse_configs(given: tuple[str, ...]) -> dict[str, str]:
 @bucket_options
 def check(place: str, s3_keys_file: str | None, s3_role: bool) -> None:
     """Verify the whole backup in PLACE. If a file is corrupt or missing, report it and exit with status 1."""
-    from nebula.backup.checking import checked, inventory
+    from nebula.backup.checking import checked, inventory, listed
 
     where = _open(place, s3_keys_file, s3_role)
-    with progress("checking", len(inventory(where)[0]), "files") as on_progress:
+    unverified: list[str] = []
+    with progress("checking", len(inventory(where, unverified)[0]), "files") as on_progress:
         click.echo(f"{checked(where, on_progress):,} batches verified", err=True)
+    if unverified:
+        why = "Below cluster level 6, the bucket does not say whether retention has deleted them"
+        click.echo(f"not verified: {listed(unverified)} are no longer in the tier. {why}", err=True)

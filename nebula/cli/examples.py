@@ -74,6 +74,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "backup restore": (
         "nebula backup restore ./kept -b 10.0.0.9:7001",
         "nebula backup restore ./kept -t orders=orders-of-monday --at 2026-11-23",
+        "nebula backup restore s3://events/prod --s3-keys-file s3.env",
     ),
     "backup check": ("nebula backup check ./kept",),
     "acl": ("nebula acl add alice read,write topic orders", "nebula acl check alice read topic orders"),

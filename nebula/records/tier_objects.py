@@ -30,6 +30,8 @@ from nebula.records.record import timed_records
 
 OBJECT_BYTES = 8 << 20
 """The maximum size of an object's batches, unless a single batch is larger."""
+TIERS = "tiers"
+"""The folder that has one folder for each cluster."""
 FORMAT = 1
 MAGIC = b"NEBt"
 MAX_FILLER_WIDTH = (1 << 31) - 1
@@ -44,7 +46,7 @@ AbortedRow = tuple[int, Offset, Offset]
 
 def cluster_prefix(cluster_id: str) -> str:
     """The folder of a cluster's objects. It has one folder for each topic id."""
-    return f"tiers/{cluster_id}"
+    return f"{TIERS}/{cluster_id}"
 
 
 def partition_prefix(cluster_id: str, topic_id: str, partition: int) -> str:

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import json
+import threading
 from collections.abc import Sequence
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
-from nebula.backup.checking import Gap, batches_between, checked, merged
+from nebula.backup.checking import DOWNLOADS, Gap, batches_between, checked, merged
 from nebula.backup.making import ChunkName, chunks, thin_out
 from nebula.backup.places import BackupBucket
+from nebula.backup.tier_recovery import restore_plan
 from nebula.backup.tier_references import CurrentTopic, TierListing, current_topic
 from nebula.buckets import ObjectMissing, StoredObject
 from nebula.records.record import build_batch
-from nebula.records.tier_objects import ObjectWriter, partition_prefix
+from nebula.records.tier_metadata import PartitionDescription, description_path
+from nebula.records.tier_objects import ObjectWriter, partition_prefix, placeholder
 
 TOPIC_ID = "ab" * 16
 
@@ -26,8 +30,13 @@ class MemoryStore:
     def __init__(self) -> None:
         self.objects: dict[str, bytes] = {}
 
-    def list(self, prefix: str) -> Sequence[StoredObject]:
-        return [StoredObject(name, 0, 0) for name in sorted(self.objects) if name.startswith(prefix)]
+    def list(self, prefix: str, after: str = "", limit: int | None = None) -> Sequence[StoredObject]:
+        names = [name for name in sorted(self.objects) if name.startswith(prefix) and name > after]
+        return [StoredObject(name, len(self.objects[name]), 0) for name in names[:limit]]
+
+    def folders(self, prefix: str) -> Sequence[str]:
+        below = (each.name[len(prefix) + 1 :] for each in self.list(prefix + "/"))
+        return sorted({name.partition("/")[0] for name in below if "/" in name})
 
     def get(self, name: str) -> memoryview:
         if name not in self.objects:
@@ -67,16 +76,24 @@ class ReferenceTests(SynchronousTestCase):
         self.place.write(f"catalogs/{made}.json", catalog.encode())
         return catalog
 
-    def upload(self, first: int, end: int, partition: int = 0) -> str:
+    def upload(self, first: int, end: int, partition: int = 0, topic_id: str = TOPIC_ID) -> str:
         writer = ObjectWriter()
         list(writer.add(batches(first, end)))
-        name = f"{partition_prefix('cluster', TOPIC_ID, partition)}/{writer.name}"
+        name = f"{partition_prefix('cluster', topic_id, partition)}/{writer.name}"
         self.store.put(name, writer.encode())
         return name
 
     def current(self, extend: bool = True) -> CurrentTopic:
-        objects = TierListing(self.place, "cluster").usable(self.catalog, "clicks")
-        return current_topic(self.catalog, "clicks", objects, chunks(self.place.names()), extend)
+        tier = TierListing(self.place, "cluster")
+        objects = tier.usable(self.catalog, "clicks")
+        return current_topic(self.catalog, "clicks", objects, chunks(self.place.names()), extend, tier.log_start)
+
+    def describe(self, log_start: int = 0, topic_id: str = TOPIC_ID, name: str = "clicks", revision: int = 1) -> None:
+        configs = {"remote.storage.enable": "true"}
+        description = PartitionDescription(
+            topic=name, partitions=2, replicas=1, configs=configs, log_start=log_start, uploaded=20, revision=revision
+        )
+        self.store.put(description_path("cluster", topic_id, 0), description.encode())
 
     def read(self) -> tuple[list[int], list[tuple[int, int]]]:
         """The offsets that a restore gets, and the gaps that it reports."""
@@ -121,16 +138,109 @@ class ReferenceTests(SynchronousTestCase):
         self.assertRegex(self.current().lost[0], "offsets 0 to 9 of clicks-0")
         self.catalog.topics["clicks"].configs["retention.ms"] = "1000"
         self.assertEqual((len(self.current().expired), self.current().lost), (1, []))
+        self.assertEqual(self.current().unverified, ["offsets 0 to 9 of clicks-0"])
         self.store.delete([self.second])
         self.assertRegex(self.current().lost[0], "offsets 0 to 19 of clicks-0", "the topic may have been deleted")
         self.upload(40, 50)
         self.assertEqual((self.read(), self.current().lost), ((list(range(40, 50)), []), []))
 
+    def test_only_the_log_start_explains_a_loss(self) -> None:
+        """If this failed, `backup check` would blame retention for objects that were lost long before their time."""
+        self.catalog.topics["clicks"].configs["retention.ms"] = "1000"
+        self.place.write("catalogs/1.json", self.catalog.encode())
+        self.store.delete([self.first])
+        self.describe(log_start=4)
+        self.assertRegex(self.current().expired[0], "offsets 0 to 3 of")
+        self.assertIn(
+            "offsets 4 to 9 of", str(self.assertRaises(BackupFailed, checked, self.place, lambda _count: None))
+        )
+        self.describe(log_start=10)
+        self.assertEqual((checked(self.place, lambda _count: None), self.current().unverified), (15, []))
+        self.store.put(description_path("cluster", TOPIC_ID, 0), b"corrupt")
+        self.assertRegex(self.current().lost[0], "offsets 0 to 9 of")
+
+    def test_a_loss_after_the_backup(self) -> None:
+        """If this failed, a lost object after the backup's end would make a restore drop the whole backup as expired."""
+        self.place.write(ChunkName(TOPIC_ID, 0, 0, 20).name, batches(0, 20))
+        self.store.delete([self.first, self.second])
+        self.upload(30, 35)
+        self.describe()
+        self.assertEqual(self.read(), ([*range(25), *range(30, 35)], [(25, 30)]))
+
+    def test_skipped_records_that_a_chunk_has(self) -> None:
+        """If this failed, giving up an object would also hide the backup's own copy of its records."""
+        self.store.delete([self.second])
+        name, data = placeholder(10, 20, 0, 1000)
+        self.store.put(f"{partition_prefix('cluster', TOPIC_ID, 0)}/{name}", data)
+        self.place.write(ChunkName(TOPIC_ID, 0, 15, 20).name, batches(15, 20))
+        self.assertEqual(self.read(), ([*range(10), *range(15, 25)], []))
+
+    def test_downloads_run_ahead(self) -> None:
+        """If this failed, a restore would wait for each download in turn, or would hold a whole partition in memory."""
+        for first in range(25, 100):
+            self.upload(first, first + 1)
+        row = TierListing(self.place, "cluster").usable(self.catalog, "clicks")[0][2:]
+        together, begun, get = threading.Barrier(DOWNLOADS, timeout=30), [], self.store.get
+
+        def slow_get(name: str) -> memoryview:
+            begun.append(name)
+            if name in [each.name for each in row[:DOWNLOADS]]:
+                together.wait()
+            return get(name)
+
+        self.store.get = slow_get
+        for done, _batch in enumerate(batches_between(self.place, row, 25, 100, self.fail), 1):
+            self.assertLessEqual(len(begun), done + DOWNLOADS)
+        self.assertEqual(done, 75)
+
+    def test_topics_that_are_not_in_the_backup(self) -> None:
+        """If this failed, a restore would leave out uploaded topics without a word, or would mix up two of one name."""
+        older, newer, nameless, namesake = (digit * 32 for digit in "1234")
+        for topic_id in (older, newer, nameless, namesake):
+            self.upload(5, 20, topic_id=topic_id)
+        self.describe(7, older, "views", revision=1)
+        self.describe(8, newer, "views", revision=2)
+        self.describe(9, namesake)
+        plan = restore_plan(self.place, None)
+        self.assertEqual(list(plan.catalog.topics), ["clicks", "views"])
+        self.assertEqual(plan.catalog.topics["views"].partitions, [(8, 20), (0, 0)])
+        self.assertEqual([text[-42:-10] for text in plan.left_out], [older, namesake, nameless])
+        plan = restore_plan(self.place, None, asked=[nameless])
+        self.assertEqual(plan.catalog.topics[plan.names[nameless]].partitions, [(5, 5)])
+        self.assertEqual(restore_plan(self.place, None, tier_only=True).catalog.topics["clicks"].id, namesake)
+        self.assertEqual(list(restore_plan(self.place, "latest").catalog.topics), ["clicks"])
+
+    def test_a_topic_that_became_tiered_later(self) -> None:
+        """If this failed, its uploaded records would be left out, or outdated objects would replace a compacted copy."""
+        self.catalog.tier_ends.clear()
+        later = self.upload(20, 30)
+        tier = TierListing(self.place, "cluster")
+        self.assertEqual([each.name for each in tier.usable(self.catalog, "clicks", latest=True)[0]], [later])
+        self.assertEqual(tier.usable(self.catalog, "clicks"), {})
+
+    def test_several_clusters(self) -> None:
+        """If this failed, a restore without a backup would guess which cluster's records the user wants."""
+        self.store.put("tiers/other/x/0/y", b"1")
+        self.assertIn("--cluster=other", restore_plan(self.place, None).notes[0])
+        self.assertIn("cluster, other", str(self.assertRaises(BackupFailed, restore_plan, self.place, None, True)))
+        self.assertRaises(BackupFailed, restore_plan, self.place, None, cluster="third")
+        self.assertEqual(restore_plan(self.place, None, cluster="other").catalog, Catalog("", "other"))
+
+    def test_catalogs_of_earlier_releases(self) -> None:
+        """If this failed, a restore would not say that such a backup repeats finished jobs, or 0.3.0 could not read a new one."""
+        fields = json.loads(self.catalog.encode())
+        self.assertNotIn("is_before_0_3", fields)
+        self.assertFalse(Catalog.decode(self.catalog.encode()).is_before_0_3)
+        del fields["topics"]["clicks"]["epochs"]
+        self.assertTrue(Catalog.decode(json.dumps(fields).encode()).is_before_0_3)
+
     def test_retention_during_a_check(self) -> None:
         """If this failed, a check that takes long would report objects that the cluster has expired meanwhile."""
         self.catalog.topics["clicks"].configs["retention.ms"] = "1000"
         self.place.write("catalogs/1.json", self.catalog.encode())
-        self.assertEqual(checked(self.place, lambda _count: self.store.objects.pop(self.first, None)), 15)
+        get = self.store.get
+        self.store.get = lambda name: (name == self.first and self.store.delete([name])) or get(name)
+        self.assertEqual(checked(self.place, lambda _count: None), 15)
 
     def test_chunks_are_removed_once_uploaded(self) -> None:
         """If this failed, a backup would keep a second copy of tiered records, or would delete objects of the tier."""

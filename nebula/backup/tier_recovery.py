@@ -1,0 +1,122 @@
+"""Finds the tiered topics that a bucket has and a backup does not, or all of them if there is no backup.
+
+They are added to the catalog as topics whose records are all in the tier. The rest of a restore treats them like any other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from typing import NamedTuple
+
+from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
+from nebula.backup.making import RESTORING, chosen, made_at
+from nebula.backup.places import BackupBucket, Place
+from nebula.backup.tier_references import TierListing, clusters_in
+from nebula.cluster.configs import is_tiered
+from nebula.cluster.mirrors import MIRROR
+
+UNDESCRIBED = {"retention.ms": "-1"}
+"""The configs of a topic whose own are unknown."""
+UNKNOWN_REPLICAS = 3
+"""The replication factor of such a topic. A restore lowers it to the number of nodes."""
+
+
+class RestorePlan(NamedTuple):
+    catalog: Catalog
+    """`made` is empty if no backup is used."""
+    names: dict[str, str]
+    """The name in `catalog` for each topic id."""
+    notes: list[str]
+    left_out: list[str]
+    """Sentences about objects that a restore of everything does not use."""
+
+
+class _FoundTopic(NamedTuple):
+    name: str
+    topic: CatalogTopic
+    revision: int
+    objection: str
+    """Why it is restored only if the user names its id; empty if there is no reason."""
+
+
+def restore_plan(
+    place: Place, moment: str | None, tier_only: bool = False, cluster: str = "", asked: Collection[str] = ()
+) -> RestorePlan:
+    """What a restore from this place has to offer.
+
+    :param asked: the names and ids of the topics that the user has named.
+    :raises BackupFailed: there is nothing, or the place has the objects of several clusters and none is chosen.
+    """
+    if moment is not None or not isinstance(place, BackupBucket):
+        return RestorePlan(chosen(place, moment), {}, [], [])
+    catalog = chosen(place, None) if not tier_only and made_at(place) else None
+    clusters, notes = clusters_in(place), []
+    if catalog is None or cluster not in ("", catalog.cluster):
+        catalog = Catalog("", _chosen_cluster(place, clusters, cluster))
+        notes.append("no backup is used, so records that were not uploaded, groups, users and ACLs are not restored")
+    notes += [
+        f"{place.path} also has objects of the cluster {other}. To restore those, add --cluster={other}"
+        for other in clusters
+        if other != catalog.cluster
+    ]
+    names = {topic.id[:ID_DIGITS]: name for name, topic in catalog.topics.items()}
+    plan = RestorePlan(
+        replace(catalog, topics=dict(catalog.topics), tier_ends=dict(catalog.tier_ends)), names, notes, []
+    )
+    if not asked or not set(asked) <= {*names, *catalog.topics}:
+        _add_topics(plan, TierListing(place, catalog.cluster), asked)
+    return plan
+
+
+def _chosen_cluster(place: Place, clusters: list[str], wanted: str) -> str:
+    if not clusters:
+        raise BackupFailed(
+            f"{place.path} contains no complete backup, and no tiered topic. Check the name, or create one with `nebula backup create`"
+        )
+    if wanted in clusters or (not wanted and len(clusters) == 1):
+        return wanted or clusters[0]
+    what = f"no objects of the cluster {wanted}" if wanted else "the objects of several clusters"
+    raise BackupFailed(f"{place.path} has {what}. Choose one with --cluster=ID: {', '.join(clusters)}")
+
+
+def _add_topics(plan: RestorePlan, tier: TierListing, asked: Collection[str]) -> None:
+    """Add the bucket's other topics to the plan. Of two with one name, the backup's or the newer one gets it."""
+    found = filter(None, (_found_topic(tier, topic_id) for topic_id in sorted(tier.topic_ids - plan.names.keys())))
+    for name, topic, _revision, objection in sorted(found, key=lambda each: -each.revision):
+        if name in plan.catalog.topics:
+            objection = f"the name {name} belongs to another topic"
+        if objection and topic.id not in asked:
+            remedy = f"restore them with -t {topic.id}=NEW_NAME"
+            plan.left_out.append(f"the objects in {tier.folder(topic.id)} ({objection}; {remedy})")
+            continue
+        plan.names[topic.id] = name = topic.id if objection else name
+        plan.catalog.topics[name] = topic
+        plan.catalog.tier_ends[name] = {str(number): end for number, (_first, end) in enumerate(topic.partitions)}
+        if plan.catalog.made and not asked:
+            plan.notes.append(f"{name} is not in the backup, and is restored from the tier, without its groups")
+
+
+def _found_topic(tier: TierListing, topic_id: str) -> _FoundTopic | None:
+    """A topic as its descriptions and objects show it; None if nothing of it is left."""
+    descriptions, numbers = tier.descriptions(topic_id), tier.numbers(topic_id)
+    newest = max(descriptions.values(), key=lambda each: each.revision, default=None)
+    if not numbers and (newest is None or not is_tiered(newest.configs)):
+        return None
+    partitions = []
+    for number in range(max([newest.partitions if newest is not None else 0, *(each + 1 for each in numbers)])):
+        if (known := descriptions.get(number)) is not None:
+            partitions.append((known.log_start, max(known.log_start, known.uploaded)))
+        else:
+            first = tier.first_offset(topic_id, number) if number in numbers else 0
+            partitions.append((first, first))
+    if newest is None:
+        topic = CatalogTopic(topic_id, UNKNOWN_REPLICAS, dict(UNDESCRIBED), partitions)
+        return _FoundTopic(topic_id, topic, -1, "the bucket does not have their topic's name")
+    configs = {name: value for name, value in newest.configs.items() if name not in (RESTORING, MIRROR)}
+    objection = (
+        f"{newest.topic} was being restored, and is incomplete" if newest.configs.get(RESTORING) == "true" else ""
+    )
+    return _FoundTopic(
+        newest.topic, CatalogTopic(topic_id, newest.replicas, configs, partitions), newest.revision, objection
+    )
