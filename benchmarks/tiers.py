@@ -4,6 +4,9 @@ python benchmarks/tiers.py rates --size 1000      MB in batches of 16 kB: CPU ti
 python benchmarks/tiers.py latency --size 10      seconds of each phase: produce latency beside cold reads, and with a frozen store
 python benchmarks/tiers.py memory --size 1000     partitions of 4 MB, read cold at once by librdkafka
 python benchmarks/tiers.py replica --size 10      GB in one partition, of which 256 MB are local: the cost of a new replica
+python benchmarks/tiers.py restore --size 2000    MB in 4 partitions: a restore from the bucket alone, with 200 ms for each GET
+python benchmarks/tiers.py backup --size 1000     partitions with a year of hourly objects: memory and requests of `backup create`
+python benchmarks/tiers.py listing --size 132     pages of one listing, with 30 ms for each: its time without errors, and with 5 % of 503s
 """
 
 from __future__ import annotations
@@ -12,10 +15,12 @@ import argparse
 import multiprocessing
 import os
 import statistics
+import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import lru_cache
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer
@@ -24,18 +29,22 @@ from many_partitions import PATIENCE_S, cpu_s
 from sizes import long_turns, page, step
 
 from nebula import NebulaClient
+from nebula.buckets import NODE_RETRIES, open_bucket
 from nebula.model import TopicPartition
 from nebula.records.batch import walk
+from nebula.records.tier_objects import ObjectName, cluster_prefix
 from nebula.testing.processes import eventually
 from nebula.testing.watched import WatchedCluster
 from nebula.testing.wireclient import WireClient
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from longtests import s3_proxy
 from longtests.s3_server import S3Server
 
 TIERED = {"remote.storage.enable": "true"}
 LOCAL_START, FIRST_PENDING = -4, -6
 RECORDS_PER_S = 500
+HOURS_PER_YEAR = 8760
 
 
 @contextmanager
@@ -220,8 +229,91 @@ def replica(gigabytes: int) -> None:
         print(f"on both disks: {metric(cluster, 'nebula_log_bytes') / 1e6:.0f} MB")
 
 
+def wait_for_uploads(client: NebulaClient) -> None:
+    ends = {number: end for number, (_first, end) in client.offsets("cold").items()}
+
+    def is_uploaded() -> bool:
+        time.sleep(0.5)
+        return {row["partition"]: row["uploaded"] for row in client.report("tier/topics/cold")["partitions"]} == ends
+
+    eventually("all is uploaded", is_uploaded, PATIENCE_S)
+
+
+def backup_command(*arguments: str) -> tuple[float, int]:
+    """Run `nebula backup`, and return its seconds and its peak memory in MB."""
+    began, peak_kb = time.monotonic(), 0
+    with subprocess.Popen([Path(sys.executable).with_name("nebula"), "backup", *arguments]) as command:
+        while command.poll() is None:
+            status = Path(f"/proc/{command.pid}/status").read_text()
+            peak_kb = max([peak_kb, *(int(line.split()[1]) for line in status.splitlines() if "VmHWM" in line)])
+            time.sleep(0.02)
+    assert command.returncode == 0
+    return time.monotonic() - began, peak_kb * 1024 // 10**6
+
+
+def restore(megabytes: int) -> None:
+    with running(1) as (cluster, client, server):
+        client.create_topic("cold", 4, 1)
+        fill(cluster, megabytes, 4)
+        client.alter_topic_configs("cold", TIERED | {"nebula.tier.upload.ms": "0"})
+        wait_for_uploads(client)
+        expected = client.offsets("cold")
+        with (
+            s3_proxy.S3Proxy(server, s3_proxy.latency("get", 0.2)) as proxy,
+            ProcessCluster(1) as new,
+            NebulaClient(new.bootstrap) as new_client,
+        ):
+            options = ("--s3-keys-file", proxy.keys_file, "-b", new.bootstrap, "-c", "remote.storage.enable=false")
+            seconds, peak = backup_command("restore", server.url, *options)
+            assert new_client.offsets("cold") == expected
+        print(f"restore: {megabytes / seconds:.0f} MB/s, {peak} MB of memory, {proxy.requests['get']} downloads")
+
+
+def backup(partitions: int) -> None:
+    """The proxy makes up the listing: one object for each of a partition's records."""
+    with running(1) as (cluster, client, server):
+        client.create_topic("cold", partitions, 1, TIERED | {"nebula.tier.upload.ms": "1000"})
+        producer = Producer({"bootstrap.servers": cluster.bootstrap})
+        folder = f"{cluster_prefix(client.cluster_id())}/{client.describe_topic('cold').id.hex()}"
+        names: list[str] = []
+        in_folder = lru_cache(64)(lambda prefix: [prefix + name for name in names])
+        with s3_proxy.S3Proxy(server, s3_proxy.generated_listing(folder, in_folder)) as proxy:
+            for title, hours in (
+                ("the first backup", HOURS_PER_YEAR),
+                ("an hour later", 1),
+                ("without new objects", 0),
+            ):
+                for partition in range(partitions):
+                    for _ in range(hours):
+                        producer.produce("cold", b"", partition=partition)
+                    assert not producer.flush(PATIENCE_S)
+                wait_for_uploads(client)
+                names += [str(ObjectName(offset + 1, offset, 1, 1)) for offset in range(len(names), len(names) + hours)]
+                in_folder.cache_clear()
+                proxy.requests.clear()
+                time.sleep(1)  # a restore point is named by its second
+                seconds, peak = backup_command(
+                    "create", server.url, "--s3-keys-file", proxy.keys_file, "-b", cluster.bootstrap
+                )
+                print(f"{title}: {seconds:.1f} s, {peak} MB of memory, requests: {dict(proxy.requests)}")
+
+
+def listing(pages: int) -> None:
+    names = [f"objects/{number:09}" for number in range(pages * s3_proxy.PAGE)]
+    usual = [s3_proxy.latency("list", 0.03), s3_proxy.generated_listing("objects", lambda _prefix: names)]
+    with S3Server() as server, s3_proxy.S3Proxy(server) as proxy:
+        bucket = open_bucket(server.url, proxy.keys_file, retries=NODE_RETRIES)
+        for share in (0, 0.05):
+            proxy.rules = [usual[0], s3_proxy.slow_down(share), usual[1]]
+            proxy.requests.clear()
+            began = time.monotonic()
+            assert len(bucket.list("objects")) == len(names)
+            print(f"{share:.0%} errors: {time.monotonic() - began:.1f} s, {proxy.requests['list']} requests")
+
+
 if __name__ == "__main__":
     kinds = {"rates": (rates, 1000), "latency": (latency, 10), "memory": (memory, 1000), "replica": (replica, 10)}
+    kinds |= {"restore": (restore, 2000), "backup": (backup, 1000), "listing": (listing, 132)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("kind", choices=kinds)
     parser.add_argument("--size", type=int)
