@@ -143,7 +143,7 @@ class StoreMarker:
             return f"{me} has --tier {self._store.bucket.url}, not {url}"
         try:
             if not await self._look_for(store_id):
-                return f"{me} does not find the marker that was just written to {url}, so its endpoint is another store"
+                return f"{me} does not find the marker that was just written to {url}, so the endpoints differ"
             if needs_records and not await self._has_cold_records():
                 return f"{url} lacks the records that {me} has deleted from its disk"
         except StoreError as error:
