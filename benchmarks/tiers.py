@@ -260,7 +260,7 @@ def restore(megabytes: int) -> None:
         expected = client.offsets("cold")
         with (
             s3_proxy.S3Proxy(server, s3_proxy.latency("get", 0.2)) as proxy,
-            ProcessCluster(1) as new,
+            WatchedCluster(1) as new,
             NebulaClient(new.bootstrap) as new_client,
         ):
             options = ("--s3-keys-file", proxy.keys_file, "-b", new.bootstrap, "-c", "remote.storage.enable=false")

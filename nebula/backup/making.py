@@ -14,7 +14,7 @@ from typing import TypeVar
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, TierPartition, is_transient, side_by_side
 from nebula.backup.places import BackupBucket, Place
-from nebula.backup.tier_references import OffsetRange, TierListing
+from nebula.backup.tier_references import OffsetSpan, TierListing
 from nebula.client import GroupRow, Node
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import Config
@@ -110,7 +110,7 @@ def moments(place: Place) -> list[str]:
     return every
 
 
-def _without(span: OffsetRange, others: Iterable[OffsetRange]) -> list[OffsetRange]:
+def _without(span: OffsetSpan, others: Iterable[OffsetSpan]) -> list[OffsetSpan]:
     """The parts of a range that none of the others has."""
     (at, end), parts = span, []
     for first, after in sorted(others):
@@ -145,7 +145,7 @@ class BackupWriter:
         self._previous = Catalog("", self.catalog.cluster)
         self._tier = TierListing(place, self.catalog.cluster)
         self._tier_status: dict[TopicPartition, TierPartition] = {}
-        self._uploaded: dict[TopicPartition, list[OffsetRange]] = {}
+        self._uploaded: dict[TopicPartition, list[OffsetSpan]] = {}
         """The offsets that objects at the backup's URL cover."""
         self._skipped_downloads = 0
         self.referenced: list[str] = []
@@ -205,7 +205,7 @@ class BackupWriter:
         self._uploaded = dict(zip(places, found, strict=True))
         return list(tiered)
 
-    def _list_partition(self, topic: CatalogTopic, place: TopicPartition) -> list[OffsetRange]:
+    def _list_partition(self, topic: CatalogTopic, place: TopicPartition) -> list[OffsetSpan]:
         """The offsets that a partition's objects cover. Those that the previous backup refers to are not listed again."""
         previous = self._previous_copy(topic, place)
         first = previous.partitions[place.partition][0] if previous is not None else 0
@@ -248,10 +248,10 @@ class BackupWriter:
         saved = [hole for hole in lost if _without(hole, copied) != [hole]]
         return max(first, min([end, *(gap[0] for gap in (*_without((first, end), [*spans, *lost]), *saved))]))
 
-    def _copied(self, folder: str, place: TopicPartition) -> list[OffsetRange]:
+    def _copied(self, folder: str, place: TopicPartition) -> list[OffsetSpan]:
         return [(chunk.first, chunk.end) for chunk in self._chunks.get((folder, place.partition), ())]
 
-    def _uncopied(self, topic: CatalogTopic, place: TopicPartition) -> list[OffsetRange]:
+    def _uncopied(self, topic: CatalogTopic, place: TopicPartition) -> list[OffsetSpan]:
         """The ranges of a partition that are to be read. They include the holes of earlier backups, which may have been repaired."""
         first, end = topic.partitions[place.partition]
         lost = (hole[:2] for hole in self._status(place).lost)
@@ -526,7 +526,7 @@ class BackupWriter:
                 on_progress(resumed - at)
                 at = resumed
 
-    def _leave_out(self, place: TopicPartition, span: OffsetRange, why: str) -> None:
+    def _leave_out(self, place: TopicPartition, span: OffsetSpan, why: str) -> None:
         self.catalog.incomplete.append([place.topic, f"offsets {span[0]} to {span[1] - 1} of {place} ({why})"])
 
     def _after_hole(self, place: TopicPartition, at: Offset) -> Offset | None:

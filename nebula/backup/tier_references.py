@@ -27,7 +27,7 @@ from nebula.records.tier_objects import TIERS, ObjectName, TierObject, cluster_p
 
 PAGE = 1000
 """Objects that one request lists."""
-OffsetRange = tuple[Offset, Offset]
+OffsetSpan = tuple[Offset, Offset]
 """A first offset and an end."""
 
 
@@ -110,9 +110,9 @@ class TierListing:
     def first_offset(self, topic_id: str, number: int) -> Offset:
         return next((name.first for name in self._names(topic_id, number)), 0)
 
-    def spans(self, topic_id: str, number: int, min_end: Offset = 0) -> list[OffsetRange]:
+    def spans(self, topic_id: str, number: int, min_end: Offset = 0) -> list[OffsetSpan]:
         """The ranges without gaps that a partition's objects cover, from those that end at or after `min_end` on."""
-        spans: list[OffsetRange] = []
+        spans: list[OffsetSpan] = []
         for name in self._names(topic_id, number, min_end):
             first = name.first
             while spans and spans[-1][1] >= first:
@@ -250,7 +250,7 @@ def current_topic(
     return result
 
 
-def _explain(result: CurrentTopic, partition: str, gone: OffsetRange, log_start: Offset | None, expires: bool) -> None:
+def _explain(result: CurrentTopic, partition: str, gone: OffsetSpan, log_start: Offset | None, expires: bool) -> None:
     """Add sentences about the offsets at the beginning of a partition that the bucket no longer has."""
     first, end = gone
     deleted = end if log_start is None else min(end, max(first, log_start))

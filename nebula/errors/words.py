@@ -23,7 +23,7 @@ def upgrade_in_progress(older: Sequence[str]) -> str:
 NEXT_UPGRADE_STEP = "Upgrade the next node once /readyz of the last one returns 200."
 MAKE_DISK_SPACE = (
     "Enlarge the disk, or remove unrelated files; no restart is needed. "
-    "A shorter retention also frees space, but deletes records."
+    "A shorter retention also frees space, but deletes records. For a tiered topic, shorten only local.retention.*."
 )
 ABORT_TRANSACTION = "Find it with `nebula txn list`. `nebula txn abort` ends it, and discards its records."
 

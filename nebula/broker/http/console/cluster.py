@@ -367,9 +367,7 @@ def _full_disk_advice(problems: Sequence[HealthProblem]) -> str:
             "Repair tiered storage (`nebula tier check`), or add disk space: records stay on the disks until they are uploaded."
             " Shortening retention.* of a tiered topic deletes its history in the bucket first."
         )
-    return (
-        MAKE_DISK_SPACE
-    )
+    return MAKE_DISK_SPACE
 
 
 def _verdict(status: VerdictStatus, text: str, todo: str | None) -> Verdict:
