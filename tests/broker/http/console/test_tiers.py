@@ -34,7 +34,9 @@ class TierTests(SynchronousTestCase):
             listed, one = get(scene, "tiers"), get(scene, "tiers/t")
             self.assertEqual(unlike("tiers", listed) + unlike("tiers/NAME", one), [])
             self.assertEqual([(row["topic"], row["unreported"]) for row in listed["rows"]], [("t", 0)])
-            self.assertEqual(listed["totals"]["stored_bytes"], sum(map(len, scene.bucket.objects.values())))
+            self.assertEqual(
+                listed["totals"]["stored_bytes"], sum(len(scene.bucket.objects[name]) for name in scene.bucket.names())
+            )
             self.assertEqual({row["leader"] for row in one["rows"]}, {"n1", "n2", "n3"})
             for row in one["rows"]:
                 self.assertTrue(0 == row["start"] < row["local_start"] <= row["uploaded"] <= row["end"] == 16, row)
