@@ -54,6 +54,8 @@ TRANSACTION_PARTITIONS: Level = SIXTH
 """The peer call that verifies a transaction's batch and returns all partitions of the transaction."""
 NODE_STATUS: Level = SIXTH
 """Nodes probe their links, exchange their fitness, and relay calls. Nothing is stored, so two nodes that support it use it at once."""
+CHECKED_MIRRORS: Level = SIXTH
+"""Mirrors store the source's leader epochs, who wrote each group offset, and their promotions."""
 
 
 class FinalizedLevel:

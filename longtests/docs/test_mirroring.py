@@ -17,7 +17,7 @@ class MirroringTests(SynchronousTestCase):
         """If this failed, the page's file or commands would be refused, or would print something else."""
         pair = self.enterContext(Pair())
         sources, *typed = blocks((ROOT / "docs" / "mirroring.md").read_text())
-        self.assertEqual(len(typed), 3)
+        self.assertEqual(len(typed), 4)
         named = sources.text.replace("old1:7001,old2:7001", pair.old.bootstrap)
         pair.sources.write_text(f'{named}[new]\nbrokers = "{pair.new.bootstrap}"\n')
         pair.start()

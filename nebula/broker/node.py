@@ -402,6 +402,8 @@ class NebulaNode(MultiService):
             return self.broker.level.report()
         if path == "mirrors":
             return await self.mirrors.report(reader)
+        if path.startswith("mirror/verify/"):
+            return await self.mirrors.verify(path.removeprefix("mirror/verify/"), reader)
         if path == "security":
             return self.security.security_report(reader)
         if path == "tier/check":

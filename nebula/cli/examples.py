@@ -58,7 +58,8 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "mirror": ("nebula mirror create old", "nebula mirror status old", "nebula mirror promote old"),
     "mirror create": ("nebula mirror create old", "nebula mirror create old --topics 'orders.*|_schemas' --access"),
     "mirror status": ("nebula mirror status", "nebula mirror status old --partitions"),
-    "mirror promote": ("nebula mirror promote old", "nebula mirror promote old --now"),
+    "mirror verify": ("nebula mirror verify old", "nebula mirror verify old --running --records"),
+    "mirror promote": ("nebula mirror promote old", "nebula mirror promote old --accept losses", "nebula mirror promote old --now"),
     "mirror delete": ("nebula mirror delete old --yes",),
     "backup": ("nebula backup create ./kept", "nebula backup restore ./kept"),
     "backup create": (

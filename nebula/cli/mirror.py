@@ -1,9 +1,10 @@
-"""`nebula mirror create|status|promote|delete`: follow another cluster with the same offsets, and take over from it."""
+"""`nebula mirror create|status|verify|promote|delete`: follow another cluster with the same offsets, and take over from it."""
 
 from __future__ import annotations
 
 import json
 import time
+import uuid
 from collections.abc import Iterator
 from typing import Any
 
@@ -18,11 +19,19 @@ AT = "nebula.cli.mirror:"
 COMMANDS = {
     "create": (AT + "create", "Start mirroring a cluster from the nodes' sources file."),
     "status": (AT + "status", "Show lag, errors, and what a promotion would wait for."),
+    "verify": (AT + "verify", "Compare a mirror with its source, as a promotion does."),
     "promote": (AT + "promote", "Stop following, and open the topics to producers."),
     "delete": (AT + "delete", "Delete a mirror, and keep its topics."),
 }
 ALIASES = {"list": "status", "ls": "status", "describe": "status", "add": "create", "rm": "delete", "remove": "delete"}
 POLL_S = 0.5
+ACTIVITY = ("lag", "producers", "commits", "members")
+accept_option = click.option(
+    "--accept",
+    multiple=True,
+    metavar="KIND[:NAME]",
+    help="Accept the obstacles of the kind that is shown in brackets, or only those of one topic or group. Repeatable.",
+)
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES)
@@ -30,16 +39,22 @@ def mirror() -> None:
     """Follow a Kafka or Nebula cluster with the same offsets, and take over from it."""
 
 
-def _mirrors(client: Any, name: str | None = None) -> list[dict[str, Any]]:
-    """The status of one mirror, or of all. :raises ClickException: there is no such mirror, or the cluster refuses."""
-    report = client.report("mirrors")
+def _report(client: Any, path: str, feature: str) -> Any:
+    """:raises ClickException: the cluster does not have that report, or refuses it."""
+    report = client.report(path)
     if report is None:
         raise click.ClickException("this cluster is not Nebula. Pass the address of the cluster that follows, with -b")
     if "error" in report:
         is_older = report["error"]["code"] == "NEB-2401"
         raise click.ClickException(
-            "this node runs a release without mirrors. Upgrade it first" if is_older else report["error"]["text"]
+            f"this node runs a release without {feature}. Upgrade it first" if is_older else report["error"]["text"]
         )
+    return report
+
+
+def _mirrors(client: Any, name: str | None = None) -> list[dict[str, Any]]:
+    """The status of one mirror, or of all. :raises ClickException: there is no such mirror, or the cluster refuses."""
+    report = _report(client, "mirrors", "mirrors")
     found = [each for each in report["mirrors"] if name in (None, each["name"])]
     if name is not None and not found:
         known = ", ".join(each["name"] for each in report["mirrors"]) or "none"
@@ -73,16 +88,19 @@ def _order(client: Any, order: str, **fields: Any) -> None:
     help="The groups whose offsets are copied; '' for none.",
 )
 @click.option("--access", is_flag=True, help="Also copy ACLs and quotas.")
+@click.option(
+    "--readopt", is_flag=True, help="Also follow the matching topics that were promoted earlier, and close them."
+)
 @brokers_option
-def create(name: str, topics: str, groups: str, access: bool, brokers: Any) -> None:
+def create(name: str, topics: str, groups: str, access: bool, readopt: bool, brokers: Any) -> None:
     """Follow the source NAME of the nodes' --sources-file. Run it again to change the options.
 
     Consumers can read mirrored topics, and producers are refused until `nebula mirror promote`. An existing topic is adopted if the source
-    continues its records.
+    continues its records, unless it was promoted from that source.
     """
     with connect(brokers) as client:
         _mirrors(client)
-        _order(client, "create", name=name, topics=topics, groups=groups, access=access)
+        _order(client, "create", name=name, topics=topics, groups=groups, access=access, readopt=readopt)
     click.echo(f"following {name}; `nebula mirror status {name}` shows the progress", err=True)
 
 
@@ -94,10 +112,12 @@ def create(name: str, topics: str, groups: str, access: bool, brokers: Any) -> N
 def status(name: str | None, partitions: bool, brokers: Any, output: str) -> None:
     """List the mirrors, or show the topics of the mirror NAME, its errors, and what a promotion would wait for."""
     with connect(brokers) as client:
-        found = _mirrors(client, name)
+        found = [
+            each if each.get("lag_known", True) else {**each, "lag_records": None} for each in _mirrors(client, name)
+        ]
     if name is None:
         columns = ("name", "state", "topics", "lag_records", "lag_seconds", "contact_seconds", "error")
-        rows = found if output == "json" else [{column: each[column] for column in columns} for each in found]
+        rows = found if output == "json" else [_with_unknown({key: each[key] for key in columns}) for each in found]
         show(rows, output, "no mirrors; `nebula mirror create` starts one")
     elif output == "json":
         show_one(found[0], output)
@@ -108,11 +128,21 @@ def status(name: str | None, partitions: bool, brokers: Any, output: str) -> Non
 def _description(found: dict[str, Any], partitions: bool) -> Iterator[str]:
     if found["state"] == "promoted":
         yield f"{found['name']} is promoted: its topics are ordinary ones"
+        yield from map(printable, found.get("report", ()))
         return
     contact = "none yet" if found["contact_seconds"] is None else f"{found['contact_seconds']:.0f} s ago"
-    yield f"{found['name']} is {counted(found['lag_records'], 'record')} behind; last contact: {contact}"
+    if found["lag_records"] is None:
+        unknown = sum(row["lag_records"] is None for row in found["partitions"])
+        lag = f"has an unknown lag in {counted(unknown, 'partition')}" if unknown else "has an unknown lag"
+    else:
+        lag = f"is {counted(found['lag_records'], 'record')} behind"
+    yield f"{found['name']} {lag}; last contact: {contact}"
     rows = found["partitions"] if partitions else _by_topic(found["partitions"])
-    yield from table(rows) if rows else [f"no topic is mirrored yet; the pattern is {found['topics']!r}"]
+    yield from (
+        table([_with_unknown(row) for row in rows])
+        if rows
+        else [f"no topic is mirrored yet; the pattern is {found['topics']!r}"]
+    )
     yield from (f"note: {printable(note)}" for note in found["notes"])
     if found["error"]:
         yield f"error: {printable(found['error'])}"
@@ -120,6 +150,10 @@ def _description(found: dict[str, Any], partitions: bool) -> Iterator[str]:
         yield from (f"promotion would wait: {printable(obstacle)}" for obstacle in found["obstacles"])
     else:
         yield "ready for promotion"
+
+
+def _with_unknown(row: dict[str, Any]) -> dict[str, Any]:
+    return {**row, "lag_records": "unknown"} if row["lag_records"] is None else row
 
 
 def _by_topic(partitions: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -130,12 +164,13 @@ def _by_topic(partitions: list[dict[str, Any]]) -> list[dict[str, Any]]:
     rows = []
     for topic, own in topics.items():
         worst = max(own, key=lambda row: ("copying", "checking", "failing", "stopped").index(row["state"]))
+        lags = [row["lag_records"] for row in own]
         rows.append(
             {
                 "topic": topic,
                 "partitions": len(own),
                 "state": worst["state"],
-                "lag_records": sum(row["lag_records"] or 0 for row in own),
+                "lag_records": None if None in lags else sum(lags),
                 "lag_seconds": max(row["lag_seconds"] or 0.0 for row in own),
                 "skipped_records": sum(row["skipped_records"] for row in own),
                 "reason": worst["reason"] and f"partition {worst['partition']}: {worst['reason']}",
@@ -145,9 +180,45 @@ def _by_topic(partitions: list[dict[str, Any]]) -> list[dict[str, Any]]:
 
 
 def _last_known_lag(found: dict[str, Any]) -> str:
-    unknown = sum(row["lag_records"] is None for row in found["partitions"])
-    text = f"last known lag: {counted(found['lag_records'], 'record')}, {found['lag_seconds']:.0f} s"
+    lags = [max(0, row["source_end"] - row["end"]) for row in found["partitions"] if row["source_end"] is not None]
+    unknown = len(found["partitions"]) - len(lags)
+    if unknown and not lags:
+        return f"last known lag: unknown for {counted(unknown, 'partition')}"
+    text = f"last known lag: {counted(sum(lags), 'record')}, {found['lag_seconds']:.0f} s"
     return f"{text}; unknown for {counted(unknown, 'partition')}" if unknown else text
+
+
+@click.command()
+@click.argument("name")
+@click.option("--records", is_flag=True, help="Also read every record in both clusters, and compare them.")
+@click.option("--running", is_flag=True, help="The source is in use: accept lag and active clients.")
+@accept_option
+@brokers_option
+@output_option
+def verify(name: str, records: bool, running: bool, accept: tuple[str, ...], brokers: Any, output: str) -> None:
+    """Compare the mirror NAME with its source, as `promote` does, and leave it running.
+
+    The comparison covers log starts, ends, leader epochs, the offsets of groups, and the configs that decide what a topic keeps and
+    accepts. The exit status is 1 if there is an obstacle that is not accepted.
+    """
+    accepted = [*accept, *(ACTIVITY if running else ())]
+    request = json.dumps({"name": name, "job": uuid.uuid4().hex, "accept": accepted, "records": records})
+    with connect(brokers) as client:
+        (found,) = _mirrors(client, name)
+        if found["state"] == "promoted":
+            raise click.ClickException(
+                f"{name} is promoted, and no longer follows its source. `nebula mirror status {name}` shows what its promotion compared"
+            )
+        while (result := _report(client, f"mirror/verify/{request}", "`nebula mirror verify`")["verification"]) is None:
+            pass  # each request waits for a while
+    if output == "json":
+        show_one(result, output)
+    else:
+        lines = [*result["report"], *(f"obstacle: {each}" for each in result["obstacles"])]
+        click.echo("\n".join(map(printable, lines)))
+    if result["obstacles"]:
+        raise click.ClickException(f"{name} is not verified: {counted(len(result['obstacles']), 'obstacle')}")
+    click.echo(f"verified {name}: no obstacle remains", err=True)
 
 
 @click.command()
@@ -163,56 +234,71 @@ def _last_known_lag(found: dict[str, Any]) -> str:
     metavar="SECONDS",
     help="Timeout in seconds.",
 )
+@accept_option
 @brokers_option
-def promote(name: str, now: bool, wait: float, brokers: Any) -> None:
+def promote(name: str, now: bool, wait: float, accept: tuple[str, ...], brokers: Any) -> None:
     """Make the topics of the mirror NAME ordinary ones. First stop the source's producers and consumers.
 
-    The command waits until everything is copied, the source has had no new records for five seconds, no transaction is open there, and
-    its groups have no members. If it gives up or is interrupted, the mirror keeps running.
+    The command waits until the comparison of `nebula mirror verify` finds no difference, no known loss and no active client, except those
+    that you accept. It prints what it has compared. If it gives up or is interrupted, the mirror keeps running.
     """
+    if now and accept:
+        raise click.UsageError("--now compares nothing, so it takes no --accept")
     with connect(brokers) as client:
         (found,) = _mirrors(client, name)
         if found["state"] == "promoted":
-            click.echo(f"{name} is already promoted", err=True)
-        elif now:
+            return click.echo(f"{name} is already promoted", err=True)
+        if now:
             _order(client, "promote", name=name, now=True)
-            click.echo(
-                f"promoted {name} without waiting: {_topics(found)} open to producers; {_last_known_lag(found)}",
-                err=True,
-            )
+            outcome = f"promoted {name} without waiting: {_topics(found)} open to producers; {_last_known_lag(found)}"
         else:
-            topics = _topics(_promote_when_ready(client, found, wait))
-            click.echo(
-                f"promoted {name}: {topics} open to producers. Start the clients with this cluster's address", err=True
+            found = _promote_when_ready(client, found, wait, accept)
+            outcome = (
+                f"promoted {name}: {_topics(found)} open to producers. Start the clients with this cluster's address"
             )
+        # A cluster below level 6 does not keep the report of a promotion.
+        for line in _promotion_report(client, name) or ([] if now else found.get("report", [])):
+            click.echo(printable(line), err=True)
+        click.echo(outcome, err=True)
 
 
-def _promote_when_ready(client: Any, found: dict[str, Any], wait: float) -> dict[str, Any]:
+def _promotion_report(client: Any, name: str) -> list[str]:
+    (found,) = _mirrors(client, name)
+    return found.get("report", []) if found["state"] == "promoted" else []
+
+
+def _promote_when_ready(client: Any, found: dict[str, Any], wait: float, accept: tuple[str, ...]) -> dict[str, Any]:
     """Repeat the request for a promotion until it is done. Return the last status before it. :raises ClickException: time is over."""
     name = found["name"]
     deadline = time.monotonic() + wait
     shown: list[str] = []
-    _order(client, "promote", name=name)
+    _order(client, "promote", name=name, accept=accept)
     try:
-        while time.monotonic() < deadline:
+        while True:
+            (latest,) = _mirrors(client, name)
+            if latest["state"] == "promoted":
+                return found
+            found = latest
+            if time.monotonic() >= deadline:
+                break
             for obstacle in found["obstacles"]:
                 if obstacle not in shown:
                     click.echo(f"waiting: {printable(obstacle)}", err=True)
             shown = found["obstacles"]
             time.sleep(POLL_S)
-            (latest,) = _mirrors(client, name)
-            if latest["state"] == "promoted":
-                return found
-            found = latest
-            _order(client, "promote", name=name, again=True)
+            _order(client, "promote", name=name, accept=accept, again=True)
     except KeyboardInterrupt:
         _order(client, "promote", name=name, withdraw=True)
         raise
     _order(client, "promote", name=name, withdraw=True)
     if _mirrors(client, name)[0]["state"] == "promoted":
         return found
-    why = "; ".join(found["obstacles"]) or "the last check has not finished"
-    raise click.ClickException(f"{name} is not promoted after {wait:g} s: {why}. Run the command again, or add --now")
+    why = printable("; ".join(found["obstacles"])) or "the last check has not finished"
+    has_kinds = any(each.endswith("]") for each in found["obstacles"])
+    advice = (
+        "accept an obstacle with --accept and the kind in its brackets" if has_kinds else "skip all checks with --now"
+    )
+    raise click.ClickException(f"{name} is not promoted after {wait:g} s: {why}. Run the command again, or {advice}")
 
 
 def _topics(found: dict[str, Any]) -> str:

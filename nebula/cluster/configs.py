@@ -167,9 +167,9 @@ min.insync.replicas int default=1 low=1 since=1 shortcuts=fast_path broker=min.i
   quorum, and at most the replication factor. If too few replicas are reachable, the write is rejected.
 message.timestamp.type string default=CreateTime choices=CreateTime,LogAppendTime since=1 broker=log.message.timestamp.type copied=true
   Whether a record's timestamp is set by the producer (CreateTime) or by the broker (LogAppendTime).
-message.timestamp.before.max.ms long default=max since=1 shortcuts=both broker=log.message.timestamp.before.max.ms
+message.timestamp.before.max.ms long default=max since=1 shortcuts=both broker=log.message.timestamp.before.max.ms copied=true
   How far a producer's timestamp may be behind the broker's clock.
-message.timestamp.after.max.ms long default=3600000 since=1 shortcuts=both broker=log.message.timestamp.after.max.ms
+message.timestamp.after.max.ms long default=3600000 since=1 shortcuts=both broker=log.message.timestamp.after.max.ms copied=true
   How far a producer's timestamp may be ahead of the broker's clock.
 compression.type string default=producer choices=producer,uncompressed,gzip,snappy,lz4,zstd since=1 broker=compression.type
   The codec in which batches are stored. `producer` keeps the producer's codec; with any other value, the leader recompresses batches that
@@ -183,7 +183,7 @@ min.cleanable.dirty.ratio double default=0.5 high=1 since=1 shortcuts=both broke
   The fraction of a log that must be uncompacted before the log is compacted again.
 min.compaction.lag.ms long default=0 since=1 shortcuts=both broker=log.cleaner.min.compaction.lag.ms copied=true deletes=compact
   Minimum time for which a record stays uncompacted.
-max.compaction.lag.ms long default=max low=1 since=1 shortcuts=both broker=log.cleaner.max.compaction.lag.ms
+max.compaction.lag.ms long default=max low=1 since=1 shortcuts=both broker=log.cleaner.max.compaction.lag.ms copied=true
   Maximum time for which a record stays uncompacted. When a record reaches this age, its segment is rolled and the log is compacted
   regardless of min.cleanable.dirty.ratio. It cannot be less than min.compaction.lag.ms.
 unclean.leader.election.enable boolean default=false choices=false since=1 shortcuts=both broker=unclean.leader.election.enable
@@ -210,6 +210,9 @@ nebula.restoring boolean default=false since=3
 nebula.mirror string default= since=5
   Set by `nebula mirror create` and removed by `nebula mirror promote`: the mirror that fills the topic, and the id of the source's topic.
   Producers get a retriable error meanwhile.
+nebula.mirror.promoted string default= since=6 shortcuts=both
+  Set by `nebula mirror promote`: the id of the cluster that the topic has followed. A mirror of that cluster leaves the topic open, unless
+  it is created with `--readopt`.
 errors.deadletterqueue.group.enable boolean default=false choices=true,false since=3 shortcuts=both
   Whether share groups may write their dead letters to the topic.
 confluent.key.schema.validation boolean default=false choices=true,false since=4

@@ -7,23 +7,32 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import astuple, dataclass, replace
-from typing import Any
+from typing import Any, NamedTuple, TypeVar
 
 from nebula.cluster.access.acls import AddRules, Filter, RemoveRules, Rule
 from nebula.cluster.access.register import Access
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
 from nebula.cluster.topics import Topic, TopicManager
-from nebula.model import GroupID, Offset
+from nebula.model import GroupID, Offset, Term
 
+T = TypeVar("T")
 MIRROR = "nebula.mirror"
 """The config of a mirrored topic. Its value is the mirror's name, a slash, and the id of the source's topic."""
+PROMOTED = "nebula.mirror.promoted"
+"""The config of a promoted topic. Its value is the id of the cluster that it has followed."""
 
 
 def origin(configs: Mapping[str, str]) -> tuple[str, str]:
     """The mirror that fills a topic with these configs, and the id of the source's topic. Both are empty for an ordinary topic."""
     name, _, topic_id = configs.get(MIRROR, "").partition("/")
     return name, topic_id
+
+
+def is_same_topic(configs: Mapping[str, str], source_id: bytes) -> bool:
+    """Whether the source's topic may be the one that a mirrored topic follows. Kafka has no topic ids before 2.8."""
+    known = bytes.fromhex(origin(configs)[1])
+    return known == source_id or not (any(known) and any(source_id))
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +61,13 @@ class PromoteMirror:
 
 
 @dataclass(frozen=True, slots=True)
+class RecordPromotion(PromoteMirror):
+    """Promote a mirror, mark its topics as promoted, and keep what was compared."""
+
+    report: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class CopyMirrorAcls:
     """Follow changes of the source's ACLs. Only ACLs that the mirror has added are removed."""
 
@@ -74,7 +90,39 @@ class ReportMirrorLoss:
     """The source may have removed tombstones before they were copied."""
 
 
-MirrorCommand = SetMirror | PromoteMirror | CopyMirrorAcls | ReportMirrorLoss
+class MirroredLog(NamedTuple):
+    """The facts about a mirrored partition that its log does not hold. Its leader commits them before the batches that they describe."""
+
+    term: Term
+    """The term of the latest leader here that has read or written them."""
+    began_ms: int = 0
+    """When the first copy began; 0 if that is unknown."""
+    first_offset: Offset = -1
+    """The source's log start at that time; -1 if the copy has not begun."""
+    epochs: tuple[tuple[int, Offset], ...] = ()
+    """The source's leader epochs at the log's end, each with its first offset. An epoch of -1 is unknown."""
+
+    def epoch_before(self, end: Offset) -> int:
+        """The epoch of the offset before `end`; -1 if it is unknown."""
+        return next((epoch for epoch, first in reversed(self.epochs) if first < end), -1)
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimMirroredLogs:
+    """Return the `MirroredLog` of partitions to their leaders in these terms, and refuse the writes of earlier leaders from now on."""
+
+    terms: tuple[tuple[GroupID, Term], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class SetMirroredLogs:
+    """Replace the `MirroredLog` of partitions. The result names those that a later leader has claimed."""
+
+    logs: tuple[tuple[GroupID, MirroredLog], ...]
+
+
+CheckedMirrorCommand = RecordPromotion | ClaimMirroredLogs | SetMirroredLogs
+MirrorCommand = SetMirror | PromoteMirror | CopyMirrorAcls | ReportMirrorLoss | CheckedMirrorCommand
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +148,9 @@ class MirrorRegistry:
         self.acls: dict[str, set[Rule]] = {}
         """The ACLs that each mirror has added."""
         self.losses: dict[GroupID, MirrorLosses] = {}
+        self.logs: dict[GroupID, MirroredLog] = {}
+        self.reports: dict[str, tuple[str, ...]] = {}
+        """What the promotion of each promoted mirror has compared and accepted."""
 
     @property
     def active(self) -> dict[str, SetMirror]:
@@ -115,7 +166,12 @@ class MirrorRegistry:
         if isinstance(command, SetMirror):
             self.definitions[command.name] = command
             self.promoted.discard(command.name)
+            self.reports.pop(command.name, None)
             return {}
+        if isinstance(command, ClaimMirroredLogs):
+            return self._claim(command, topics)
+        if isinstance(command, SetMirroredLogs):
+            return self._set_logs(command)
         if isinstance(command, ReportMirrorLoss):
             return self._report(command, topics)
         if command.name not in self.definitions:
@@ -126,15 +182,35 @@ class MirrorRegistry:
 
     def _promote(self, command: PromoteMirror, topics: TopicManager) -> Result:
         opened = mirrored_topics(topics, command.name)
+        marks = {}
+        if isinstance(command, RecordPromotion):
+            marks[PROMOTED] = self.definitions[command.name].cluster_id or "unknown"
+            self.reports.setdefault(command.name, command.report)
         for topic in opened:
-            topics.set_configs(topic.name, {key: value for key, value in topic.own.items() if key != MIRROR})
-        self._drop_stale_losses(topics)
+            topics.set_configs(topic.name, {key: value for key, value in topic.own.items() if key != MIRROR} | marks)
+        self.losses = _still_mirrored(self.losses, topics)
+        self.logs = _still_mirrored(self.logs, topics)
         self.acls.pop(command.name, None)
         self.promoted.add(command.name)
         if command.delete:
             del self.definitions[command.name]
             self.promoted.remove(command.name)
+            self.reports.pop(command.name, None)
         return {"topics": [topic.name for topic in opened]}
+
+    def _claim(self, command: ClaimMirroredLogs, topics: TopicManager) -> Result:
+        for group, term in command.terms:
+            known = self.logs.get(group, MirroredLog(term))
+            self.logs[group] = known._replace(term=max(term, known.term))
+        self.logs = _still_mirrored(self.logs, topics)
+        return {"logs": [[group, self.logs[group]] for group, _term in command.terms if group in self.logs]}
+
+    def _set_logs(self, command: SetMirroredLogs) -> Result:
+        current = {
+            group: log for group, log in command.logs if group in self.logs and self.logs[group].term == log.term
+        }
+        self.logs.update(current)
+        return {"fenced": [group for group, _log in command.logs if group not in current]}
 
     def _copy_acls(self, command: CopyMirrorAcls, access: Access) -> Result:
         copied = self.acls.setdefault(command.name, set())
@@ -158,16 +234,8 @@ class MirrorRegistry:
             skipped_to=max(end, before.skipped_to),
             tombstones=before.tombstones or command.tombstones,
         )
-        self._drop_stale_losses(topics)
+        self.losses = _still_mirrored(self.losses, topics)
         return {}
-
-    def _drop_stale_losses(self, topics: TopicManager) -> None:
-        """Forget the losses of partitions that were deleted or promoted."""
-        self.losses = {
-            group: losses
-            for group, losses in self.losses.items()
-            if group in topics.by_group and MIRROR in topics.topics[topics.by_group[group][0]].own
-        }
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -175,6 +243,8 @@ class MirrorRegistry:
             "promoted": sorted(self.promoted),
             "acls": {name: sorted(rules) for name, rules in self.acls.items()},
             "losses": [[group, astuple(losses)] for group, losses in sorted(self.losses.items())],
+            **({"logs": sorted(self.logs.items())} if self.logs else {}),
+            **({"reports": self.reports} if self.reports else {}),
         }
 
     @classmethod
@@ -184,7 +254,18 @@ class MirrorRegistry:
         registry.promoted = set(fields.get("promoted", ()))
         registry.acls = {name: {from_json(Rule, row) for row in rows} for name, rows in fields.get("acls", {}).items()}
         registry.losses = {group: from_json(MirrorLosses, row) for group, row in fields.get("losses", ())}
+        registry.logs = {group: from_json(MirroredLog, row) for group, row in fields.get("logs", ())}
+        registry.reports = {name: tuple(lines) for name, lines in fields.get("reports", {}).items()}
         return registry
+
+
+def _still_mirrored(by_group: Mapping[GroupID, T], topics: TopicManager) -> dict[GroupID, T]:
+    """The entries of partitions that were neither deleted nor promoted."""
+    return {
+        group: entry
+        for group, entry in by_group.items()
+        if group in topics.by_group and MIRROR in topics.topics[topics.by_group[group][0]].own
+    }
 
 
 def mirrored_topics(topics: TopicManager, name: str) -> list[Topic]:

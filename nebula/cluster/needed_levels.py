@@ -25,8 +25,19 @@ from nebula.cluster.commands import (
 from nebula.cluster.config_edits import BROKER, CLUSTER
 from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.group_configs import GROUPS
-from nebula.cluster.mirrors import MirrorCommand
-from nebula.levels import CONSUMER_PROTOCOL, FIFTH, FIRST, FOURTH, SECOND, THIRD, TIER_METADATA, TIERS, Level
+from nebula.cluster.mirrors import CheckedMirrorCommand, MirrorCommand
+from nebula.levels import (
+    CHECKED_MIRRORS,
+    CONSUMER_PROTOCOL,
+    FIFTH,
+    FIRST,
+    FOURTH,
+    SECOND,
+    THIRD,
+    TIER_METADATA,
+    TIERS,
+    Level,
+)
 from nebula.wire.scram import USUAL_SALT
 
 SCOPES = {"topic": DEFINITIONS, "broker": BROKER, "cluster": CLUSTER}
@@ -35,6 +46,8 @@ SCOPES = {"topic": DEFINITIONS, "broker": BROKER, "cluster": CLUSTER}
 
 def needed_level(command: Command) -> Level:
     """The lowest level at which all nodes carry out this command in the same way."""
+    if isinstance(command, CheckedMirrorCommand):
+        return CHECKED_MIRRORS
     if isinstance(command, SetDrained | RecreatePartition | JoinTokenCommand | MirrorCommand):
         return FIFTH
     if isinstance(command, RecordTierStore):

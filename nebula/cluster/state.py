@@ -35,7 +35,15 @@ from nebula.cluster.config_edits import BROKER, CLUSTER, edited, topic_defaults
 from nebula.cluster.configs import BadConfig, effective, is_tiered, restored, validated
 from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.json_forms import from_json
-from nebula.cluster.mirrors import CopyMirrorAcls, MirrorRegistry, PromoteMirror, ReportMirrorLoss, SetMirror
+from nebula.cluster.mirrors import (
+    ClaimMirroredLogs,
+    CopyMirrorAcls,
+    MirrorRegistry,
+    PromoteMirror,
+    ReportMirrorLoss,
+    SetMirror,
+    SetMirroredLogs,
+)
 from nebula.cluster.results import Result, refused
 from nebula.cluster.topics import (
     BadTopicName,
@@ -204,7 +212,14 @@ class ClusterState:
                 return self._reassign(wanted)
             case FinishReassign(group, goal):
                 return self._finish(group, goal)
-            case SetMirror() | PromoteMirror() | CopyMirrorAcls() | ReportMirrorLoss():
+            case (
+                SetMirror()
+                | PromoteMirror()
+                | CopyMirrorAcls()
+                | ReportMirrorLoss()
+                | ClaimMirroredLogs()
+                | SetMirroredLogs()
+            ):
                 return self.mirrors.apply(command, self.topics, self.access)
             case access:
                 self.level = max(self.level, SECOND)  # the first release cannot read the log any more

@@ -167,7 +167,7 @@ HOLDERS = {
     "identifiers": """ClusterState.cluster_id ClusterState.next_group ClusterState.tiered ClusterState.former_term Access.version
         ClusterState.tier_store ClusterState.tier_purges
         Topic.topic_id Committed.leader_epoch Committed.time_ms Committed.topic_id ShareState.state_epoch ShareState.leader_epoch
-        ShareState.serial ShareState.created_ms ShareState.written_ms""",
+        ShareState.serial ShareState.created_ms ShareState.written_ms Committed.source_offset Committed.writer""",
     "members": "DescribeGroups ConsumerGroupDescribe ShareGroupDescribe StreamsGroupDescribe ShareFetch",
     "producers": "ClusterState.next_producer_id __transaction_state DescribeProducers DescribeTransactions ListTransactions",
     "tokens": "Access.tokens Access.join_tokens DescribeDelegationToken",

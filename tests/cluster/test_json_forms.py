@@ -11,7 +11,16 @@ from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, Rem
 from nebula.cluster.access.quotas import AlterQuotas
 from nebula.cluster.access.tokens import AddJoinToken, DelegationToken, EndToken, MakeToken, RevokeJoinToken
 from nebula.cluster.access.users import DropCredential, SetCredential
-from nebula.cluster.mirrors import CopyMirrorAcls, PromoteMirror, ReportMirrorLoss, SetMirror
+from nebula.cluster.mirrors import (
+    ClaimMirroredLogs,
+    CopyMirrorAcls,
+    MirroredLog,
+    PromoteMirror,
+    RecordPromotion,
+    ReportMirrorLoss,
+    SetMirror,
+    SetMirroredLogs,
+)
 from nebula.model import DecodeError
 
 RULE = Rule("User:a", "*", Operation.READ, Resource.TOPIC, Pattern.LITERAL, "t", True)
@@ -48,6 +57,9 @@ WRITTEN = {
     '"SetMirror","access":true,"cluster_id":"c","created_ms":1,"groups":"g","name":"m","topics":"t"':
         SetMirror("m", "c", "t", "g", True, 1),
     '"PromoteMirror","delete":true,"name":"m"': PromoteMirror("m", True),
+    '"RecordPromotion","delete":false,"name":"m","report":["r"]': RecordPromotion("m", report=("r",)),
+    '"ClaimMirroredLogs","terms":[[1,2]]': ClaimMirroredLogs(((1, 2),)),
+    '"SetMirroredLogs","logs":[[1,[2,3,4,[[5,6]]]]]': SetMirroredLogs(((1, MirroredLog(2, 3, 4, ((5, 6),))),)),
     '"CopyMirrorAcls","added":[["User:a","*",3,2,3,"t",true]],"name":"m","removed":[]': CopyMirrorAcls("m", (RULE,), ()),
     '"ReportMirrorLoss","diverged":"d","expired":[2,3],"group":1,"time_ms":4,"tombstones":true': ReportMirrorLoss(1, 4, "d", (2, 3), True),
 }  # fmt: skip

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from tests.simulator.cluster.mirrors import MirrorWorld
 from tests.simulator.cluster.partial import PartialFailureWorld
 from tests.simulator.cluster.restoring import RestoringWorld
 from tests.simulator.cluster.tiers import TieredWorld
@@ -56,6 +57,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "busy nodes": BusyWorld,
     "partial failures": PartialFailureWorld,
     "moves during a restore": RestoringWorld,
+    "mirrors": MirrorWorld,
     "tiers": TieredWorld,
     "transactions in tiers": lambda seed: TieredWorld(seed, transacting=True),
     "queues in tiers": lambda seed: TieredWorld(seed, queueing=True),

@@ -7,16 +7,27 @@ Rules:
 3. The end of the log is the only record of progress.
 4. No group is set beyond the end of the mirror.
 5. A partition that diverges from its source stops. Nothing committed is truncated.
+6. The log start follows the source's, and nothing else moves it.
+7. A planned promotion opens the topics only after a comparison in which every obstacle is accepted by the operator.
 
 Batches lose their producer, as in a backup. Aborted records, transaction markers and gaps become fillers. So producer ids of two clusters
 never meet, and promotion has no transactions to abort. In return, an open transaction holds the mirror back.
 
 - `service`: one node's mirrors: operators' commands, status, metrics and health problems. Begin here.
-- `sources`: the sources file, and the client of one source.
-- `fetcher`: the fetch loops for the partitions that this node leads.
-- `partition_copy`: appends one partition's batches, and detects divergence.
-- `synchronizer`: on the controller's leader: topics, configs, groups and ACLs, and the planned promotion.
-- `types`: the status, as the CLI and the console receive it.
+- `sources`: the sources file, and the client of one source. `source_logs`: reads the source's batches, ranges and leader epochs.
 
-Only `service` and `types` are imported by a node without a sources file, because the others need the Python client.
+On the leader of each partition:
+
+- `fetcher`: the fetch loops. `fetch_session`: their requests.
+- `partition_copy`: appends one partition's batches, and detects divergence. `tail_comparison`: compares its last records with the source.
+- `record_comparison`: compares all its records. `polled_jobs`: runs such work across requests.
+
+On the controller's leader:
+
+- `synchronizer`: the rounds, the verification and the planned promotion.
+- `topic_copy`, `group_copy`, `access_copy`, `log_comparison`: the parts of a round. `comparison`: what they find.
+
+`group_offsets` runs on the groups' coordinators. `types` has the status, as the CLI and the console receive it.
+
+A node without a sources file imports only the modules that do not need the Python client.
 """

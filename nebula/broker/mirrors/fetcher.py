@@ -14,25 +14,30 @@ from typing import Any
 from twisted.internet.defer import Deferred, TimeoutError
 from twisted.logger import Logger
 
+from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.view import ClusterView
-from nebula.broker.mirrors.partition_copy import Diverged, PartitionCopy, source_ranges
+from nebula.broker.mirrors.fetch_session import MAX_FETCH_BYTES, FetchedRows, FetchSession, WantedPartition
+from nebula.broker.mirrors.partition_copy import PartitionCopy
+from nebula.broker.mirrors.source_logs import NO_EPOCH, Diverged, EpochEnd, epoch_ends, source_ranges
 from nebula.broker.mirrors.sources import SourceClient, describe_error
 from nebula.broker.mirrors.types import CopyState
 from nebula.broker.process.clock import DatedClock, within
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
-from nebula.client.core.apis import FETCH, HIGHEST
-from nebula.client.core.offsets import COMMITTED
-from nebula.cluster.mirrors import origin
+from nebula.cluster.json_forms import from_json
+from nebula.cluster.mirrors import ClaimMirroredLogs, MirroredLog, SetMirroredLogs, is_same_topic
 from nebula.cluster.topics import Topic
 from nebula.errors.client import ClientError, from_kafka
-from nebula.model import GroupID, NebulaError, TopicPartition
+from nebula.levels import CHECKED_MIRRORS
+from nebula.model import GroupID, NebulaError, NotLeading, Offset
 from nebula.wire import errors
 
-MAX_FETCH_BYTES = 8 << 20
 MAX_WAIT_MS = 500
-BY_ID = 13
-"""The first version of Fetch with topic ids. With them, a re-created topic can never be taken for the old one."""
+LOGS_PER_COMMAND = 500
+SILENT_S = 15.0
+"""After this time without a response, the lag is unknown."""
+THROTTLED_RESPONSES = 5
+"""After so many responses in a row that a quota has emptied, the status says so."""
 GATHER_S, GATHER_PER_PARTITION_S, MAX_GATHER_S = 0.05, 0.0003, 0.5
 """The pause after a response that was not full. Fewer, larger fetches take less CPU time, and each costs some for every partition."""
 COMMIT_WAIT_S = 0.5
@@ -52,13 +57,26 @@ class FetchedCopy:
     broker: int = -1
     """The source's leader; -1 if it is unknown."""
     epoch: int = -1
+    topic_id: bytes = b""
+    """The id of the source's topic; empty if it has none."""
     stopped: str = ""
     error: str = ""
     failures: int = 0
     retry_at: float = 0.0
     served_at: float = 0.0
     """When the partition last got records. Those that have waited longest come first in a request."""
+    stable_end: Offset = 0
+    """The source's last stable offset."""
     in_flight: bool = False
+    heard_at: float = 0.0
+    """When a response last said where the source's log ends."""
+
+    def is_in_contact(self, now: float) -> bool:
+        return now - self.heard_at < SILENT_S
+
+    @property
+    def is_behind(self) -> bool:
+        return self.copy.position < self.stable_end
 
     @property
     def state(self) -> tuple[CopyState, str]:
@@ -100,14 +118,22 @@ class MirrorFetcher:
         self._refreshed_at = -METADATA_S
         self._refresh_failures = 0
         client.repeat(self._assign)
+        client.repeat(self._claim)
+
+    def logs(self) -> list[list[Any]]:
+        """The topic, the number and the `LocalLog` of each partition."""
+        return [[*each.copy.place, *each.copy.local_log] for each in self.partitions.values() if each.copy.is_current]
 
     async def _assign(self) -> float:
         """Follow the leaders on both sides, and start the loops that are missing."""
         mirror = self._cluster.state.mirrors.definitions.get(self._name)
+        stores_log = self._cluster.finalized(CHECKED_MIRRORS)
         current = {}
         for replica, topic in self._led() if mirror is not None else ():
             known = self.partitions.get(replica.group)
-            if known is None or known.copy.replica is not replica or not known.copy.is_current:
+            if known is None or not (
+                known.copy.replica is replica and known.copy.is_current and known.copy.stores_log == stores_log
+            ):
                 known = FetchedCopy(
                     PartitionCopy(replica, topic, self._cluster, self._clock, mirror.created_ms if mirror else 0)
                 )
@@ -120,7 +146,22 @@ class MirrorFetcher:
             await self._refresh()
         for broker in {each.broker for each in current.values()} - self._brokers - {-1}:
             self._brokers.add(broker)
-            self._client.repeat(partial(self._fetch_from, broker))
+            self._client.repeat(partial(self._fetch_from, broker, FetchSession(self._client, broker)))
+        return ASSIGN_S
+
+    async def _claim(self) -> float:
+        """Get the source's epochs of the partitions that this node has begun to lead. Its own copy of the state may be behind."""
+        waiting = {group: each for group, each in self.partitions.items() if each.copy.log is None}
+        terms = tuple((group, each.copy.term) for group, each in waiting.items())
+        try:
+            for first in range(0, len(terms), LOGS_PER_COMMAND):
+                command = ClaimMirroredLogs(terms[first : first + LOGS_PER_COMMAND])
+                for group, log in result_or_raise(await self._cluster.submit(command))["logs"]:
+                    if log[0] == waiting[group].copy.term:
+                        waiting[group].copy.log = from_json(MirroredLog, log)
+        except NebulaError as error:
+            for each in waiting.values():
+                each.error = describe_error(error)
         return ASSIGN_S
 
     async def _refresh(self) -> None:
@@ -147,15 +188,16 @@ class MirrorFetcher:
             each.stopped = DELETED
         elif known.error:
             each.error = describe_error(from_kafka(known.error, f"describing topic {place.topic}"))
-        elif known.id.hex() != origin(each.copy.topic.own)[1]:
+        elif not is_same_topic(each.copy.topic.own, known.id):
             each.stopped = RECREATED
         elif self._metadata.leader(place) < 0:
             each.error = "the partition has no leader at the source"
         else:
             each.broker = self._metadata.leader(place)
             each.epoch = self._metadata.term(place)
+            each.topic_id = known.id if any(known.id) else b""
 
-    async def _fetch_from(self, broker: int) -> float | None:
+    async def _fetch_from(self, broker: int, session: FetchSession) -> float | None:
         """Run one fetch. Return the seconds until the next one, or None if the broker leads no partition any more."""
         assigned = [each for each in self.partitions.values() if each.broker == broker]
         if not assigned:
@@ -165,10 +207,11 @@ class MirrorFetcher:
         due: list[FetchedCopy] = []
         try:
             await self._select(broker, assigned, due)
-            if not due:
+            checked = await self._check_epochs(broker, due)
+            if not checked:
                 return gather_s
-            rows = await self._client.call(partial(self._fetch, broker, due))
-            await self._process(rows)
+            rows = await self._fetch(session, checked)
+            served = await self._process(broker, checked, rows) if rows is not None else []
         except ClientError as failed:
             for each in due:
                 self._fail(each, failed)
@@ -176,9 +219,8 @@ class MirrorFetcher:
         finally:
             for each in due:
                 each.in_flight = False
-        await self._wait_for_commits(due)
-        is_behind = any(row["records"] and each.copy.position < row["last_stable_offset"] for each, row in rows)
-        return 0.0 if is_behind else gather_s
+        await self._wait_for_commits(served)
+        return 0.0 if served and any(each.is_behind for each in checked) else gather_s
 
     async def _select(self, broker: int, assigned: list[FetchedCopy], due: list[FetchedCopy]) -> None:
         """Add the partitions that are ready for a fetch to `due`. The batches that they hold for comparisons fit into one response."""
@@ -202,72 +244,102 @@ class MirrorFetcher:
             self._fail(each, error)
             return False
 
-    async def _fetch(
-        self, broker: int, due: list[FetchedCopy], _deadline: float
-    ) -> list[tuple[FetchedCopy, dict[str, Any]]]:
-        """Send a Fetch request, and return each partition's row. The leader epochs make the source refuse it after a leader change."""
-        topics: dict[str, dict[str, Any]] = {}
-        for each in due:
-            name, number = each.copy.place
-            topic_id = bytes.fromhex(origin(each.copy.topic.own)[1])
-            part = {"partition": number, "current_leader_epoch": each.epoch, "fetch_offset": each.copy.position}
-            row = topics.setdefault(name, {"topic": name, "topic_id": topic_id, "partitions": []})
-            row["partitions"].append({**part, "partition_max_bytes": MAX_FETCH_BYTES})
-        names = {row["topic_id"]: name for name, row in topics.items()}
-        is_verified = all(each.copy.is_verified for each in due)
-        body = {
-            "max_wait_ms": MAX_WAIT_MS if is_verified else 0,
-            "min_bytes": 1,
-            "max_bytes": MAX_FETCH_BYTES,
-            "isolation_level": COMMITTED,
-            "session_epoch": -1,
-            "rack_id": "",
-            "topics": list(topics.values()),
-            "forgotten_topics_data": [],
-        }
-        cluster = self._client.cluster
-        highest = BY_ID if all(map(any, names)) else HIGHEST[FETCH]
-        response = await cluster.node(broker, "mirror").call(FETCH, body, cluster.settings.request_timeout, highest)
-        if response.body.get("error_code"):
-            raise from_kafka(response.body["error_code"], "fetching from the source")
-        by_place = {each.copy.place: each for each in due}
-        return [
-            (by_place[TopicPartition(topic.get("topic") or names[topic["topic_id"]], row["partition_index"])], row)
-            for topic in response.body["responses"]
-            for row in topic["partitions"]
-        ]
+    async def _check_epochs(self, broker: int, due: list[FetchedCopy]) -> list[FetchedCopy]:
+        """Check the epochs that need it, and return the partitions that may be fetched."""
+        unchecked = {each.copy.place: each for each in due if each.copy.unchecked_epoch != NO_EPOCH}
+        if not unchecked:
+            return due
+        wanted = {place: (each.epoch, each.copy.unchecked_epoch) for place, each in unchecked.items()}
+        for place, found in (await epoch_ends(self._client, broker, wanted)).items():
+            await self._guarded(unchecked[place], self._check_epoch(unchecked[place], found))
+        return [each for each in due if each.copy.unchecked_epoch == NO_EPOCH]
 
-    async def _process(self, rows: list[tuple[FetchedCopy, dict[str, Any]]]) -> None:
+    async def _check_epoch(self, each: FetchedCopy, found: EpochEnd | ClientError) -> None:
+        if isinstance(found, ClientError):
+            raise found
+        each.copy.check_epoch(found)
+
+    async def _fetch(self, session: FetchSession, due: list[FetchedCopy]) -> FetchedRows | None:
+        """Send a Fetch request. The leader epochs make the source refuse it after a leader change."""
+        wanted = {
+            each.copy.place: WantedPartition(each.topic_id, each.epoch, each.copy.position, each.is_behind)
+            for each in due
+        }
+        unknown = [each.copy.place for each in due if not each.copy.has_row]
+        session.require_rows(unknown)
+        rows = await self._client.call(partial(session.fetch, wanted, 0 if unknown else MAX_WAIT_MS))
+        if session.throttled >= THROTTLED_RESPONSES:
+            for each in due:
+                each.error = "a quota at the source throttles the mirror, whose client id is nebula-mirror"
+        return rows
+
+    async def _process(self, broker: int, due: list[FetchedCopy], rows: FetchedRows) -> list[FetchedCopy]:
+        """Compare and append a response's batches. Return the partitions that have advanced."""
         pace = Pace(self._turns)
-        outside = []
-        for each, row in rows:
-            if row["error_code"] == errors.OFFSET_OUT_OF_RANGE:
-                outside.append(each)
-                continue
-            await self._guarded(each, self._take(each, row, pace))
-            if each.copy.is_ahead and not row["records"]:
-                outside.append(each)
-            if pace.spend(10):
+        now = self._clock.seconds()
+        outside = {}
+        positions = {}
+        for each in due:
+            row = rows.get(each.copy.place)
+            each.heard_at = now
+            if row is None:
+                if each.copy.has_row:
+                    each.error = ""
+                    each.copy.follow_source()
+            elif row["error_code"] == errors.OFFSET_OUT_OF_RANGE:
+                outside[each.copy.place] = each
+            else:
+                positions[each] = each.copy.position
+                await self._guarded(each, self._read(each, row, pace))
+                if each.copy.is_ahead and not row["records"]:
+                    outside[each.copy.place] = each
+            if pace.spend(2 if row is None else 10):
                 await pace.rest()
         if outside:
-            ranges = await source_ranges(self._client, [each.copy.place for each in outside])
-            for each in outside:
-                await self._guarded(each, self._adjust(each, *ranges[each.copy.place]))
+            epochs = {place: each.epoch for place, each in outside.items()}
+            for place, found in (await source_ranges(self._client, broker, epochs)).items():
+                await self._guarded(outside[place], self._adjust(outside[place], found))
+        await self._store_logs([each for each in due if each.copy.next_log is not None])
+        served = []
+        for each, before in positions.items():
+            await self._guarded(each, each.copy.append(pace))
+            if each.copy.has_row and each.copy.position > before:
+                each.served_at = self._clock.seconds()
+                served.append(each)
+        return served
 
-    async def _take(self, each: FetchedCopy, row: dict[str, Any], pace: Pace) -> None:
-        place = each.copy.place
-        if row["error_code"] == errors.UNKNOWN_LEADER_EPOCH:  # the client would never believe a lower epoch
-            self._metadata.topics.pop(place.topic, None)
+    async def _read(self, each: FetchedCopy, row: dict[str, Any], pace: Pace) -> None:
         if row["error_code"]:
-            raise self._client.cluster.refusal(row["error_code"], f"reading {place}", "READ", "TOPIC", place.topic)
-        await each.copy.take(row, pace)
+            raise self._client.refusal(each.copy.place, row["error_code"])
+        await each.copy.read(row, pace)
+        each.stable_end = row["last_stable_offset"]
         each.error = ""
         each.failures = 0
-        if row["records"]:
-            each.served_at = self._clock.seconds()
 
-    async def _adjust(self, each: FetchedCopy, start: int, end: int) -> None:
-        skipped = await each.copy.adjust(start, end)
+    async def _store_logs(self, changed: list[FetchedCopy]) -> None:
+        """Commit each partition's `next_log`. A partition for which that fails appends nothing."""
+        for first in range(0, len(changed), LOGS_PER_COMMAND):
+            some = {each.copy.replica.group: each for each in changed[first : first + LOGS_PER_COMMAND]}
+            logs = tuple(
+                (group, log) for group, each in some.items() if each.copy.stores_log and (log := each.copy.next_log)
+            )
+            try:
+                fenced = result_or_raise(await self._cluster.submit(SetMirroredLogs(logs)))["fenced"] if logs else []
+            except NebulaError as error:
+                for each in some.values():
+                    self._fail(each, error)
+                    each.copy.log = None  # the command may have been applied
+                continue
+            for group, each in some.items():
+                each.copy.log, each.copy.next_log = each.copy.next_log, None
+                if group in fenced:
+                    self._fail(each, NotLeading(f"the leader of {each.copy.place} has changed"))
+                    each.copy.log = None
+
+    async def _adjust(self, each: FetchedCopy, found: tuple[Offset, Offset] | ClientError) -> None:
+        if isinstance(found, ClientError):
+            raise found
+        skipped = await each.copy.adjust(*found)
         if skipped:
             text = "{place}: {count} offsets expired at the source of mirror {name} before they were copied"
             self.log.error(text, place=str(each.copy.place), count=skipped, name=self._name)

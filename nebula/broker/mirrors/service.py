@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -16,19 +16,38 @@ from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.host import ServiceHost
-from nebula.broker.mirrors.types import MirroredPartitionStatus, MirrorRefused, MirrorStatus, SynchronizationStatus
+from nebula.broker.mirrors.comparison import ACCEPTABLE, Comparison, checked_acceptance
+from nebula.broker.mirrors.group_offsets import OFFSETS_FORM, MirroredOffsets
+from nebula.broker.mirrors.polled_jobs import PolledJobs
+from nebula.broker.mirrors.types import (
+    LocalLog,
+    MirroredPartitionStatus,
+    MirrorRefused,
+    MirrorStatus,
+    SynchronizationStatus,
+)
 from nebula.broker.monitoring.types import HealthProblem
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.process.clock import DatedClock, within
 from nebula.broker.process.counters import Sample
+from nebula.broker.process.turns import Pace
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
-from nebula.cluster.groups import Committed
-from nebula.cluster.mirrors import MIRROR, MirrorLosses, PromoteMirror, SetMirror, mirrored_topics, origin
+from nebula.cluster.commands import EditConfigs
+from nebula.cluster.mirrors import (
+    MIRROR,
+    PROMOTED,
+    MirrorLosses,
+    PromoteMirror,
+    RecordPromotion,
+    SetMirror,
+    mirrored_topics,
+    origin,
+)
 from nebula.cluster.topics import Topic
 from nebula.errors.words import counted, span
-from nebula.levels import FIFTH
+from nebula.levels import CHECKED_MIRRORS, FIFTH
 from nebula.model import GroupID, NebulaError, NodeName, NotLeading, TopicPartition
 
 if TYPE_CHECKING:
@@ -72,14 +91,22 @@ class Mirrors:
             from nebula.broker.mirrors.sources import SourcesFile
 
             self._file = SourcesFile(host.settings.sources_file)
-        calls.serve("mirror_probe", lambda name: Deferred.fromCoroutine(self._probe(name)), str)
+        self._jobs = PolledJobs(clock)
+        offsets = MirroredOffsets(host, clock)
+        calls.serve("mirror_probe", _deferred(self._probe), str)
         calls.serve("mirror_status", self._status_here, None)
-        calls.serve(
-            "mirror_promote", lambda name, wanted: self._of(name).synchronizer.request_promotion(wanted), (str, bool)
-        )
-        calls.serve("mirror_check", lambda *params: Deferred.fromCoroutine(self._check(*params)), (str, int))
-        commit_form = (str, [(str, int, int, str, bool)])
-        calls.serve("mirror_commit", lambda *params: Deferred.fromCoroutine(self._commit(*params)), commit_form)
+        calls.serve("mirror_promote", self._request_promotion, (str, bool))
+        calls.serve("mirror_promote_accepting", self._request_promotion, (str, bool, [str]))
+        calls.serve("mirror_check", _deferred(self._check), (str, int))
+        calls.serve("mirror_commit", _deferred(offsets.commit), (str, [(str, int, int, str, bool)]))
+        calls.serve("mirror_groups", _deferred(offsets.groups), (str, int))
+        calls.serve("mirror_offsets", _deferred(offsets.apply), OFFSETS_FORM)
+        calls.serve("mirror_verify", _deferred(self._verify), (str, str, [str], bool))
+        calls.serve("mirror_compare", _deferred(self._compare), (str, str, int))
+
+    @property
+    def cluster_id(self) -> str:
+        return self._host.identity.cluster
 
     # ── starting and stopping ───────────────────────────────────────────────────────────────────────────────────────
 
@@ -88,6 +115,7 @@ class Mirrors:
         if self._file is None or self._stopped:
             return
         self._file.tick()
+        self._jobs.tick()
         active = self._cluster.state.mirrors.active if self._cluster.caught_up else {}
         wanted = {name: source for name, source in self._file.sources.items() if name in active}
         for name in [name for name, each in self._running.items() if each.client.source is not wanted.get(name)]:
@@ -122,6 +150,7 @@ class Mirrors:
 
     async def stop(self) -> None:
         self._stopped = True
+        self._jobs.tick(0.0)
         while self._running:
             self._close(self._running.popitem()[1].client)
         await DeferredList(list(self._closing))
@@ -157,28 +186,54 @@ class Mirrors:
 
         :raises NebulaError: the order is refused.
         """
-        try:
-            fields = json.loads(value)
-            name = str(fields["name"])
-        except (ValueError, KeyError, TypeError):
-            raise MirrorRefused("The value of this operation must be a JSON object with the mirror's name.") from None
-        if not self._cluster.finalized(FIFTH):
+        fields = _fields(value)
+        name = fields["name"]
+        accepted = checked_acceptance(fields.get("accept", []))
+        if not self._cluster.finalized(CHECKED_MIRRORS if accepted else FIFTH):
             result_or_raise(OLDER_NODES)
         if order == "mirror-create":
-            await self._create(
-                name, str(fields.get("topics", ".*")), str(fields.get("groups", ".*")), bool(fields.get("access"))
-            )
-        elif order == "mirror-delete" or fields.get("now") or name not in self._cluster.state.mirrors.active:
+            patterns = str(fields.get("topics", ".*")), str(fields.get("groups", ".*"))
+            await self._create(name, *patterns, bool(fields.get("access")), bool(fields.get("readopt")))
+        elif order == "mirror-delete" or name not in self._cluster.state.mirrors.active:
             result_or_raise(await self._cluster.submit(PromoteMirror(name, delete=order == "mirror-delete")))
+        elif fields.get("now"):
+            await self._promote_now(name)
         else:
+            call, more = ("mirror_promote_accepting", [accepted]) if accepted else ("mirror_promote", [])
             with suppress(NebulaError):  # the command repeats its request, and the status says what is wrong
-                await self.ask_leader(CONTROLLER, "mirror_promote", [name, not fields.get("withdraw")])
+                await self.ask_leader(CONTROLLER, call, [name, not fields.get("withdraw"), *more])
             if fields.get("again") or fields.get("withdraw"):
                 return
-        self._host.audit.changed(caller, MIRROR_ORDERS[order], [name], "")
+        self._host.audit.changed(
+            caller, MIRROR_ORDERS[order], [name], " ".join(f"--accept {each}" for each in accepted)
+        )
         self.tick()
 
-    async def _create(self, name: str, topics: str, groups: str, access: bool) -> None:
+    async def _promote_now(self, name: str) -> None:
+        """Promote a mirror without its source. The promotion keeps the losses that are known."""
+        found = Comparison(self._clock.seconds(), is_complete=False, compared=["nothing, because of --now"])
+        state = self._cluster.state
+        for group, losses in sorted(state.mirrors.losses.items()):
+            place = TopicPartition(*state.topics.by_group.get(group, ("", 0)))
+            if place.topic and origin(state.topics.topics[place.topic].own)[0] == name:
+                found.add_losses(place, losses)
+                if losses.diverged:
+                    found.add_partition("stopped", "diverged from the source", place, losses.diverged)
+        recorded = RecordPromotion(name, report=tuple(found.report(ACCEPTABLE)))
+        is_recorded = self._cluster.finalized(CHECKED_MIRRORS)
+        result_or_raise(await self._cluster.submit(recorded if is_recorded else PromoteMirror(name)))
+
+    async def verify(self, request: str, caller: Caller) -> dict[str, Any]:
+        """Poll a verification. `request` is a JSON object whose `job` is the same in every poll. :raises NebulaError: it is refused."""
+        self._host.authorizer.require(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        fields = _fields(request)
+        accepted = checked_acceptance(fields.get("accept", []))
+        if not self._cluster.finalized(CHECKED_MIRRORS):
+            result_or_raise(OLDER_NODES)
+        params = [fields["name"], str(fields.get("job")), accepted, bool(fields.get("records"))]
+        return {"verification": await self.ask_leader(CONTROLLER, "mirror_verify", params)}
+
+    async def _create(self, name: str, topics: str, groups: str, access: bool, readopt: bool) -> None:
         for option, pattern in (("--topics", topics), ("--groups", groups)):
             try:
                 if len(pattern) > MAX_PATTERN_LENGTH:
@@ -200,13 +255,18 @@ class Mirrors:
         cluster_id, *others = cluster_ids
         if others:
             raise MirrorRefused(f"The nodes reach different clusters as {name!r}. Give them the same sources file.")
-        if cluster_id == self._host.identity.cluster:
+        if cluster_id == self.cluster_id:
             raise MirrorRefused(f"The source {name!r} is this cluster. Correct its brokers in the sources file.")
         before = self._cluster.state.mirrors.active.get(name)
         if before is not None and before.cluster_id != cluster_id:
             raise MirrorRefused(
                 f"The mirror {name!r} follows another cluster. Delete it, or give the new source another name."
             )
+        for topic in list(self._cluster.state.topics.topics.values()) if readopt else ():
+            if PROMOTED in topic.own and re.fullmatch(topics, topic.name):
+                result_or_raise(
+                    await self._cluster.submit(EditConfigs("topic", topic.name, ((PROMOTED, "delete", None),)))
+                )
         created_ms = self._clock.wall_ms() if before is None else before.created_ms
         result_or_raise(await self._cluster.submit(SetMirror(name, cluster_id, topics, groups, access, created_ms)))
 
@@ -239,52 +299,43 @@ class Mirrors:
             self._close(client)
         return client.cluster.metadata.cluster_id or ""
 
-    async def _check(self, name: str, group: GroupID) -> str:
-        """Why the source does not continue a partition that this node leads; empty if it does."""
-        client = self._of(name).client
-        from nebula.broker.mirrors.partition_copy import Diverged, check_adoptable
+    def _request_promotion(self, name: str, wanted: bool, accepted: Sequence[str] = ()) -> None:
+        self._of(name).synchronizer.request_promotion(wanted, accepted)
 
+    def _served(self, group: GroupID) -> tuple[Replica, Topic]:
+        """:raises NotLeading: this node does not serve that partition."""
         replica = self._host.replicas.groups.get(group)
         topic = self._cluster.topic(replica.place.topic) if replica is not None and replica.place is not None else None
         if replica is None or topic is None or not replica.serving:
             raise NotLeading("an election is in progress in this cluster")
+        return replica, topic
+
+    async def _check(self, name: str, group: GroupID) -> str:
+        """Why the source does not continue a partition that this node leads; empty if it does."""
+        client = self._of(name).client
+        from nebula.broker.mirrors.source_logs import Diverged
+        from nebula.broker.mirrors.tail_comparison import check_adoptable
+
+        replica, topic = self._served(group)
         try:
             await check_adoptable(client, replica, topic)
         except Diverged as diverged:
             return f"{replica.name}: {diverged}"
         return ""
 
-    async def _commit(self, name: str, rows: list[tuple[str, int, int, str, bool]]) -> bool:
-        """Set the offsets of a group that this node coordinates. Return False if it has members.
+    async def _compare(self, name: str, job: str, group: GroupID) -> Any:
+        """Poll the comparison of the records of a partition that this node leads."""
+        client = self._of(name).client
+        from nebula.broker.mirrors.record_comparison import RecordComparison
 
-        A row has topic, partition, offset, metadata, and whether the offset has just changed at the source. Consumers may move here before
-        the promotion. So a group that has had members here goes back only for such a change, or from an offset that was committed before
-        the mirror was created.
-        """
-        shard = self._host.groups.shard(name, nameless=True)
-        group = shard.any_group(name)
-        if group.members or not group.commits:
-            return False
-        offsets = {}
-        for topic_name, number, offset, metadata, has_changed in rows:
-            topic = self._cluster.topic(topic_name)
-            mirror = self._cluster.state.mirrors.definitions.get(origin(topic.own)[0]) if topic is not None else None
-            if topic is None or mirror is None:
-                continue
-            old = group.offsets.get((topic_name, number))
-            if old is not None and self._cluster.is_current_topic(topic_name, old):
-                has_moved_here = group.protocol_type and old.time_ms >= mirror.created_ms
-                is_copied = (old.offset, old.metadata) == (offset, metadata)
-                if is_copied or (offset < old.offset and has_moved_here and not has_changed):
-                    continue
-            offsets[topic_name, number] = Committed(
-                offset, -1, metadata, self._clock.wall_ms(), bytes.fromhex(topic.topic_id)
-            )
-        if offsets:
-            await shard.commit(group, offsets)
-        else:
-            shard.tidy(group)
-        return True
+        replica, topic = self._served(group)
+        return await self._jobs.poll(
+            (job, group), lambda: RecordComparison(client, replica, topic, Pace(self._host.turns)).run()
+        )
+
+    def _verify(self, name: str, job: str, accepted: list[str], records: bool) -> Coroutine[Any, Any, Any]:
+        """Poll a verification, as the controller's leader."""
+        return self._jobs.poll(job, partial(self._of(name).synchronizer.verify, job, accepted, records))
 
     # ── status ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -315,7 +366,12 @@ class Mirrors:
             if fetched is not None and fetched.copy.is_current:
                 row["state"], row["reason"] = fetched.state
                 row["source_end"] = source_end = fetched.copy.source_end
-                row["lag_records"] = None if source_end is None else max(0, source_end - end)
+                if (
+                    source_end is not None
+                    and row["state"] == "copying"
+                    and fetched.is_in_contact(self._clock.seconds())
+                ):
+                    row["lag_records"] = max(0, source_end - end)
                 row["lag_seconds"] = round(fetched.copy.lag_seconds, 2)
             elif running is not None and row["state"] != "stopped":
                 row["state"] = "checking"
@@ -333,48 +389,68 @@ class Mirrors:
         return {
             name: {
                 "partitions": [row for _replica, row in self._rows_here(name)],
+                "logs": self._running[name].fetcher.logs() if name in self._running else [],
                 "synchronization": self._synchronization(name),
             }
             for name in self._cluster.state.mirrors.active
         }
 
-    async def status(self) -> list[MirrorStatus]:
-        """The status of all mirrors, gathered from the nodes that respond."""
-        registry = self._cluster.state.mirrors
+    async def _gathered(self) -> dict[str, list[dict[str, Any]]]:
+        """The reports on each active mirror from the nodes that respond."""
+        active = self._cluster.state.mirrors.active
         asked = [
             within(self._clock, STATUS_S, self._ask(node, "mirror_status", None))
             for node in self._cluster.up()
-            if registry.active
+            if active
         ]
         reports = [report for succeeded, report in await DeferredList(asked, consumeErrors=True) if succeeded]
+        return {name: [report[name] for report in reports if name in report] for name in active}
+
+    async def status(self) -> list[MirrorStatus]:
+        """The status of all mirrors."""
+        reports = await self._gathered()
         mirrors = sorted(self._cluster.state.mirrors.definitions.items())
-        return [
-            self._merged(mirror, [report[name] for report in reports if name in report]) for name, mirror in mirrors
-        ]
+        return [self._merged(mirror, reports.get(name, [])) for name, mirror in mirrors]
 
     async def report(self, caller: Caller) -> dict[str, list[MirrorStatus]]:
         """The status for a client. :raises CallRefused: it lacks DESCRIBE on the cluster."""
         self._host.authorizer.require(caller, Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME)
         return {"mirrors": await self.status()}
 
-    async def partitions(self, name: str) -> list[MirroredPartitionStatus]:
-        """The status of one mirror's partitions."""
-        return [row for mirror in await self.status() if mirror["name"] == name for row in mirror["partitions"]]
+    async def partitions(
+        self, name: str
+    ) -> tuple[dict[TopicPartition, MirroredPartitionStatus], dict[TopicPartition, LocalLog]]:
+        """The state of one mirror's partitions."""
+        reports = (await self._gathered()).get(name, [])
+        rows = {TopicPartition(row["topic"], row["partition"]): row for row in self._all_rows(name, reports)}
+        logs = {
+            TopicPartition(topic, number): LocalLog(*log)
+            for report in reports
+            for topic, number, *log in report.get("logs", ())
+        }
+        return rows, logs
+
+    def _all_rows(self, name: str, reports: list[dict[str, Any]]) -> list[MirroredPartitionStatus]:
+        reported = {(row["topic"], row["partition"]): row for report in reports for row in report["partitions"]}
+        return [
+            reported.get((topic.name, number))
+            or self._row(TopicPartition(topic.name, number), placement.group, "it has no leader here")
+            for topic in mirrored_topics(self._cluster.state.topics, name)
+            for number, placement in enumerate(topic.partitions)
+        ]
 
     def _merged(self, mirror: SetMirror, reports: list[dict[str, Any]]) -> MirrorStatus:
         state = self._cluster.state
         is_active = mirror.name in state.mirrors.active
-        reported = {(row["topic"], row["partition"]): row for report in reports for row in report["partitions"]}
-        rows: list[MirroredPartitionStatus] = [
-            reported.get((topic.name, number))
-            or self._row(TopicPartition(topic.name, number), placement.group, "it has no leader here")
-            for topic in mirrored_topics(state.topics, mirror.name)
-            for number, placement in enumerate(topic.partitions)
-        ]
+        rows = self._all_rows(mirror.name, reports)
         unknown = _not_synchronized("the controller does not respond" if is_active else "")
-        synchronization: SynchronizationStatus = next(
+        synchronization: SynchronizationStatus = unknown | next(
             (each["synchronization"] for each in reports if is_active and each["synchronization"]), unknown
         )
+        # Topics that the source has and the mirror has not created are not among the rows.
+        is_examined = synchronization["contact_seconds"] is not None and not synchronization["error"]
+        if not is_active:
+            synchronization["report"] = list(state.mirrors.reports.get(mirror.name, ()))
         return {
             "name": mirror.name,
             "state": "active" if is_active else "promoted",
@@ -382,6 +458,7 @@ class Mirrors:
             "groups": mirror.groups,
             "access": mirror.access,
             "lag_records": sum(row["lag_records"] or 0 for row in rows),
+            "lag_known": not is_active or (is_examined and all(row["lag_records"] is not None for row in rows)),
             "lag_seconds": max((row["lag_seconds"] or 0.0 for row in rows), default=0.0),
             "skipped_records": sum(row["skipped_records"] for row in rows),
             **synchronization,
@@ -395,7 +472,8 @@ class Mirrors:
             for _replica, row in self._rows_here(name):
                 by_topic.setdefault(row["topic"], []).append(row)
             for topic, rows in by_topic.items():
-                yield "nebula_mirror_lag_records", (name, topic), sum(row["lag_records"] or 0 for row in rows)
+                if all(row["lag_records"] is not None for row in rows):
+                    yield "nebula_mirror_lag_records", (name, topic), sum(row["lag_records"] or 0 for row in rows)
                 yield "nebula_mirror_lag_seconds", (name, topic), max(row["lag_seconds"] or 0.0 for row in rows)
                 yield "nebula_mirror_skipped_records", (name, topic), self._skipped[name, topic]
 
@@ -448,7 +526,20 @@ class Mirrors:
 
 
 def _not_synchronized(error: str) -> SynchronizationStatus:
-    return {"contact_seconds": None, "error": error, "notes": [], "obstacles": [error] if error else []}
+    return {"contact_seconds": None, "error": error, "notes": [], "obstacles": [error] if error else [], "report": []}
+
+
+def _deferred(method: Callable[..., Coroutine[Any, Any, Any]]) -> Callable[..., Deferred[Any]]:
+    return lambda *params: Deferred.fromCoroutine(method(*params))
+
+
+def _fields(value: str) -> dict[str, Any]:
+    """The fields of an operator's request. :raises MirrorRefused: it is malformed."""
+    try:
+        fields = json.loads(value)
+        return {**fields, "name": str(fields["name"])}
+    except (ValueError, KeyError, TypeError, RecursionError):
+        raise MirrorRefused("The value of this operation must be a JSON object with the mirror's name.") from None
 
 
 def _problem(mirror: str, about: str, text: str, todo: str) -> HealthProblem:

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import os
 import tomllib
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from shlex import quote
 from typing import Any, TypeVar
 
 from OpenSSL import crypto
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, FirstError, TimeoutError, gatherResults
 from twisted.internet.ssl import (
     Certificate,
     KeyPair,
@@ -35,8 +35,9 @@ from nebula.client.core.settings import Settings
 from nebula.client.deferred import ReactorHost, TLSCreator
 from nebula.client.host import CoreCall
 from nebula.errors.client import ClientError
-from nebula.model import StartRefused, TopicPartition
+from nebula.model import NebulaError, StartRefused, TopicPartition
 from nebula.text_files import UnclearText, decoded, first_line, is_public
+from nebula.wire import errors
 
 T = TypeVar("T")
 KEYS = ("brokers", "user", "password", "password_file", "mechanism", "token_file", "ca", "certificate", "key")
@@ -47,6 +48,7 @@ SYSTEM = "system"
 TIMEOUT_S = 10.0
 """The timeout of a call to a source, with its retries."""
 AFTER_BUG_S = 5.0
+AT_ONCE = 32
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -187,6 +189,25 @@ def describe_error(error: BaseException) -> str:
     return brief(error) if isinstance(error, ClientError) else str(error) or type(error).__name__
 
 
+async def concurrently(jobs: Sequence[Callable[[], Any]], at_once: int = AT_ONCE) -> list[Any]:
+    """Run coroutines, `at_once` at a time. A NebulaError is returned in the place of its job's result."""
+    results: list[Any] = [None] * len(jobs)
+    waiting = iter(enumerate(jobs))
+
+    async def work() -> None:
+        for number, job in waiting:
+            try:
+                results[number] = await job()
+            except (NebulaError, TimeoutError) as error:
+                results[number] = error
+
+    try:
+        await gatherResults([Deferred.fromCoroutine(work()) for _ in jobs[:at_once]], consumeErrors=True)
+    except FirstError as first:
+        first.subFailure.raiseException()
+    return results
+
+
 class SourceClient:
     """The Python client's core on the node's reactor, and the loops that use it."""
 
@@ -199,7 +220,7 @@ class SourceClient:
         self.core = self._host.core
         self.cluster = self.core.cluster
         self._loops: set[Deferred[None]] = set()
-        self._closed = False
+        self.closed = False
 
     def call(self, begin: CoreCall[T], timeout: float = TIMEOUT_S) -> Awaitable[T]:
         """Run a coroutine of the core. `begin` receives its deadline."""
@@ -219,19 +240,25 @@ class SourceClient:
         """Send ListOffsets requests. :raises ClientError: they failed; for a deleted topic, without waiting for the timeout."""
         return self.call(lambda deadline: list_offsets(self.cluster, wanted, deadline, isolation, await_topics=False))
 
+    def refusal(self, place: TopicPartition, code: int) -> ClientError:
+        """The exception for a partition's error code."""
+        if code == errors.UNKNOWN_LEADER_EPOCH:  # the client would never believe a lower epoch
+            self.cluster.metadata.topics.pop(place.topic, None)
+        return self.cluster.refusal(code, f"reading {place}", "READ", "TOPIC", place.topic)
+
     def repeat(self, step: Callable[[], Awaitable[float | None]]) -> None:
         """Run `step` until it returns None or the client is closed. It returns the seconds until its next run."""
 
         async def loop() -> None:
-            while not self._closed:
+            while not self.closed:
                 try:
                     delay = await step()
                 except Exception:
-                    if self._closed:
+                    if self.closed:
                         return
                     self.log.failure("a step of a mirror failed, and will be retried")
                     delay = AFTER_BUG_S
-                if delay is None or self._closed:
+                if delay is None or self.closed:
                     return
                 await pause(self._reactor, delay)
 
@@ -241,7 +268,7 @@ class SourceClient:
 
     def close(self) -> Deferred[None]:
         """End the loops and close the connections."""
-        self._closed = True
+        self.closed = True
         for running in list(self._loops):
             running.cancel()
         return Deferred.fromCoroutine(self._host.shut(0))

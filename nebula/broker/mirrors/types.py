@@ -1,10 +1,11 @@
-"""The status of mirrors, as the CLI and the console receive it. This module imports no other part of the broker."""
+"""The status of mirrors, as the CLI, the console and the controller receive it. This module imports no other part of the broker."""
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypedDict
+from collections.abc import Awaitable
+from typing import Annotated, Any, Literal, NamedTuple, Protocol, TypedDict
 
-from nebula.model import NebulaError
+from nebula.model import GroupID, NebulaError, Offset, TopicPartition
 
 CopyState = Literal["copying", "checking", "failing", "stopped"]
 
@@ -24,7 +25,9 @@ class MirroredPartitionStatus(TypedDict):
     state: Annotated[CopyState, "`checking`: it is compared with the source; `failing`: copying is retried"]
     end: Annotated[int | None, "the high watermark here"]
     source_end: Annotated[int | None, "the high watermark at the source, as last seen"]
-    lag_records: Annotated[int | None, "the offsets between the two"]
+    lag_records: Annotated[
+        int | None, "the offsets between the two; null unless the partition is in contact with the source"
+    ]
     lag_seconds: Annotated[float | None, "the time since the partition last had everything that the source had"]
     skipped_records: Annotated[int, "offsets that the source deleted before they were copied"]
     reason: Annotated[str, "why it is failing or stopped; otherwise empty"]
@@ -37,6 +40,7 @@ class SynchronizationStatus(TypedDict):
     error: Annotated[str, "why the latest copy failed; otherwise empty"]
     notes: Annotated[list[str], "topics, configs, groups and users that were not copied"]
     obstacles: Annotated[list[str], "the conditions that a planned promotion would wait for"]
+    report: Annotated[list[str], "what was compared, accepted and left out; for a promoted mirror, by its promotion"]
 
 
 class MirrorStatus(SynchronizationStatus):
@@ -47,7 +51,43 @@ class MirrorStatus(SynchronizationStatus):
     topics: Annotated[str, "the regular expression for the names of topics"]
     groups: Annotated[str, "the regular expression for the names of groups"]
     access: Annotated[bool, "whether ACLs and quotas are copied"]
-    lag_records: Annotated[int, "the sum over its partitions"]
+    lag_records: Annotated[int, "the sum over the partitions whose lag is known"]
+    lag_known: Annotated[bool, "whether the source has been examined, and the lag of every partition is known"]
     lag_seconds: Annotated[float, "the maximum over its partitions"]
     skipped_records: Annotated[int, "the sum over its partitions"]
     partitions: Annotated[list[MirroredPartitionStatus], "sorted by topic and number"]
+
+
+class MirrorVerification(TypedDict):
+    """The result of `nebula mirror verify`."""
+
+    report: Annotated[list[str], "what was compared, accepted and left out"]
+    obstacles: Annotated[list[str], "the differences that are not accepted"]
+
+
+class LocalLog(NamedTuple):
+    """The part of a partition's state that only comparisons need."""
+
+    start: Offset
+    appended_end: Offset
+    """The log's end, including batches that are not committed yet."""
+    last_epoch: int
+    """The source's leader epoch of the last committed batch; -1 if it is unknown."""
+    leader_epoch: int
+    """The epoch of the source's leader with which the log was compared."""
+
+
+class MirrorPeers(Protocol):
+    """The requests of a round to the nodes of this cluster."""
+
+    @property
+    def cluster_id(self) -> str:
+        """The id of this cluster."""
+
+    def partitions(
+        self, name: str
+    ) -> Awaitable[tuple[dict[TopicPartition, MirroredPartitionStatus], dict[TopicPartition, LocalLog]]]:
+        """The state of a mirror's partitions. Nodes of release 0.3.0 report no `LocalLog`."""
+
+    def ask_leader(self, group: GroupID, call: str, params: Any) -> Awaitable[Any]:
+        """Call the node that leads a Raft group."""

@@ -164,7 +164,7 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_mirror_lag_records": MetricInfo(
         "gauge",
         ("mirror", "topic"),
-        "Offsets by which the mirrored partitions led by this node are behind their source.",
+        "Offsets by which the mirrored partitions led by this node are behind their source. Absent while that is unknown.",
     ),
     "nebula_mirror_lag_seconds": MetricInfo(
         "gauge",

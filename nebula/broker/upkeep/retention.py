@@ -15,6 +15,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.cluster.cleaning import NeededOffsets, RetentionConfig, SegmentSummary, new_start, wants_roll
+from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import local_retention
 from nebula.cluster.topics import COORDINATED
@@ -79,6 +80,9 @@ class RetentionRounds:
         local = {by_id[each].name: local_retention(by_id[each].configs) for each in self._state().tiered & by_id.keys()}
         for name in COORDINATED & policies.keys():  # the coordinators decide what expires in these topics
             policies[name] = policies[name]._replace(delete=False)
+        for name, topic in self._state().topics.topics.items():
+            if MIRROR in topic.own and name in policies:  # its log start follows the source's
+                policies[name] = policies[name]._replace(delete=False)
         consumed = await self._consumed(self._question(policies))
         for number, (place, replica) in enumerate(list(self._replicas.by_name.items())):
             policy = policies.get(place.topic)

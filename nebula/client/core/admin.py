@@ -193,7 +193,8 @@ class TopicCalls:
             response = (await connection.call(apis.DELETE_RECORDS, body, self._cluster.timeout(deadline))).body
             row = response["topics"][0]["partitions"][0]
             if row["error_code"]:
-                raise from_kafka(row["error_code"], f"deleting records of {place}")
+                why = ": its topic is compacted, or is a mirror" if row["error_code"] == errors.POLICY_VIOLATION else ""
+                raise from_kafka(row["error_code"], f"deleting records of {place}{why}")
             return int(row["low_watermark"])
 
         return await self._cluster.leader_call(place, ask, deadline)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from nebula.broker.mirrors import fetcher, synchronizer
+from nebula.broker.mirrors import comparison, fetcher, synchronizer
 from nebula.client import NebulaClient
 from nebula.testing import Broker
 from nebula.testing.directories import new_directory, remove_directory
@@ -20,7 +20,8 @@ from tests.cli.running import Ran, nebula
 @contextlib.contextmanager
 def short_intervals() -> Iterator[None]:
     with (
-        mock.patch.multiple(synchronizer, ROUND_S=0.1, PROMOTING_ROUND_S=0.05, POLL_S=0.02, STILL_S=0.1),
+        mock.patch.multiple(synchronizer, ROUND_S=0.1, PROMOTING_ROUND_S=0.05, POLL_S=0.02, SETTLE_S=1.0),
+        mock.patch.object(comparison, "STILL_S", 0.1),
         mock.patch.multiple(
             fetcher,
             ASSIGN_S=0.02,

@@ -209,7 +209,7 @@ class FollowingTests(SynchronousTestCase):
         self.patch(SourceClient, "list_offsets", delete_first)
         eventually("the round has ended", lambda: failures)
         self.assertIsInstance(failures[0], NoSuchTopic)  # not TimedOut
-        eventually("nothing is in the way", lambda: "ready for promotion" in pair.new.mirror("status", "old"))
+        eventually("it is named", lambda: "hidden at the source: orders [topics]" in pair.new.mirror("status", "old"))
 
 
 class MoveTests(SynchronousTestCase):

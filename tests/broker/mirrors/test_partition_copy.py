@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.mirrors.partition_copy import Diverged, TailComparison, source_batches
+from nebula.broker.mirrors.source_logs import Diverged, source_batches
+from nebula.broker.mirrors.tail_comparison import TailComparison
 from nebula.model import InvalidBatch
-from nebula.records.batch import MAGIC_AT, read_header, stamp
+from nebula.records.batch import read_header, stamp
 from nebula.records.record import build_batch
 
 
@@ -42,6 +43,13 @@ class ComparisonTests(SynchronousTestCase):
         for source in ([batch(6, b"x")], [batch(5, b"a", b"b"), batch(8, b"across", b"the end")]):
             self.assertRaises(Diverged, compare, *source, compacted=True)
 
+    def test_a_marker_in_the_place_of_a_record(self) -> None:
+        """If this failed, a compacted topic would go on although its source has a marker or an aborted record at a committed offset."""
+        tail = TailComparison(batch(5, b"a", b"b"), 0, 9, True)
+        tail.add(read_header(batch(5, b"emptied by compaction"))._replace(count=0), None)
+        tail.add(read_header(batch(7, b"marker")), None)
+        self.assertRaises(Diverged, tail.add, read_header(batch(6, b"marker")), None)
+
     def test_records_that_compaction_would_have_kept(self) -> None:
         """If this failed, a compacted topic would be adopted although it lacks records, or be refused for its own compaction."""
         for source, absent in (
@@ -55,12 +63,10 @@ class ComparisonTests(SynchronousTestCase):
 
 
 class ResponseTests(SynchronousTestCase):
-    def test_cut_off_old_and_corrupt(self) -> None:
-        """If this failed, a mirror would store corrupt bytes, fail on a response that is cut off, or retry an old format forever."""
+    def test_cut_off_and_corrupt(self) -> None:
+        """If this failed, a mirror would store corrupt bytes, or fail on a response that is cut off."""
         first, second = batch(0, b"a"), batch(1, b"b")
         for size in range(len(second)):
-            self.assertEqual([at for at, _header in source_batches(memoryview(first + second[:size]))], [0])
+            self.assertEqual([each for _header, each in source_batches(memoryview(first + second[:size]))], [first])
         second[-1] ^= 1
         self.assertRaises(InvalidBatch, list, source_batches(memoryview(first + second)))
-        second[MAGIC_AT] = 1
-        self.assertRaises(Diverged, list, source_batches(memoryview(first + second[:40])))

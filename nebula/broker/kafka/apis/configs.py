@@ -34,7 +34,7 @@ from nebula.cluster.config_edits import BROKER, CLUSTER, OPERATIONS, Edit, edite
 from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
 from nebula.cluster.group_configs import GROUPS, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
-from nebula.cluster.mirrors import MIRROR
+from nebula.cluster.mirrors import MIRROR, PROMOTED
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import validate_name
 from nebula.levels import FIRST
@@ -479,7 +479,7 @@ def topic_configs(
         if broker_name in cluster:
             chain.append(_link(broker_name, cluster[broker_name], SOURCE_CLUSTER))
         chain.append(_link(broker_name, definition.default, SOURCE_DEFAULT))
-        yield _row(definition, chain, read_only=name == MIRROR)
+        yield _row(definition, chain, read_only=name in (MIRROR, PROMOTED))
 
 
 def _static_row(static: StaticConfig) -> bodies.DescribeConfigsResponseConfigs:

@@ -30,6 +30,7 @@ from nebula.cluster.groups.assigned.member import AssignedMember
 from nebula.cluster.groups.classic.member import CONSUMER
 from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC
 from nebula.cluster.groups.share import ShareGroup
+from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
 from nebula.model import NebulaError, NotLeading, TopicPartition
@@ -60,6 +61,8 @@ class CheckedOffsets:
     offsets: dict[tuple[str, int], Committed] = field(default_factory=dict)
     rows: dict[tuple[str, int], KeyedRow] = field(default_factory=dict)
     """The key and the value that each offset has in the log."""
+    mirrored: list[tuple[str, int]] = field(default_factory=list)
+    """The partitions that a mirror fills."""
     any_known: bool = False
     """Whether at least one of the partitions exists."""
 
@@ -102,6 +105,8 @@ class OffsetApi:
                     epoch, topic_id = part.get("committed_leader_epoch", -1), bytes.fromhex(topic.topic_id)
                     found.offsets[place] = Committed(part["committed_offset"], epoch, metadata, now_ms, topic_id)
                     found.rows[place] = offset_row(body["group_id"], place, found.offsets[place])
+                    if MIRROR in topic.own:
+                        found.mirrored.append(place)
                 if pace.spend(OFFSET_UNITS):
                     with requests_paused(caller.connection):  # otherwise a later commit could overtake this one
                         await pace.rest()
@@ -135,6 +140,10 @@ class OffsetApi:
         if not checked.offsets:
             shard.tidy(group)
             return topics
+        for place in checked.mirrored:  # the mirror must still be able to tell whether the source's offset changes
+            if (old := group.offsets.get(place)) is not None and old.topic_id == checked.offsets[place].topic_id:
+                checked.offsets[place] = checked.offsets[place]._replace(source_offset=old.source_offset)
+                checked.rows[place] = offset_row(group.name, place, checked.offsets[place])
         try:
             await shard.commit(group, checked.offsets, producer, [*checked.rows.values()])
         except GroupError as refused:

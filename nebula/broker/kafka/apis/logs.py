@@ -26,6 +26,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.configs import effective
+from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.topics import COORDINATED, Topic
 from nebula.model import NotLeading, Offset, TopicPartition
 from nebula.storage import CorruptLog, NotLocal
@@ -159,7 +160,7 @@ class LogApi:
             if topic is not None and name in COORDINATED:
                 raise CallRefused(errors.INVALID_TOPIC_EXCEPTION)
             replica = self.partitions.leader(topic, part["partition_index"])
-            if topic is None or effective(topic.configs, "cleanup.policy") == "compact":
+            if topic is None or effective(topic.configs, "cleanup.policy") == "compact" or MIRROR in topic.own:
                 raise CallRefused(errors.POLICY_VIOLATION)
             if not replica.serving:
                 raise NotLeading("its high watermark may not be up to date yet")

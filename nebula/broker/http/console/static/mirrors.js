@@ -19,6 +19,9 @@ const stateOf = (mirror) => (mirror.state === "promoted" ? "promoted" : mirror.p
 /** @param {any} mirror */
 const contact = (mirror) => (mirror.contact_seconds == null ? "–" : `${span(Math.round(mirror.contact_seconds))} ago`);
 
+/** @param {any} mirror */
+const lag = (mirror) => (mirror.lag_known ? short(mirror.lag_records) : "unknown");
+
 /** A number that only an active mirror has. @param {string} key @param {(value: any) => string} format */
 const ifActive = (key, format) => (mirror) => format(mirror.state === "active" ? mirror[key] : null);
 
@@ -27,7 +30,7 @@ const MIRRORS = [
   { key: "name", name: "Source", show: (row) => html`<a class="name" href=${to(["mirrors", row.name])}>${row.name}</a>` },
   { key: "state", name: "State", show: (row) => html`<${CopyState} state=${stateOf(row)} />` },
   { key: "topics", name: "Topics", wide: true, show: (row) => html`<code>${row.topics}</code>` },
-  { key: "lag_records", name: "Lag", num: true, show: ifActive("lag_records", short) },
+  { key: "lag_records", name: "Lag", num: true, show: (row) => (row.state === "active" ? lag(row) : short(null)) },
   { key: "lag_seconds", name: "Time lag", num: true, wide: true, show: ifActive("lag_seconds", span) },
   { key: "contact_seconds", name: "Last contact", num: true, show: contact },
 ];
@@ -65,7 +68,7 @@ function Mirror({ mirror }) {
   if (mirror.state === "promoted") return html`${title}<p class="empty">This mirror was promoted. Its topics accept producers, and nothing more is copied.</p>`;
   const fact = (name, value, more) => html`<div class="fact"><dt>${name}</dt><dd>${value}</dd><dd class="more">${more}</dd></div>`;
   return html`${title}<${HealthProblems} rows=${reasons(mirror)} />
-    <dl class="facts" style="margin-bottom:28px">${fact("Lag", short(mirror.lag_records), "offsets behind the source")}${fact("Time lag", span(mirror.lag_seconds), "since it was last caught up")}
+    <dl class="facts" style="margin-bottom:28px">${fact("Lag", lag(mirror), "offsets behind the source")}${fact("Time lag", span(mirror.lag_seconds), "since it was last caught up")}
       ${fact("Last contact", contact(mirror), "with the source")}${fact("Skipped", short(mirror.skipped_records), "offsets deleted before they were copied")}</dl>
     <${Sheet} title="Partitions"><${List} path="/api/mirrored" more=${{ mirror: mirror.name }} columns=${PARTITIONS} id=${(row) => row.name} sort="" what="partitions" /></${Sheet}>
     ${mirror.notes.length > 0 && html`<${Sheet} title="Not copied"><${Lines} lines=${mirror.notes} /></${Sheet}>`}

@@ -1,0 +1,140 @@
+"""The result of comparing a mirror with its source: what was compared, what differs, and what the operator has accepted."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Hashable, Iterable
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple, get_args
+
+from nebula.broker.mirrors.types import MirrorRefused
+from nebula.cluster.mirrors import MirrorLosses
+from nebula.errors.words import counted, listed
+from nebula.model import TopicPartition
+
+DifferenceKind = Literal["topics", "stopped", "failing", "starts", "losses", "configs", "offsets"]
+ActivityKind = Literal["lag", "producers", "commits", "members"]
+"""The obstacles that a source in use always has."""
+ObstacleKind = DifferenceKind | ActivityKind | Literal["records", "checking", "error"]
+"""The last three cannot be accepted."""
+ACTIVITY: tuple[str, ...] = get_args(ActivityKind)
+ACCEPTABLE: tuple[str, ...] = (*get_args(DifferenceKind), *ACTIVITY)
+MAX_NAMES = 10
+"""The maximum number of names in a line."""
+MAX_LINES = 100
+MAX_ACCEPTED = 1000
+
+
+class Obstacle(NamedTuple):
+    """A reason not to promote a mirror."""
+
+    kind: ObstacleKind
+    text: str
+    """Obstacles with the same text share a line."""
+    subject: str = ""
+    """The topic or group by which it can be accepted."""
+    detail: str = ""
+    """Its part of the line."""
+
+    def is_among(self, accepted: Collection[str]) -> bool:
+        return self.kind in accepted or f"{self.kind}:{self.subject}" in accepted
+
+
+def checked_acceptance(given: object) -> list[str]:
+    """The values of --accept: KIND, or KIND:NAME for one topic or group. :raises MirrorRefused: one is neither."""
+    if not isinstance(given, list) or len(given) > MAX_ACCEPTED:
+        raise MirrorRefused(f"--accept takes a list of at most {MAX_ACCEPTED} values")
+    for each in map(str, given):
+        if each.partition(":")[0] not in ACCEPTABLE:
+            raise MirrorRefused(f"--accept {each[:80]!r} is not KIND or KIND:NAME. The kinds are {listed(ACCEPTABLE)}")
+    return list(map(str, given))
+
+
+def some(names: Iterable[object]) -> str:
+    """The first few of a list that may be long."""
+    texts = sorted(set(map(str, names)))
+    return listed(
+        texts if len(texts) <= MAX_NAMES else [*texts[: MAX_NAMES - 1], f"{len(texts) - MAX_NAMES + 1:,} more"]
+    )
+
+
+def limited(lines: list[str], noun: str) -> list[str]:
+    """At most `MAX_LINES` of these lines, and one that counts the others."""
+    omitted = len(lines) - MAX_LINES
+    return lines if omitted <= 0 else [*lines[:MAX_LINES], f"and {counted(omitted, f'more {noun}')}"]
+
+
+@dataclass(slots=True)
+class Comparison:
+    """The parts of a round add their findings to it."""
+
+    began_at: float
+    is_complete: bool
+    """Whether it covers the configs of all topics, and waits for offsets in open transactions. A promotion needs that."""
+    compared: list[str] = field(default_factory=list)
+    obstacles: list[Obstacle] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+    def add(self, kind: ObstacleKind, text: str, subject: str = "", detail: str = "") -> None:
+        self.obstacles.append(Obstacle(kind, text, subject, detail or subject))
+
+    def add_partition(self, kind: ObstacleKind, text: str, place: TopicPartition, detail: str = "") -> None:
+        self.add(kind, text, place.topic, f"{place} ({detail})" if detail else str(place))
+
+    def add_losses(self, place: TopicPartition, losses: MirrorLosses) -> None:
+        if losses.skipped:
+            text = "records expired at the source before they were copied"
+            self.add_partition("losses", text, place, counted(losses.skipped, "offset"))
+        if losses.tombstones:
+            self.add_partition("losses", "tombstones may be lost, so that deleted keys remain", place)
+
+    def blocking(self, accepted: Collection[str] = ()) -> list[str]:
+        """The lines of the obstacles that are not accepted."""
+        return _lines(each for each in self.obstacles if not each.is_among(accepted))
+
+    def report(self, accepted: Collection[str]) -> list[str]:
+        """The lines that say what was compared, accepted and left out."""
+        return [
+            *(f"compared: {line}" for line in self.compared),
+            *(f"accepted: {line}" for line in _lines(each for each in self.obstacles if each.is_among(accepted))),
+            *(f"note: {line}" for line in limited(self.notes, "note")),
+        ]
+
+
+def _lines(obstacles: Iterable[Obstacle]) -> list[str]:
+    details: dict[tuple[str, str], list[str]] = {}
+    for each in obstacles:
+        details.setdefault((each.kind, each.text), []).extend([each.detail] if each.detail else [])
+    lines = [
+        text + (f": {some(names)}" if names else "") + (f" [{kind}]" if kind in ACCEPTABLE else "")
+        for (kind, text), names in details.items()
+    ]
+    return limited(lines, "obstacle")
+
+
+STILL_S = 5.0
+"""How long the source's ends and offsets must stand still before a planned promotion."""
+
+
+class Stillness:
+    """Finds the topics or groups of the source that have changed within `STILL_S`."""
+
+    def __init__(self, kind: ActivityKind, text: str) -> None:
+        self._kind = kind
+        self._text = text
+        self._seen: dict[str, tuple[Hashable, float, bool]] = {}
+        """For each name: its value, since when that is known, and whether it had another before."""
+
+    def observe(self, values: dict[str, Hashable], now: float, found: Comparison) -> None:
+        """Take the values that were read between the beginning of `found` and `now`."""
+        before, self._seen = self._seen, {}
+        for name, value in values.items():
+            seen = before.get(name)
+            _value, since, has_moved = self._seen[name] = (
+                seen if seen and seen[0] == value else (value, now, bool(seen))
+            )
+            if found.began_at - since >= STILL_S:
+                continue
+            if has_moved:
+                found.add(self._kind, f"{self._text} in the last {counted(round(STILL_S), 'second')}", name)
+            else:
+                found.add("checking", f"the source has been watched for less than {counted(round(STILL_S), 'second')}")

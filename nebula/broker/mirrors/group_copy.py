@@ -1,0 +1,214 @@
+"""Reads the offsets of the source's groups, and sends them to their coordinators here, which apply and compare them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Hashable, Iterator, Mapping
+from functools import partial
+
+from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.shard import coordinating_partition
+from nebula.broker.mirrors.comparison import Comparison, ObstacleKind, Stillness, some
+from nebula.broker.mirrors.group_offsets import NOT_COPYING, OffsetFinding, SourceOffset
+from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
+from nebula.broker.mirrors.types import MirrorPeers, MirrorRefused
+from nebula.broker.process.clock import DatedClock
+from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, fetch_committed
+from nebula.client.core.groups import GroupRow
+from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
+from nebula.cluster.mirrors import SetMirror
+from nebula.errors.words import counted
+from nebula.levels import CHECKED_MIRRORS
+from nebula.model import GroupID, NebulaError, Offset, TopicPartition
+
+IDLE_STATES = ("Empty", "Dead")
+OFFSETS_PER_CALL = 2000
+OBSTACLES: Mapping[str, tuple[ObstacleKind, str]] = {
+    "members": ("offsets", "groups have members here, so they do not get the source's offsets"),
+    "unknown": ("offsets", "groups are ahead of the source, with offsets of unknown origin"),
+    "deleted": ("offsets", "groups have copied offsets that the source no longer has"),
+    "pending": ("commits", "groups are committing offsets here"),
+    "failed": ("offsets", "groups are not up to date"),
+}
+"""The obstacle for each `OffsetOutcome` that is a difference."""
+SourceOffsets = dict[TopicPartition, CommittedOffset]
+
+
+class GroupCopy:
+    """The part of a round that copies groups."""
+
+    def __init__(
+        self,
+        mirror: SetMirror,
+        client: SourceClient,
+        cluster: ClusterView,
+        clock: DatedClock,
+        topics: TopicCreation,
+        peers: MirrorPeers,
+    ) -> None:
+        self._mirror = mirror
+        self._client = client
+        self._cluster = cluster
+        self._clock = clock
+        self._topics = topics
+        self._peers = peers
+        self._matches = re.compile(mirror.groups, re.DOTALL).fullmatch
+        self._coordinators: dict[str, NonMemberCoordinator] = {}
+        self._offsets: dict[str, SourceOffsets] = {}
+        """The source's offsets in mirrored topics, as last read."""
+        self._capped: list[str] = []
+        """The groups that the latest copy has left at the mirror's end, before their offsets at the source."""
+        self._stillness = Stillness("commits", "groups have committed offsets at the source")
+
+    async def copy(self, ends: Mapping[TopicPartition, Offset], taken_over: set[str], found: Comparison) -> None:
+        """Copy and compare the offsets in the partitions of `ends`, which has each one's end here, or `NOT_COPYING`.
+
+        :param taken_over: the topics that the source has promoted from a mirror of this cluster.
+        """
+        await self._topics.ensure(OFFSETS_TOPIC)
+        before = self._offsets
+        self._capped = []
+        failed = await self._read(ends, found)
+        rows = {
+            name: [
+                SourceOffset(*place, *each, ends[place], place.topic in taken_over) for place, each in offsets.items()
+            ]
+            for name, offsets in self._offsets.items()
+            if name not in failed
+        }
+        count = sum(row.end != NOT_COPYING for each in rows.values() for row in each)
+        total = f"{counted(count, 'offset')} of {counted(len(rows), 'group')}"
+        if not self._cluster.finalized(CHECKED_MIRRORS):
+            await concurrently(
+                [partial(self._commit, name, each, before.get(name, {}), found) for name, each in rows.items()]
+            )
+            found.notes.append(f"{total} are copied, but are compared only from cluster level {CHECKED_MIRRORS} on")
+            return
+        moved = []
+        for name, outcome, example in await self._apply(rows, failed):
+            if outcome == "moved":
+                moved.append(name)
+            elif outcome == "capped":
+                self._capped.append(name)
+            else:
+                found.add(*OBSTACLES[outcome], name, f"{name} ({example})")
+        if moved:
+            found.notes.append(f"groups have committed here, and keep their offsets: {some(moved)}")
+        found.compared.append(total)
+
+    def compare_ends(self, source_ends: Mapping[TopicPartition, Offset], found: Comparison) -> None:
+        """Find the offsets beyond the source's own ends, which no mirror ever reaches. The ends must be newer than the offsets."""
+        capped = set(self._capped)
+        for name, offsets in self._offsets.items():
+            if beyond := [
+                place for place, each in offsets.items() if each.offset > source_ends.get(place, each.offset)
+            ]:
+                detail = f"{name} ({beyond[0]}: {offsets[beyond[0]].offset:,})"
+                found.add("offsets", "groups are beyond the end of a partition at the source", name, detail)
+            elif name in capped:
+                found.add("lag", "groups wait for records that are not copied yet", name)
+
+    async def _read(self, ends: Mapping[TopicPartition, Offset], found: Comparison) -> set[str]:
+        """Read the offsets of all matching groups, and find the active ones. Return the groups that could not be read."""
+        listing = await self._client.call(self._client.core.groups.of_all_coordinators)
+        matching = [group for group in listing if self._matches(group.name)]
+        if shared := [group.name for group in matching if group.kind == "share"]:
+            found.notes.append(f"share groups are not mirrored: {some(shared)}")
+        for name in shared:
+            found.add("offsets", "share groups have no position here", name)
+        groups = [group for group in matching if group.kind != "share"]
+        self._coordinators = {
+            group.name: self._coordinators.get(group.name) or NonMemberCoordinator(self._client.cluster, group.name)
+            for group in groups
+        }
+        outcomes = await concurrently([partial(self._read_group, group, found.is_complete) for group in groups])
+        current = {}
+        failed = set()
+        for (name, *_rest), outcome in zip(groups, outcomes, strict=True):
+            if isinstance(outcome, Exception):
+                found.add(*OBSTACLES["failed"], name, f"{name} ({describe_error(outcome)})")
+                failed.add(name)
+                current[name] = self._offsets.get(name, {})
+            elif offsets := {place: each for place, each in outcome[1].items() if place in ends and each.offset >= 0}:
+                current[name] = offsets
+                if outcome[0] not in IDLE_STATES:
+                    found.add("members", "groups have members at the source", name)
+        self._offsets = current
+        values: dict[str, Hashable] = {name: frozenset(offsets.items()) for name, offsets in current.items()}
+        self._stillness.observe(values, self._clock.seconds(), found)
+        return failed
+
+    async def _read_group(self, group: GroupRow, stable: bool) -> tuple[str, SourceOffsets]:
+        """A group's state, and its offsets. The state is read first, so that the offsets include the last commit of a member."""
+        state = group.state
+        if not state:  # Kafka before 2.6 does not list it. A new group needs none, because it has not stood still yet.
+            describe = partial(self._client.core.groups.describe, group.name)
+            state = (await self._client.call(describe)).state if group.name and group.name in self._offsets else "Empty"
+        coordinator = self._coordinators[group.name]
+        return state, await self._client.call(lambda deadline: fetch_committed(coordinator, None, deadline, stable))
+
+    def _shards(self) -> list[GroupID]:
+        """The Raft groups of the offsets topic's partitions."""
+        topic = self._cluster.topic(OFFSETS_TOPIC)
+        if topic is None:
+            raise MirrorRefused(f"{OFFSETS_TOPIC} does not exist yet")
+        return [partition.group for partition in topic.partitions]
+
+    async def _apply(self, rows: Mapping[str, list[SourceOffset]], failed: set[str]) -> list[OffsetFinding]:
+        """Send the offsets to their coordinators. :raises NebulaError: one does not respond."""
+        shards = self._shards()
+        by_shard: list[dict[str, list[SourceOffset]]] = [{} for _ in shards]
+        for name, offsets in rows.items():
+            by_shard[coordinating_partition(name, len(shards))][name] = offsets
+        findings: list[OffsetFinding] = []
+
+        async def apply(index: int) -> None:
+            ask = partial(self._peers.ask_leader, shards[index])
+            copied = await ask("mirror_groups", [self._mirror.name, index])
+            deleted: dict[str, list[SourceOffset]] = {
+                name: [] for name in copied if self._matches(name) and name not in failed
+            }
+            for chunk in _chunks(deleted | by_shard[index]):
+                findings.extend(await ask("mirror_offsets", [self._mirror.name, chunk]))
+
+        for outcome in await concurrently([partial(apply, index) for index in range(len(shards))]):
+            if outcome is not None:
+                raise outcome
+        return findings
+
+    async def _commit(self, name: str, rows: list[SourceOffset], before: SourceOffsets, found: Comparison) -> None:
+        """Copy one group's offsets in a cluster whose level does not store their writers."""
+        sent = [
+            [
+                *row[:2],
+                min(row.offset, row.end),
+                row.metadata,
+                before.get(TopicPartition(*row[:2]), row).offset != row.offset,
+            ]
+            for row in rows
+            if row.end != NOT_COPYING
+        ]
+        try:
+            shards = self._shards()
+            if not await self._peers.ask_leader(
+                shards[coordinating_partition(name, len(shards))], "mirror_commit", [name, sent]
+            ):
+                found.notes.append(f"group {name} has members here, and keeps its own offsets")
+        except NebulaError as error:
+            found.add(*OBSTACLES["failed"], name, f"{name} ({describe_error(error)})")
+            self._offsets[name] = before
+
+
+def _chunks(groups: Mapping[str, list[SourceOffset]]) -> Iterator[list[list[object]]]:
+    """Whole groups as the parameters of peer calls, with about `OFFSETS_PER_CALL` offsets in each."""
+    chunk: list[list[object]] = []
+    size = 0
+    for name, rows in groups.items():
+        chunk.append([name, [list(row) for row in rows]])
+        size += 1 + len(rows)
+        if size >= OFFSETS_PER_CALL:
+            yield chunk
+            chunk, size = [], 0
+    if chunk:
+        yield chunk

@@ -1,0 +1,205 @@
+"""Applies the source's offsets to the groups that this node coordinates.
+
+Consumers may move here before the promotion, so an offset can have two writers. Each offset of a mirrored topic stores who wrote it, and
+the source's offset at that time. The rules:
+
+1. An offset that the mirror wrote follows the source, in both directions.
+2. An offset that was committed here moves forward to the source's. It moves back only if the source's has changed.
+3. An offset that was here before the mirror knew the group is treated alike. But while it is ahead of the source's, it is an obstacle to a
+   promotion, because nobody knows which of the two is right. It is replaced if the source has taken the topic over from this cluster.
+4. No offset changes while members here read its topic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Literal, NamedTuple
+
+from twisted.internet.defer import Deferred, DeferredList
+from twisted.python.failure import Failure
+
+from nebula.broker.coordinators.consumer_groups import GroupShard
+from nebula.broker.kafka.host import ServiceHost
+from nebula.broker.process.clock import DatedClock
+from nebula.broker.process.turns import Pace
+from nebula.cluster.groups.records import Committed, OffsetWriter
+from nebula.cluster.mirrors import SetMirror, origin
+from nebula.cluster.topics import Topic
+from nebula.model import NebulaError, NotLeading, Offset
+
+OFFSET_UNITS = 30
+"""The cost of comparing and encoding one offset, in units of `Pace`."""
+NOT_COPYING = -1
+OffsetOutcome = Literal["equal", "moved", "capped", "members", "unknown", "deleted", "pending", "failed"]
+"""`moved`: the group continues here. `capped`: the source's offset is beyond the mirror's end. `members`: rule 4. `unknown`: rule 3.
+`deleted`: the source no longer has the offset. `pending`: a commit is in progress here."""
+OffsetFinding = tuple[str, OffsetOutcome, str]
+"""A group, the outcome for some of its offsets, and an example."""
+
+
+class SourceOffset(NamedTuple):
+    """One offset of a group at the source."""
+
+    topic: str
+    partition: int
+    offset: Offset
+    metadata: str
+    end: Offset
+    """The partition's end here, or `NOT_COPYING`."""
+    has_taken_over: bool
+    """Whether the source's topic was promoted from a mirror of this cluster."""
+
+
+OFFSETS_FORM = (str, [(str, [(str, int, int, str, int, bool)])])
+"""The parameters of `MirroredOffsets.apply`."""
+
+
+def next_offset(
+    old: Committed | None, copy: Committed, is_read: bool, is_outdated: bool
+) -> tuple[Committed | None, OffsetOutcome]:
+    """The offset that a group must have, and how it relates to the source's.
+
+    :param copy: the source's offset, as the mirror would store it. :param is_read: whether members here read the topic.
+    :param is_outdated: whether `old` is from before the source took the topic over.
+    """
+    copied: OffsetOutcome = "equal" if copy.offset == copy.source_offset else "capped"
+    if old is None or old.writer == OffsetWriter.MIRROR or old.offset < copy.offset:
+        follows = True
+    elif old.source_offset < 0:
+        follows = is_outdated or old.offset == copy.offset
+    else:  # members that have passed the source's last commit have read those records
+        has_passed = is_read and old.source_offset < copy.source_offset <= old.offset
+        follows = old.source_offset != copy.source_offset and not has_passed
+    if old is not None and not follows:
+        kept = old._replace(source_offset=copy.source_offset)
+        if old.source_offset < 0 or old.writer == OffsetWriter.UNKNOWN:
+            return kept._replace(writer=OffsetWriter.UNKNOWN), "unknown"
+        return kept, "moved" if old.offset >= copy.source_offset else "capped"
+    if old is not None and old.offset == copy.offset and (is_read or old.metadata == copy.metadata):
+        return old._replace(source_offset=copy.source_offset, writer=OffsetWriter.MIRROR), copied
+    return (old, "members") if is_read else (copy, copied)
+
+
+class MirroredOffsets:
+    """The handlers of the controller's requests."""
+
+    def __init__(self, host: ServiceHost, clock: DatedClock) -> None:
+        self._host = host
+        self._cluster = host.cluster
+        self._clock = clock
+
+    def _topic(self, mirror: str, name: str) -> Topic | None:
+        topic = self._cluster.topic(name)
+        return topic if topic is not None and origin(topic.own)[0] == mirror else None
+
+    def _is_copy(self, mirror: str, name: str, row: Committed) -> bool:
+        is_copied = row.writer == OffsetWriter.MIRROR
+        return is_copied and self._topic(mirror, name) is not None and self._cluster.is_current_topic(name, row)
+
+    async def groups(self, mirror: str, index: int) -> list[str]:
+        """The groups in one partition of the offsets topic that have offsets which a mirror wrote."""
+        shard = next((each for each in self._host.groups.shards() if each.index == index), None)
+        if shard is None:
+            raise NotLeading("a group coordinator of this cluster is still loading")
+        pace = Pace(self._host.turns)
+        names = []
+        for group in list(shard.groups.values()):
+            if any(self._is_copy(mirror, place[0], row) for place, row in group.offsets.items()):
+                names.append(group.name)
+            if pace.spend(2 + len(group.offsets) // 4):
+                await pace.rest()
+        return names
+
+    async def apply(self, name: str, groups: list[tuple[str, list[Sequence[object]]]]) -> list[OffsetFinding]:
+        """Apply all offsets that these groups have at the source in a mirror's topics. Return what is not equal afterwards."""
+        pace = Pace(self._host.turns)
+        findings: list[OffsetFinding] = []
+        commits: dict[str, Deferred[Any]] = {}
+        for group, rows in groups:
+            mirror = self._cluster.state.mirrors.active.get(name)
+            if mirror is None:
+                raise NotLeading(f"the mirror {name} is not active on this node")
+            offsets = [SourceOffset._make(row) for row in rows]
+            commits[group] = Deferred.fromCoroutine(self._apply(mirror, group, offsets, findings))
+            if pace.spend(OFFSET_UNITS * (2 + len(rows))):
+                await pace.rest()
+        outcomes = await DeferredList(commits.values(), consumeErrors=True)
+        for group, (_succeeded, failure) in zip(commits, outcomes, strict=True):
+            if isinstance(failure, Failure):
+                failure.trap(NebulaError)
+                findings.append((group, "failed", str(failure.value) or type(failure.value).__name__))
+        return findings
+
+    async def _apply(
+        self, mirror: SetMirror, name: str, rows: list[SourceOffset], findings: list[OffsetFinding]
+    ) -> None:
+        shard: GroupShard = self._host.groups.shard(name, nameless=True)
+        group = shard.any_group(name)
+        if not group.commits:
+            findings.append((name, "failed", "it is a share group here"))
+            return
+        now_ms = self._clock.wall_ms()
+        read = group.read_since(now_ms) if group.live else frozenset()
+        examples: dict[OffsetOutcome, str] = {}
+        changed = {}
+        for row in rows:
+            place = row.topic, row.partition
+            topic = self._topic(mirror.name, row.topic)
+            if row.end == NOT_COPYING:
+                continue
+            if topic is None or group.offsets.in_use(place):
+                examples["pending"] = f"{row.topic}-{row.partition}"
+                continue
+            old = group.offsets.get(place)
+            old = old if old is not None and self._cluster.is_current_topic(row.topic, old) else None
+            topic_id = bytes.fromhex(topic.topic_id)
+            copy = Committed(
+                min(row.offset, row.end), -1, row.metadata, now_ms, topic_id, row.offset, OffsetWriter.MIRROR
+            )
+            is_outdated = row.has_taken_over and old is not None and old.time_ms < mirror.created_ms
+            new, outcome = next_offset(old, copy, read is None or row.topic in read, is_outdated)
+            if new is not None and new != old:
+                changed[place] = new._replace(topic_id=topic_id)
+            if outcome != "equal" and outcome not in examples:
+                here = "none" if new is None else f"{new.offset:,}"
+                examples[outcome] = f"{row.topic}-{row.partition}: {here} here, {row.offset:,} at the source"
+        for topic_name, number in group.offsets.keys() - {row[:2] for row in rows}:
+            if self._is_copy(mirror.name, topic_name, group.offsets[topic_name, number]):
+                examples["deleted"] = min(examples.get("deleted", "~"), f"{topic_name}-{number}")
+        findings += [(name, outcome, example) for outcome, example in examples.items()]
+        if changed:
+            await shard.commit(group, changed)
+        else:
+            shard.tidy(group)
+
+    async def commit(self, name: str, rows: list[tuple[str, int, int, str, bool]]) -> bool:
+        """Set a group's offsets in a cluster whose level does not store their writers. Return False if it has members.
+
+        A row has topic, partition, offset, metadata, and whether the offset has just changed at the source. Consumers may move here before
+        the promotion. So a group that has had members here goes back only for such a change, or from an offset that was committed before
+        the mirror was created.
+        """
+        shard = self._host.groups.shard(name, nameless=True)
+        group = shard.any_group(name)
+        if group.members or not group.commits:
+            return False
+        offsets = {}
+        for topic_name, number, offset, metadata, has_changed in rows:
+            topic = self._cluster.topic(topic_name)
+            mirror = self._cluster.state.mirrors.definitions.get(origin(topic.own)[0]) if topic is not None else None
+            if topic is None or mirror is None:
+                continue
+            old = group.offsets.get((topic_name, number))
+            if old is not None and self._cluster.is_current_topic(topic_name, old):
+                has_moved_here = group.protocol_type and old.time_ms >= mirror.created_ms
+                is_copied = (old.offset, old.metadata) == (offset, metadata)
+                if is_copied or (offset < old.offset and has_moved_here and not has_changed):
+                    continue
+            offsets[topic_name, number] = Committed(
+                offset, -1, metadata, self._clock.wall_ms(), bytes.fromhex(topic.topic_id)
+            )
+        if offsets:
+            await shard.commit(group, offsets)
+        else:
+            shard.tidy(group)
+        return True

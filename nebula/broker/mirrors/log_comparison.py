@@ -1,0 +1,138 @@
+"""Compares the starts, ends and leader epochs of a mirror's partitions with the source's."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping
+from typing import NamedTuple
+
+from nebula.broker.control.view import ClusterView
+from nebula.broker.mirrors.comparison import Comparison, Stillness
+from nebula.broker.mirrors.source_logs import NO_EPOCH, Diverged, check_epoch, epoch_ends
+from nebula.broker.mirrors.sources import SourceClient, describe_error
+from nebula.broker.mirrors.tail_comparison import is_compacted
+from nebula.broker.mirrors.types import LocalLog, MirroredPartitionStatus
+from nebula.broker.process.clock import DatedClock
+from nebula.client.core.cluster import KnownTopic
+from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST
+from nebula.errors.client import ClientError
+from nebula.errors.words import counted
+from nebula.model import NebulaError, Offset, TopicPartition
+
+FRESH_S = 10.0
+"""A partition counts as equal only if its own fetches have found that within this time."""
+CHECKING = "still being compared with the source"
+
+
+class SourceLog(NamedTuple):
+    start: Offset
+    stable_end: Offset
+    end: Offset
+
+
+class LogComparison:
+    """The part of a round that comes last: if the source's ends stand still, they did so while everything else was copied."""
+
+    def __init__(self, client: SourceClient, cluster: ClusterView, clock: DatedClock) -> None:
+        self._client = client
+        self._metadata = client.cluster.metadata
+        self._cluster = cluster
+        self._clock = clock
+        self._stillness = Stillness("producers", "topics have received records at the source")
+
+    async def compare(
+        self,
+        sources: Mapping[str, KnownTopic],
+        rows: Mapping[TopicPartition, MirroredPartitionStatus],
+        logs: Mapping[TopicPartition, LocalLog],
+        found: Comparison,
+    ) -> dict[TopicPartition, Offset]:
+        """Compare the mirrored partitions, and return their ends at the source. :raises ClientError: the source does not respond."""
+        places = [
+            TopicPartition(name, number) for name, known in sources.items() for number in range(len(known.leaders))
+        ]
+        source_logs = await self._source_logs([place for place in places if self._metadata.leader(place) >= 0])
+        ends: dict[str, Hashable] = {
+            name: tuple(
+                log.end
+                for number in range(len(known.leaders))
+                if (log := source_logs.get(TopicPartition(name, number)))
+            )
+            for name, known in sources.items()
+        }
+        self._stillness.observe(ends, self._clock.seconds(), found)
+        copying = {}
+        for place in places:
+            row = rows.get(place)
+            if row is not None and row["state"] == "stopped":
+                found.add_partition("stopped", "not being copied", place)
+            elif place not in source_logs:
+                found.add_partition("failing", "without a leader at the source", place)
+            elif row is None or row["state"] == "failing":
+                found.add_partition("failing", "copying fails", place)
+            elif row["state"] == "checking":
+                found.add_partition("checking", CHECKING, place)
+            else:
+                copying[place] = row["end"] or 0
+                self._compare_offsets(place, row, logs.get(place), source_logs[place], found)
+        topics = counted(len({place.topic for place in copying}), "topic")
+        starts = len(copying.keys() & logs.keys())
+        found.compared.append(
+            f"the log starts and ends of {counted(starts, 'partition')} in {topics}"
+            if starts == len(copying)
+            else f"the ends of {counted(len(copying), 'partition')} in {topics}, and the log starts of {starts:,} of them"
+        )
+        await self._compare_epochs({place: end for place, end in copying.items() if place in logs}, logs, found)
+        return {place: source_logs[place].end for place in copying}
+
+    async def _source_logs(self, places: list[TopicPartition]) -> dict[TopicPartition, SourceLog]:
+        starts = await self._client.list_offsets(dict.fromkeys(places, EARLIEST))
+        stable = await self._client.list_offsets(dict.fromkeys(places, LATEST), COMMITTED)
+        ends = await self._client.list_offsets(dict.fromkeys(places, LATEST))
+        return {place: SourceLog(starts[place][0], stable[place][0], ends[place][0]) for place in places}
+
+    def _compare_offsets(
+        self,
+        place: TopicPartition,
+        row: MirroredPartitionStatus,
+        log: LocalLog | None,
+        source: SourceLog,
+        found: Comparison,
+    ) -> None:
+        end = row["end"] or 0
+        if end == source.stable_end < source.end == row["source_end"]:
+            found.add_partition("producers", "transactions are open at the source", place)
+        is_settled = log is None or (log.appended_end, log.leader_epoch) == (end, self._metadata.term(place))
+        if end < source.end:
+            found.add_partition("lag", "behind the source", place)
+        elif end > source.end or (row["lag_seconds"] or 0.0) > FRESH_S or not is_settled:
+            found.add_partition("checking", CHECKING, place)
+        if log is not None and log.start > source.start:
+            detail = f"offsets {source.start:,} to {log.start - 1:,}"
+            found.add_partition("starts", "the source has older records, which were deleted here", place, detail)
+        elif log is not None and log.start < source.start:
+            found.add_partition("lag", "behind the source", place)
+
+    async def _compare_epochs(
+        self, ends: Mapping[TopicPartition, Offset], logs: Mapping[TopicPartition, LocalLog], found: Comparison
+    ) -> None:
+        by_broker: dict[int, dict[TopicPartition, tuple[int, int]]] = {}
+        for place in ends:
+            if logs[place].last_epoch != NO_EPOCH:
+                epochs = self._metadata.term(place), logs[place].last_epoch
+                by_broker.setdefault(self._metadata.leader(place), {})[place] = epochs
+        count = 0
+        for broker, wanted in by_broker.items():
+            for place, result in (await epoch_ends(self._client, broker, wanted)).items():
+                topic = self._cluster.topic(place.topic)
+                try:
+                    if isinstance(result, ClientError):
+                        raise result
+                    check_epoch(
+                        wanted[place][1], ends[place], result, wanted[place][0], bool(topic and is_compacted(topic))
+                    )
+                    count += result[0] != NO_EPOCH
+                except Diverged as diverged:
+                    found.add_partition("stopped", "diverged from the source", place, str(diverged))
+                except NebulaError as error:
+                    found.add_partition("checking", CHECKING, place, describe_error(error))
+        found.compared.append(f"the leader epochs of {counted(count, 'partition')}")

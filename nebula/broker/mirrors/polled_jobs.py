@@ -1,0 +1,59 @@
+"""Jobs that outlast a request. Their callers poll them, and a job that nobody polls any more is cancelled."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Hashable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from twisted.internet.defer import Deferred, TimeoutError
+from twisted.python.failure import Failure
+
+from nebula.broker.mirrors.types import MirrorRefused
+from nebula.broker.process.clock import DatedClock, within
+
+WAIT_S, LEASE_S = 1.0, 15.0
+"""How long a poll waits for the result, and how long a job runs without one."""
+MAX_JOBS = 16
+
+
+@dataclass(slots=True)
+class PolledJob:
+    running: Deferred[Any]
+    polled_at: float
+    outcome: list[Any] = field(default_factory=list)
+    """Receives the result or the failure."""
+
+
+class PolledJobs:
+    """`tick` must be called about once a second."""
+
+    def __init__(self, clock: DatedClock) -> None:
+        self._clock = clock
+        self._jobs: dict[Hashable, PolledJob] = {}
+
+    async def poll(self, key: Hashable, start: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        """Start the job with this key unless it runs. Return its result, or None if it needs longer. Its error is raised."""
+        job = self._jobs.get(key)
+        if job is None:
+            if len(self._jobs) >= MAX_JOBS:
+                raise MirrorRefused(f"{MAX_JOBS} comparisons are in progress on this node. Try again later")
+            job = self._jobs[key] = PolledJob(Deferred.fromCoroutine(start()), 0.0)
+            job.running.addBoth(job.outcome.append)
+        job.polled_at = self._clock.seconds()
+        done: Deferred[None] = Deferred()  # a timeout must not cancel the job
+        job.running.addCallback(lambda _none: None if done.called else done.callback(None))
+        with suppress(TimeoutError):
+            await within(self._clock, WAIT_S, done)
+        if not job.outcome:
+            return None
+        self._jobs.pop(key, None)
+        if isinstance(job.outcome[0], Failure):
+            job.outcome[0].raiseException()
+        return job.outcome[0]
+
+    def tick(self, lease_s: float = LEASE_S) -> None:
+        """Cancel the jobs that were not polled within `lease_s`."""
+        for key in [key for key, job in self._jobs.items() if self._clock.seconds() - job.polled_at >= lease_s]:
+            self._jobs.pop(key).running.cancel()

@@ -1,0 +1,166 @@
+"""Compares every committed record of a mirrored partition with the source's, for `nebula mirror verify --records`.
+
+The two clusters compact a topic at different times. So a record that only one of them has is a difference there only if it is the last
+record of its key, and not a tombstone.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from hashlib import blake2b
+
+from nebula.broker.mirrors.source_logs import Diverged, read_source
+from nebula.broker.mirrors.sources import SourceClient
+from nebula.broker.mirrors.tail_comparison import is_compacted, read_committed, readable_records
+from nebula.broker.mirrors.types import MirrorRefused
+from nebula.broker.process.turns import Pace
+from nebula.broker.replicas.replica import Replica
+from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST
+from nebula.cluster.topics import Topic
+from nebula.errors.client import OffsetOutOfRange
+from nebula.model import Offset
+from nebula.records.batch import MAGIC_AT, Header
+from nebula.records.record import Record
+
+MAX_KEYS = 1_000_000
+"""The maximum number of keys that wait for a later record. They take some 200 MB."""
+BATCH_UNITS, RECORD_UNITS = 10, 5
+Batch = tuple[Header, bytearray]
+
+
+class RecordComparison:
+    """Reads both logs once, and holds one response of each."""
+
+    def __init__(self, client: SourceClient, replica: Replica, topic: Topic, pace: Pace) -> None:
+        assert replica.place is not None
+        self._client = client
+        self._replica = replica
+        self._place = replica.place
+        self._compacted = is_compacted(topic)
+        self._pace = pace
+        self._end = replica.high_watermark
+        self._start: Offset = 0
+        """The higher of the two log starts. It moves if retention overtakes the comparison."""
+        self._local: deque[Batch] = deque()
+        self._local_end: Offset = 0
+        self._expected: deque[Record] = deque()
+        """The decoded local records that are not compared yet."""
+        self._unreplaced: dict[bytes, tuple[Offset, str]] = {}
+        """By the digest of its key: a record that only one side has, and that side."""
+        self._count = 0
+
+    async def run(self) -> tuple[int, str]:
+        """The number of equal records, and the first difference or nothing. :raises NebulaError: a log cannot be read."""
+        try:
+            await self._compare_logs()
+            if left := [each for each in self._unreplaced.values() if each[0] >= self._start]:
+                raise _only(*min(left))
+        except Diverged as diverged:
+            return self._count, str(diverged)
+        return self._count, ""
+
+    async def _source_offset(self, when: int) -> Offset:
+        return (await self._client.list_offsets({self._place: when}, COMMITTED))[self._place][0]
+
+    async def _compare_logs(self) -> None:
+        position = self._start = max(self._replica.log_start, await self._source_offset(EARLIEST))
+        source_end = await self._source_offset(LATEST)
+        while position < min(self._end, source_end):
+            position = await self._compare_from(position)
+        await self._only_here(self._end)
+        source_end = await self._source_offset(LATEST) if self._unreplaced else 0
+        while (
+            self._unreplaced and position < source_end
+        ):  # the source may have compacted for records that are not copied yet
+            position = await self._compare_from(position)
+
+    async def _compare_from(self, position: Offset) -> Offset:
+        """Compare the source's next batches, and return the offset after them."""
+        try:
+            batches = await read_source(self._client, self._place, position)
+        except OffsetOutOfRange:
+            self._start = max(self._start, await self._source_offset(EARLIEST))
+            if self._start <= position:
+                raise
+            return self._start
+        for header, batch in batches:
+            if batch is not None:
+                await self._compare_batch(header, batch)
+        return batches[-1][0].end_offset if batches else position + 1
+
+    async def _compare_batch(self, header: Header, batch: bytearray) -> None:
+        await self._only_here(header.base_offset)
+        local = None if self._expected else await self._next_local()
+        is_plain = not self._unreplaced and header.base_offset >= self._start
+        if (
+            is_plain
+            and local is not None
+            and local[0].base_offset == header.base_offset
+            and local[1][MAGIC_AT:] == batch[MAGIC_AT:]
+        ):
+            self._local.popleft()
+            self._count += header.count
+            return await self._spend(0)
+        for record in await self._decoded(batch):
+            await self._only_here(record.offset)
+            self._replace(record)
+            if await self._has_local(record.offset + 1):
+                if self._expected.popleft() != record:
+                    raise Diverged(f"the records at offset {record.offset:,} differ")
+                self._count += record.offset >= self._start
+            elif record.offset < self._end:
+                self._note_single(record, "the source")
+
+    async def _next_local(self) -> Batch | None:
+        """The first local batch that is not decoded yet; None at the end."""
+        while not self._local:
+            self._start = max(self._start, self._replica.log_start)
+            at = max(self._local_end, self._start)
+            if at >= self._end:
+                return None
+            batches, offsets = await read_committed(self._replica, at, self._end)
+            self._local += batches
+            self._local_end = offsets.stop
+        return self._local[0]
+
+    async def _has_local(self, below: Offset) -> bool:
+        """Whether a local record below this offset is not compared yet. It is then the first of `_expected`."""
+        while not self._expected and (local := await self._next_local()) is not None and local[0].base_offset < below:
+            self._expected += await self._decoded(self._local.popleft()[1])
+        return bool(self._expected) and self._expected[0].offset < below
+
+    async def _only_here(self, below: Offset) -> None:
+        """Handle the local records below an offset, which the source has passed."""
+        while await self._has_local(below):
+            self._replace(record := self._expected.popleft())
+            self._note_single(record, "the mirror")
+
+    def _replace(self, record: Record) -> None:
+        if self._unreplaced:
+            self._unreplaced.pop(_digest(record), None)
+
+    def _note_single(self, record: Record, side: str) -> None:
+        if record.offset < self._start or (self._compacted and (record.value is None or record.key is None)):
+            return
+        if not self._compacted:
+            raise _only(record.offset, side)
+        self._unreplaced[_digest(record)] = record.offset, side
+        if len(self._unreplaced) > MAX_KEYS:
+            raise MirrorRefused(f"only one cluster has compacted more than {MAX_KEYS:,} keys. Compare them later")
+
+    async def _decoded(self, batch: bytearray) -> list[Record]:
+        records = readable_records(batch)
+        await self._spend(len(records))
+        return records
+
+    async def _spend(self, records: int) -> None:
+        if self._pace.spend(BATCH_UNITS + RECORD_UNITS * records):
+            await self._pace.rest()
+
+
+def _digest(record: Record) -> bytes:
+    return blake2b(record.key or b"", digest_size=16).digest()
+
+
+def _only(offset: Offset, side: str) -> Diverged:
+    return Diverged(f"only {side} has the record at offset {offset:,}")

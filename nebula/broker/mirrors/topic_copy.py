@@ -1,0 +1,242 @@
+"""Creates, adopts, grows and configures a mirror's topics, and compares the configs that decide what they keep and accept."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+
+from nebula.broker.control.creation import TopicCreation, leaders, spread
+from nebula.broker.control.view import ClusterView
+from nebula.broker.mirrors.comparison import Comparison, some
+from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
+from nebula.broker.mirrors.types import MirrorPeers, MirrorRefused
+from nebula.client.core.admin import Config
+from nebula.client.core.cluster import KnownTopic
+from nebula.cluster.commands import AddPartitions, Command, EditConfigs
+from nebula.cluster.config_edits import INHERITED, validate_topic
+from nebula.cluster.configs import INT64_MAX, BadConfig, effective, find
+from nebula.cluster.mirrors import MIRROR, PROMOTED, SetMirror, is_same_topic, mirrored_topics, origin
+from nebula.cluster.tiering import validate_tiering
+from nebula.cluster.topics import INTERNAL, Topic
+from nebula.errors.words import counted
+from nebula.model import NodeName
+from nebula.wire import errors
+
+CONFIGS_PER_ROUND = 200
+"""The number of mirrored topics whose configs a periodic round compares. Each has some forty."""
+LOCAL_CONFIGS = re.compile(
+    r"min\.insync\.replicas|unclean\.leader\..*|write\.caching|.*\.throttled\.replicas|remote\..*|local\.retention\..*"
+    r"|nebula\.(mirror|restoring|tier\..*)"
+)
+"""Topic configs that each cluster has for itself: those about replication and tiering."""
+SET_FOR_TOPIC = 1
+TIMESTAMP_DIFFERENCE = "message.timestamp.difference.max.ms"
+"""Kafka's only limit for timestamps before 3.6. Until 4.0 it applies unless the two newer ones are set."""
+TIMESTAMP_LIMITS = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
+
+
+@dataclass(slots=True)
+class CopiedConfigs:
+    """The configs of a topic of the source, as this cluster takes them."""
+
+    own: dict[str, str] = field(default_factory=dict)
+    """Those that the topic gets. Limits that it inherits at the source become its own if the defaults here differ."""
+    decisive: dict[str, str] = field(default_factory=dict)
+    """The values that the configs of `INHERITED` must have."""
+    notes: list[str] = field(default_factory=list)
+    error: str = ""
+    """Why they could not be applied."""
+    promoted_from: str = ""
+    """The id of the cluster that the source's topic has followed before its promotion."""
+
+
+def copied_configs(described: Mapping[str, Config], defaults: Mapping[str, str]) -> CopiedConfigs:
+    """Convert the source's description of a topic. `defaults` are this cluster's."""
+    given = dict(described)
+    if (difference := given.pop(TIMESTAMP_DIFFERENCE, None)) is not None:
+        given |= {key: difference for key in TIMESTAMP_LIMITS if key not in given or given[key].value == str(INT64_MAX)}
+    promoted = given.pop(PROMOTED, None)
+    copied = CopiedConfigs(promoted_from=(promoted and promoted.value) or "")
+    for key, config in given.items():
+        is_own = config.source == SET_FOR_TOPIC
+        if config.value is None or LOCAL_CONFIGS.fullmatch(key) or not (is_own or key in INHERITED):
+            continue
+        value = config.value
+        try:
+            value = find(key).plain(nearest := _nearest(key, value))
+        except BadConfig as bad:
+            copied.notes.append(f"{key}={value} is not copied: {str(bad).rstrip('.')}")
+        else:
+            if nearest != config.value:
+                copied.notes.append(f"{key}={config.value} is copied as {value}, the nearest value that Nebula accepts")
+            if is_own or value != effective(defaults, key):
+                copied.own[key] = value
+        if key in INHERITED:
+            copied.decisive[key] = value
+    return copied
+
+
+def _nearest(key: str, text: str) -> str:
+    """A whole number within its config's bounds. :raises BadConfig: there is no such config."""
+    definition = find(key)
+    with suppress(ValueError):
+        if definition.type in ("int", "long") and not definition.low <= int(text) <= definition.high:
+            return str(int(definition.low if int(text) < definition.low else definition.high))
+    return text
+
+
+class TopicCopy:
+    """The part of a round that copies topics."""
+
+    def __init__(
+        self,
+        mirror: SetMirror,
+        client: SourceClient,
+        cluster: ClusterView,
+        topics: TopicCreation,
+        peers: MirrorPeers,
+        submit: Callable[[Command], Awaitable[None]],
+    ) -> None:
+        self._mirror = mirror
+        self._name = mirror.name
+        self._client = client
+        self._cluster = cluster
+        self._topics = topics
+        self._peers = peers
+        self._submit = submit
+        self._matches = re.compile(mirror.topics).fullmatch
+        self.left_out: dict[str, str] = {}
+        """The topics that match the pattern and are not mirrored, and why."""
+        self.configs: dict[str, CopiedConfigs] = {}
+        """The configs of each mirrored topic, as last read. The topic that was read longest ago comes first."""
+        self._unrelated: dict[tuple[str, bytes], str] = {}
+        """Why an existing topic cannot be adopted, by its id and that of the source's topic."""
+
+    async def copy(self, found: Comparison) -> dict[str, KnownTopic]:
+        """Follow the source's metadata, which must be fresh. Return the source's topics that are mirrored."""
+        listing = {
+            name: known
+            for name, known in self._client.cluster.metadata.topics.items()
+            if not (known.internal or name in INTERNAL or known.error == errors.UNKNOWN_TOPIC_OR_PARTITION)
+        }
+        here = self._cluster.state.topics.topics
+        mirrored = self._mirrored(listing)
+        self.configs = {name: each for name, each in self.configs.items() if name in mirrored}
+        matching = [name for name in listing if self._matches(name) and self._filled_by(name) != self._name]
+        marked = self._mirror.cluster_id or "unknown"
+        promoted = {name for name in matching if name in here and here[name].own.get(PROMOTED) == marked}
+        grown = [name for name in mirrored if len(listing[name].leaders) > len(here[name].partitions)]
+        unread = [name for name in mirrored if name not in self.configs]
+        due = [*self.configs][: None if found.is_complete else CONFIGS_PER_ROUND]
+        names = list(dict.fromkeys([*(name for name in matching if name not in promoted), *grown, *unread, *due]))
+        load = leaders(self._cluster.state)
+        outcomes = await concurrently([partial(self._copy_topic, listing[name], load) for name in names])
+        failed = {name: describe_error(error) for name, error in zip(names, outcomes, strict=True) if error is not None}
+        self.left_out = {name: why for name, why in failed.items() if name not in mirrored}
+        for name in sorted(failed.keys() & mirrored.keys()):
+            self.configs[name] = self.configs.pop(name, CopiedConfigs())
+            self.configs[name].error = failed[name]
+        if promoted:
+            text = "topics were promoted earlier, and stay open unless the mirror is created with --readopt"
+            found.notes.append(f"{text}: {some(promoted)}")
+        sources = self._mirrored(listing)
+        self._compare_topics(listing, sources, found)
+        return sources
+
+    def _filled_by(self, name: str) -> str:
+        """The mirror that fills a topic; empty if there is none."""
+        topic = self._cluster.topic(name)
+        return "" if topic is None else origin(topic.own)[0]
+
+    def _mirrored(self, listing: Mapping[str, KnownTopic]) -> dict[str, KnownTopic]:
+        return {
+            topic.name: listing[topic.name]
+            for topic in mirrored_topics(self._cluster.state.topics, self._name)
+            if topic.name in listing and is_same_topic(topic.own, listing[topic.name].id)
+        }
+
+    def _compare_topics(
+        self, listing: Mapping[str, KnownTopic], sources: Mapping[str, KnownTopic], found: Comparison
+    ) -> None:
+        for name in self.left_out:
+            found.add("topics", "not mirrored", name)
+        for topic in mirrored_topics(self._cluster.state.topics, self._name):
+            copied = self.configs.get(topic.name)
+            if topic.name not in sources:
+                text = "created again at the source" if topic.name in listing else "deleted or hidden at the source"
+                found.add("topics", text, topic.name)
+            elif copied is None:
+                found.add("checking", "configs are not compared yet", topic.name)
+            elif copied.error:
+                found.add("configs", f"not up to date ({copied.error})", topic.name)
+            else:
+                for key, value in copied.decisive.items():
+                    if (actual := effective(topic.configs, key)) != value:
+                        found.add("configs", f"{key} is {actual} here, and {value} at the source", topic.name)
+        found.compared.append(
+            f"the retention, compaction, size and timestamp configs of {counted(len(sources), 'topic')}"
+        )
+
+    def notes(self) -> list[str]:
+        """The topics and configs that are left out. Topics with the same note share it."""
+        topics: dict[str, list[str]] = {}
+        for name, copied in self.configs.items():
+            for note in copied.notes:
+                topics.setdefault(note, []).append(name)
+        left_out = [f"topic {name} is not mirrored: {why}" for name, why in self.left_out.items()]
+        return left_out + [f"{note}. Topics: {some(names)}" for note, names in sorted(topics.items())]
+
+    async def _copy_topic(self, source: KnownTopic, load: dict[NodeName, int]) -> None:
+        """`load` counts the partitions that each node is to lead."""
+        name = source.name
+        described = await self._client.call(partial(self._client.core.admin.configs, name))
+        copied = copied_configs(described, self._cluster.state.topics.defaults)
+        configs = copied.own | {MIRROR: f"{self._name}/{source.id.hex()}"}
+        topic = self._cluster.topic(name)
+        if topic is None:
+            await self._topics.create(self._topics.plan(name, len(source.leaders), configs=configs, load=load))
+        else:
+            if origin(topic.own)[0] != self._name:
+                await self._check_adoptable(topic, source, described)
+            elif not any(source.id):  # during an upgrade of the source, only some of its brokers report ids
+                configs[MIRROR] = topic.own[MIRROR]
+            await self._update(topic, len(source.leaders), configs, load)
+        self.configs.pop(name, None)
+        self.configs[name] = copied
+
+    async def _update(self, topic: Topic, partitions: int, configs: dict[str, str], load: dict[NodeName, int]) -> None:
+        state = self._cluster.state
+        configs = {key: value for key, value in topic.own.items() if LOCAL_CONFIGS.fullmatch(key)} | configs
+        edits = [(key, "set", value) for key, value in configs.items() if topic.own.get(key) != value]
+        deletions = [(key, "delete", None) for key in sorted(topic.own.keys() - configs.keys())]
+        count = len(topic.partitions)
+        if partitions > count and MIRROR in topic.own:
+            added = spread(state, partitions - count, len(topic.partitions[0].goal), load)
+            await self._topics.create(AddPartitions(topic.name, count, tuple((0, nodes) for nodes in added)))
+        if edits or deletions:
+            validate_topic(configs, state.cluster_configs, state.level)
+            validate_tiering(topic.name, topic.own, {**state.topics.defaults, **configs}, state.level, has_tier=True)
+            await self._submit(EditConfigs("topic", topic.name, (*edits, *deletions)))
+
+    async def _check_adoptable(self, topic: Topic, source: KnownTopic, described: Mapping[str, Config]) -> None:
+        """Check that the source's topic continues an existing one, which stays open meanwhile. :raises NebulaError: it does not."""
+        if MIRROR in topic.own or topic.own.get("nebula.restoring") == "true":
+            raise MirrorRefused("another mirror, or a restore, is filling it")
+        if MIRROR in described and described[MIRROR].value:
+            raise MirrorRefused("it exists here, and is a mirror at the source")
+        key = topic.topic_id, source.id
+        why = (
+            "it has more partitions here"
+            if len(topic.partitions) > len(source.leaders)
+            else self._unrelated.get(key, "")
+        )
+        for placement in topic.partitions:
+            why = why or await self._peers.ask_leader(placement.group, "mirror_check", [self._name, placement.group])
+        if why:
+            self._unrelated[key] = why
+            raise MirrorRefused(
+                f"it exists here with other records ({why}). Back it up and delete it, or exclude it from --topics"
+            )
