@@ -20,6 +20,7 @@ ELSEWHERE = {
     "metrics.md",
     "configs.md",
     "differences.md",
+    "learning.md",
     "migration.md",
     "mirroring.md",
     "scaling.md",

@@ -391,9 +391,9 @@ class Script:
             self.say(member.describe())
 
 
-def replay(path: Path) -> tuple[str, str]:
-    """The script as it stands, and as it should."""
-    script = Script()
+def replay(path: Path, script: Any = None) -> tuple[str, str]:
+    """The script as it stands, and as it should. `script` runs its commands; by default they are those for Raft."""
+    script = script or Script()
     rows: list[str] = []
     commands: list[str] = []
     told, expecting = path.read_text(), False
