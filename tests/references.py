@@ -94,8 +94,7 @@ def is_there(name: str, seen_from: Path) -> bool:
     if len(parts) < 2 or not all(map(str.isidentifier, parts)) or name in CONFIGS or name in SUPPORTED:
         return True
     if ".test_" in name:
-        module = Path(*parts[1:] if parts[0] in ("tests", "longtests") else parts).with_suffix(".py")
-        return any((suite / module).exists() for suite in SUITES)
+        return _is_test(parts[1:] if parts[0] in ("tests", "longtests") else parts)
     if parts[0] != "nebula":
         if not (NEBULA / parts[0]).is_dir():
             return True
@@ -105,6 +104,13 @@ def is_there(name: str, seen_from: Path) -> bool:
     except (ImportError, AttributeError):
         return False
     return True
+
+
+def _is_test(parts: list[str]) -> bool:
+    """Is there a module of tests with this name, or a module with the class and the test that end the name?"""
+    count = next((number for number, part in enumerate(parts) if part[0].isupper()), len(parts))
+    paths = [path for suite in SUITES if (path := suite / Path(*parts[:count]).with_suffix(".py")).exists()]
+    return any(all(re.search(rf"(class|def) {name}\(", path.read_text()) for name in parts[count:]) for path in paths)
 
 
 def listed(essay: str) -> list[str]:

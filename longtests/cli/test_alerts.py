@@ -210,7 +210,7 @@ class AlertTests(SynchronousTestCase):
             cluster.tell("n1", "rejects", 1)
             cluster.tell("n3", "computes", 0.7)
             cluster.page("n3", "/healthz")
-            for kind in get_args(ProblemKind):
+            for kind in set(get_args(ProblemKind)) - {"replica"}:  # its alert is among `MADE_UP`
                 eventually(f"a trouble: {kind}", lambda kind=kind: kind in [each["kind"] for each in self.troubles()])
             eventually(
                 "one wrong clock",

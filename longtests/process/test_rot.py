@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.files import RealDisk
+from nebula.client import NebulaClient
 from nebula.model import START
 from nebula.storage.durability import read_mark
 from nebula.storage.layout import NodeLayout
@@ -154,6 +155,37 @@ class RotTests(SynchronousTestCase):
         missing = [number for number, value in enumerate(self.acked) if value not in set(found)]
         self.assertIn(len(missing), range(1, 20))  # one batch
         self.assertEqual(missing, list(range(missing[0], missing[-1] + 1)))
+
+    def test_the_only_replica(self) -> None:
+        """If this failed, a consumer would get a corrupt record that no replica can repair, or `doctor` would not report it."""
+        brokers = self.cluster.bootstrap
+        with NebulaClient(brokers) as client:
+            client.create_topic("lone", partitions=1, replicas=1)
+        producer = Producer({"bootstrap.servers": brokers, "log_level": 0})
+        for value in b"intact", b"amount=1000":
+            producer.produce("lone", value)
+            self.assertEqual(producer.flush(30), 0)
+        leader = self.cluster.leader_of("lone", 0)
+        (path,) = Path(self.cluster.data_dir(leader)).glob("partitions/*-lone-0/*.log")
+        with open(path, "r+b") as file:
+            file.seek(path.read_bytes().index(b"1000"))
+            file.write(b"9")
+        consumer = Consumer({"bootstrap.servers": brokers, "group.id": "g", "log_level": 0})
+        self.addCleanup(consumer.close)
+        consumer.assign([TopicPartition("lone", 0, 0)])
+        values: list[bytes | None] = []
+
+        def is_reported() -> bool:
+            values.extend(message.value() for message in consumer.consume(10, 0.2) if message.error() is None)
+            return bool(values) and "NEB-1303" in self.cluster.log(leader)
+
+        eventually("the corruption is found", is_reported)
+        self.assertEqual(values, [b"intact"])
+        done = subprocess.run(
+            [sys.executable, "-c", SCRIPT, "doctor", "-b", brokers], capture_output=True, text=True, timeout=90
+        )
+        self.assertIn(f"The replica of lone-0 on {leader} is corrupt", " ".join(done.stdout.split()))
+        self.assertNotEqual(done.returncode, 0)
 
     def test_everybody_killed(self) -> None:
         """Broken: reserved space, its zeros and old marks make a start cut, or quarantine, what was acknowledged."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.simulator.kinds import WORLDS
 from tests.simulator.partition.world import World
 
 SEEDS = 60
@@ -19,6 +20,12 @@ class DiskTests(SynchronousTestCase):
         """If this failed, one node's bit rot loses a record, keeps a replica from being repaired, or passes unseen."""
         for seed in ROT_SEEDS:
             World(seed, seconds=6.0, rot=True).run()
+
+    def test_damaged_files_hold(self) -> None:
+        """If this failed, damage to one file of one node after a power failure loses a record, or leaves a replica in quarantine."""
+        for kind, seeds in ("damaged files", 30), ("steady damaged files", 15), ("damaged disks of whole nodes", 6):
+            for seed in range(seeds):
+                WORLDS[kind](seed).run()
 
     def test_full_disks_hold(self) -> None:
         """If this failed, a disk that fills, on one node or on all, loses or doubles a record, or stays stuck with room."""

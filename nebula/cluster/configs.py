@@ -189,8 +189,8 @@ max.compaction.lag.ms long default=max low=1 since=1 shortcuts=both broker=log.c
 unclean.leader.election.enable boolean default=false choices=false since=1 shortcuts=both broker=unclean.leader.election.enable
   Must be false: a replica that lacks committed records can never be elected.
 write.caching boolean default=false since=1 shortcuts=both
-  If true, a write is acknowledged once a quorum has it in the page cache, about a second before it is on disk. If a quorum loses power at
-  once, acknowledged records may be lost, and the high watermark moves back. It is never used for internal topics.
+  If true, a write is acknowledged once a quorum has it in the page cache, about a second before it is on disk. If even one replica loses
+  power, acknowledged records may be lost, also from committed transactions. It is never used for internal topics.
 remote.storage.enable boolean default=false since=1 shortcuts=both
   Whether committed records are uploaded to the bucket that the nodes name with --tier. Not for compacted topics, or with write.caching.
 local.retention.ms long default=-2 low=-2 since=4 shortcuts=both

@@ -97,7 +97,7 @@ NEB-1203 WrongDirectory
   what: The data directory belongs to another node or cluster.
   do: Start the node with the id in the message, or choose another --data-dir.
 NEB-1204 IdentityLost
-  what: The data directory contains partitions, but identity.json, which identifies their node, is missing.
+  what: The data directory contains partitions, but identity.json, which identifies their node, is missing or corrupt.
   do: Restore identity.json. Otherwise give the node a new --data-dir, and keep the old one: it may have the only copy of a partition.
 NEB-1205 ForeignCluster
   what: A peer belongs to a different cluster. A node does not start if all its peers do, or if it runs alone and is a member of theirs.
@@ -136,7 +136,7 @@ NEB-1302 UnsafePath
   what: A name resolves to a path outside the data directory.
   do: Choose a name without path components. If a file on disk has this name, Nebula did not write it.
 NEB-1303 CorruptLog
-  what: The log on disk is corrupt: data that was fsynced has changed or is missing.
+  what: The log on disk is corrupt: data that was fsynced has changed, is missing, or cannot be read.
   do: Check the disk. The node keeps the intact data and fetches the rest from the other replicas automatically, without a restart.
 NEB-1304 ReplicaBroken
   what: A replica has stopped because of an error. The partition's other replicas keep running.

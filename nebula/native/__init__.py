@@ -55,6 +55,7 @@ EXTENSION, REASON = _choose()
 LANGUAGE = "Python" if EXTENSION is None else "C"
 
 follow = (EXTENSION or reference).follow
+verify = (EXTENSION or reference).verify
 remember = (EXTENSION or reference).remember
 columns = getattr(EXTENSION, "columns", None)
 json_lines = getattr(EXTENSION, "json_lines", None)

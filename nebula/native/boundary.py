@@ -162,6 +162,7 @@ class FetchPosition(NamedTuple):
     sent_log_start: Offset
     """The offsets that the session last reported; the first is -1 if it has reported none."""
     hint_offset: Offset
+    hint_term: Term
     hint_position: int
     """A boundary between batches of the active segment, from which the next fetch offset is near."""
 

@@ -10,6 +10,8 @@ from nebula.model import Buffer, Offset, Term
 
 _HEADER = struct.Struct(">qiibIhiqqqhii")
 """A batch's header; `nebula.records.batch` describes it."""
+_PLACE = struct.Struct(">qiibIhi")
+"""A header up to its last offset delta."""
 _HEADER_SIZE, _LENGTH_FROM, _CRC_FROM = 61, 12, 21
 _TRANSACTIONAL, _CONTROL, _LATEST_COUNTS = 0x10, 0x20, 0x08 | 0x40
 
@@ -46,6 +48,25 @@ def follow(run: Buffer, offset: Offset, term: Term, every: int) -> tuple[int, Of
         offset += delta + 1
         at, last, count, numbered = end, at, count + 1, numbered + (producer >= 0)
     return at, offset, newest, last, count, numbered, marks
+
+
+def verify(run: Buffer, offset: Offset, term: Term) -> tuple[int, Offset, Term]:
+    """Verify the batches that continue a log at `offset` in `term`, of any kind. Return their size, and the offset and term after them.
+
+    It stops in front of the first batch that is incomplete or corrupt. The checksum does not cover a batch's length, offset and term.
+    A wrong length fails it nevertheless, and the other two must continue the log: only a term marker has a higher term.
+    """
+    at, size, view, unpack = 0, len(run), memoryview(run), _PLACE.unpack_from
+    while size - at >= _HEADER_SIZE:
+        base, length, epoch, magic, crc, attributes, delta = unpack(run, at)
+        end = at + _LENGTH_FROM + length
+        if end - at < _HEADER_SIZE or end > size or base != offset or magic != 2:
+            break
+        is_next = epoch == term if delta >= 0 else epoch > term and delta == -1 and attributes & _CONTROL
+        if not is_next or crc32c(view[at + _CRC_FROM : end]) != crc:
+            break
+        at, offset, term = end, offset + delta + 1, epoch
+    return at, offset, term
 
 
 # ── idempotent producers ────────────────────────────────────────────────────────────────────────────────────────────

@@ -83,7 +83,8 @@ orderly change of leaders. With true evidence a dead leader is replaced in tens 
 log is too short, the voter that refuses it campaigns at once.
 
 A node whose disk lost data that it had acknowledged is in *quarantine* until a leader has brought its log back to where it
-was: it does not campaign, and votes only for logs that reach as far as its own did.
+was: it does not campaign, and votes only for logs that reach as far as its own did. If it does not know how far that was, its
+vote counts only in a unanimous election, until a leader's append has told it how much is committed.
 
 A healthy group need not be ticked. Its nodes agree to stop, and `resume` it later. The silence in between is not taken for a
 failure (`broker/replicas/dormancy.py`). Appends and acknowledgements need no clock, so they continue meanwhile. The shell then does the

@@ -17,7 +17,9 @@ from nebula.records.entries import Run, StartRecord
 HEAD = struct.Struct(">BIq")
 """Kind, group, term."""
 PLACE = struct.Struct(">qq")
-GRANT = struct.Struct(">?")
+GRANT = struct.Struct(">B")
+IF_UNANIMOUS = 2
+"""In place of 1 for a vote that is granted. Releases up to 0.3.0 count it as any other, as they do their own votes of this kind."""
 ROUND = struct.Struct(">qqq")
 BEAT = struct.Struct(">qqqqq")
 BEAT_REPLY = struct.Struct(">qqqqq")
@@ -57,7 +59,8 @@ def _rare(group: GroupID, message: RaftMessage) -> bytes:
     if isinstance(message, (m.PreVote, m.Vote)):
         return HEAD.pack(_LASTS[type(message)], group, message.term) + PLACE.pack(*message.last)
     if isinstance(message, (m.PreVoteReply, m.VoteReply)):
-        return HEAD.pack(_GRANTS[type(message)], group, message.term) + GRANT.pack(message.granted)
+        grant = IF_UNANIMOUS if message.granted and message.if_unanimous else message.granted
+        return HEAD.pack(_GRANTS[type(message)], group, message.term) + GRANT.pack(grant)
     if isinstance(message, m.AppendReject):
         body = REJECTION.pack(*message.last_common, message.round, *message.prev)
         return HEAD.pack(REJECT, group, message.term) + body
@@ -119,8 +122,8 @@ def _decode(kind: int, term: int, body: memoryview, level: Level) -> RaftMessage
         last = _place(*PLACE.unpack(body))
         return m.PreVote(term, last) if kind == PREVOTE else m.Vote(term, last)
     if kind in (PREVOTE_REPLY, VOTE_REPLY):
-        granted = GRANT.unpack(body)[0]
-        return m.PreVoteReply(term, granted) if kind == PREVOTE_REPLY else m.VoteReply(term, granted)
+        grant = GRANT.unpack(body)[0]
+        return (m.PreVoteReply if kind == PREVOTE_REPLY else m.VoteReply)(term, grant > 0, grant == IF_UNANIMOUS)
     if kind == INSTALL:
         return _install(term, StartRecord.decode(body))
     if kind == TIMEOUT:

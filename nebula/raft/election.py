@@ -15,6 +15,8 @@ Rules:
    take turns, half a heartbeat apart.
 5. A leader may stand for the next term without pre-votes, to change the members in that term's marker (membership rule 4).
    The planned change belongs to that one election. It alters no membership before the marker is appended.
+6. A node that does not know where its log ended may have forgotten an acknowledgement. Its vote, also for itself, counts toward
+   no majority. It counts only if every voter grants its vote: then no replica has a longer log to wait for (durability rule 13).
 """
 
 from __future__ import annotations
@@ -46,13 +48,15 @@ class PlannedChange(NamedTuple):
 class Campaign:
     """One attempt to be elected. It exists from the first pre-vote until it is won or given up."""
 
-    __slots__ = ("asking", "voters")
+    __slots__ = ("asking", "if_unanimous", "voters")
 
     def __init__(self, asking: bool, voters: set[Voter]) -> None:
         self.asking = asking
         """True while it collects pre-votes; False once it collects the votes of its term."""
         self.voters = voters
         """The voters that have granted their vote."""
+        self.if_unanimous: set[Voter] = set()
+        """Those of them whose vote counts only if all voters grant theirs (rule 6)."""
 
 
 class LeaderElector:
@@ -160,6 +164,8 @@ class LeaderElector:
             return
         raft.following = None
         self.campaign = Campaign(True, {raft.me})
+        if raft.former_end_unknown:
+            self.campaign.if_unanimous.add(raft.me)
         if self._won():
             return self.stand()
         for voter in raft.members.voters:
@@ -198,7 +204,7 @@ class LeaderElector:
     def ballot_persisted(self) -> None:
         """The current ballot is on disk. If this node stands, its own vote counts from now on."""
         if self.campaign is not None and not self.campaign.asking:
-            self._count(self._raft.me)
+            self._count(self._raft.me, self._raft.former_end_unknown)
 
     def _won(self) -> bool:
         """Whether a majority of the *current* voters has granted its vote. The membership may have changed since the request."""
@@ -208,12 +214,15 @@ class LeaderElector:
         if change is not None and change.voters == (self._raft.me,):
             # Every majority of one or two voters includes this node, and the other may be silent.
             voters = change.voters
-        return len(self.campaign.voters.intersection(voters)) >= majority(len(voters))
+        granted = self.campaign.voters.intersection(voters)
+        return len(granted - self.campaign.if_unanimous) >= majority(len(voters)) or len(granted) == len(voters) > 0
 
-    def _count(self, voter: Voter) -> None:
+    def _count(self, voter: Voter, if_unanimous: bool) -> None:
         assert self.campaign is not None
         asking = self.campaign.asking
         self.campaign.voters.add(voter)
+        if if_unanimous:
+            self.campaign.if_unanimous.add(voter)
         if self._won():
             self.stand() if asking else self._raft.lead_now()
 
@@ -234,14 +243,16 @@ class LeaderElector:
         )
         if self._evident and self.campaign is None and message.last < self._reached:
             self.pre_vote_soon()  # the leader is gone, and the sender's log is too short to replace it
-        raft.promise(sender, m.PreVoteReply(message.term if granted else raft.term, granted))
+        raft.promise(
+            sender, m.PreVoteReply(message.term if granted else raft.term, granted, granted and raft.former_end_unknown)
+        )
 
     def pre_vote_reply(self, sender: Voter, message: m.PreVoteReply) -> None:
         raft = self._raft
         if not message.granted and message.term > raft.term:
             return raft.become_follower(message.term, None)
         if self.campaign is not None and self.campaign.asking and message.granted and message.term == raft.term + 1:
-            self._count(sender)
+            self._count(sender, message.if_unanimous)
 
     def vote(self, sender: Voter, message: m.Vote) -> None:
         """RequestVote. This node has taken up the message's term already. Evidence plays no part here."""
@@ -256,12 +267,12 @@ class LeaderElector:
             if raft.ballot.voted_for != sender:
                 raft.ballot = Ballot(raft.term, sender)
             self.wait()
-        raft.promise(sender, m.VoteReply(raft.term, granted))
+        raft.promise(sender, m.VoteReply(raft.term, granted, granted and raft.former_end_unknown))
 
     def vote_reply(self, sender: Voter, message: m.VoteReply) -> None:
         campaign = self.campaign
         if campaign is not None and not campaign.asking and message.granted and message.term == self._raft.term:
-            self._count(sender)
+            self._count(sender, message.if_unanimous)
 
     def timeout_now(self, sender: Voter, message: m.TimeoutNow) -> None:
         """The leader of this term hands over. There is no pre-vote: nodes that still hear that leader would refuse it."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from nebula.model import InvalidBatch, InvariantBroken, Offset, Position, Voter
+from nebula.model import START, InvalidBatch, InvariantBroken, Offset, Position, Voter
 from nebula.raft import messages as m
 from nebula.raft.runs import entries_of
 from nebula.records.entries import Entry
@@ -45,6 +45,7 @@ class Follower:
             # Naming `prev` itself means: the position exists, but the run was corrupt.
             return self._reject(prev, message)
         self._take(prev, entries)
+        raft.bound_quarantine(message.commit)  # a leader never sends from before the place that it counts for this node
         self.verified = max(self.verified, message.run.end)
         self._commit(message.commit)
         self._round = max(self._round, message.round)
@@ -92,6 +93,8 @@ class Follower:
         self.learn(message.commit, message.start)
         raft.settled = message.settled
         match, log = min(raft.persisted_end, self.verified), raft.tail.log
+        if raft.former_end_unknown:
+            match = START  # makes even an idle leader probe, and its append bounds the quarantine
         assert self.leader is not None
         raft.promise(self.leader, m.HeartbeatReply(raft.term, match, message.round, log.log_start, log.compacted))
 

@@ -34,6 +34,8 @@ class PreVote:
 class PreVoteReply:
     term: Term
     granted: bool
+    if_unanimous: bool = False
+    """See `VoteReply`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +50,8 @@ class Vote:
 class VoteReply:
     term: Term
     granted: bool
+    if_unanimous: bool = False
+    """The sender may have forgotten an acknowledgement, so its vote counts only if all voters grant theirs (durability rule 13)."""
 
 
 @dataclass(slots=True)

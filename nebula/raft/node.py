@@ -92,12 +92,15 @@ class RaftNode:
         now: float,
         settings: RaftSettings,
         quarantine: Position | None = None,
+        former_end_unknown: bool = False,
     ) -> None:
         self.me = me
         self.group = group
         self.settings = settings
         self.quarantine = quarantine
         """The position below which corruption was found. This node does not campaign until a leader has repaired the log up to it."""
+        self.former_end_unknown = former_end_unknown
+        """The log may have reached further than `quarantine`, so this node's vote counts toward no majority (durability rule 13)."""
         self.tail = Tail(log)
         self.ballot = ballot
         self.members = Membership(log.configs())
@@ -402,7 +405,7 @@ class RaftNode:
 
     def _repaired(self) -> None:
         """End the quarantine once everything that bit rot destroyed is on disk again."""
-        if self.quarantine is not None and self.persisted_end >= self.quarantine:
+        if self.quarantine is not None and self.persisted_end >= self.quarantine and not self.former_end_unknown:
             self.quarantine = None
 
     def applied(self, position: Position) -> None:
@@ -503,10 +506,21 @@ class RaftNode:
         self.ballot = ballot
         self._held.clear()
 
+    def bound_quarantine(self, commit: Position) -> None:
+        """This term's leader counts no acknowledgement that this node has forgotten, and has committed up to `commit`.
+
+        So whatever was committed with such an acknowledgement lies before `commit`, or before the leader's term marker.
+        """
+        if self.former_end_unknown:
+            self.former_end_unknown = False
+            self.quarantine = max(self.quarantine or commit, commit, Position(self.term, 0))
+            self._repaired()
+
     def lead_now(self) -> None:
         """This node was elected."""
         change = self.elector.planned_change
         self.elector.campaign = None
+        self.bound_quarantine(self.commit)
         self.lead = Leader(self, self.now)
         place = self.end()
         # The marker covers no offset and is its term's first entry. With it older entries commit without new data (§5.4.2).

@@ -52,13 +52,14 @@ What each crash leaves behind, and how the next start recovers
     durable. If there is no mark, a whole start file is written again, and a torn one means that the log is made afresh.
 
 Bit rot
-    Every start finds corruption in the checkpoint's last batch, and between the checkpoint and the mark. Elsewhere it is found
-    by a read that meets a broken chain, by the scrubber, or by ``open(verify=True)``. First the `quarantine` file records how
-    far the log had reached. Then the log is cut at the corruption, and the leader sends the rest again. What was cut off is
-    kept until then, in case all replicas are corrupt (`cut_off_segments.py`). Until the log is back at that place, the replica does
-    not campaign, and votes only for a candidate whose log reaches it. While the node runs, the log is read in steps for this
-    (`survey.py`). The only replica of a log is not cut, and is not opened either.
-    A corrupt start file or ballot snapshot stops the start.
+    Every start finds corruption in the checkpoint's last batch, and between the checkpoint and the mark. Elsewhere it is found by any
+    read, by the scrubber, or by ``open(verify=True)``. A repeated read error counts too (`read_errors.py`). First the `quarantine` file
+    records how far the log had reached. Then the log is cut at the corruption, and the leader sends the rest again. What was cut off is
+    kept until then, in case all replicas are corrupt (`cut_off_segments.py`). Until the log is back at that place, the replica does not
+    campaign, and votes only for a candidate whose log reaches it. While the node runs, the log is read in steps for this (`survey.py`).
+    The only replica of a log is not cut, and is not opened either. A start knows only a lower bound of the former end, so its
+    quarantine lasts until Raft supplies the rest (durability rule 13). A corrupt start file keeps its log closed. The ballots are kept
+    twice (`ballots.py`).
 
 A full disk
     If there is no space for a write, `append` takes back what it wrote and raises: the log ends where it ended before. If there is
@@ -73,7 +74,7 @@ Off the hot path
 Caveats
     Sealed segments (the full ones, which do not change) are not read at a start. Corruption there is found by a reader, by the scrubber
     (`scrub.py`), or with ``verify``. After a power failure the marks are up to a second old. Corruption after them looks like a torn tail
-    and is cut.
+    and is cut. The producers' state is rebuilt from the batches' headers without their checksums; transaction markers are verified.
 
 All files are used through a `Disk`. Nothing here knows a clock, a thread or a real file.
 """

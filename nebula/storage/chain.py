@@ -16,7 +16,8 @@ from contextlib import suppress
 from typing import NoReturn, Protocol
 
 from nebula.model import Buffer, InvalidBatch, InvariantBroken, Offset, Position
-from nebula.records.batch import HEADER_SIZE, Header, crc_ok, newest_ms, read_header
+from nebula.native import verify
+from nebula.records.batch import HEADER_SIZE, Header, newest_ms, read_header
 from nebula.records.compaction import is_filler, rest
 from nebula.records.control import TransactionEnd
 from nebula.records.entries import DATA, Entry, Run
@@ -24,6 +25,7 @@ from nebula.records.record import Record, timed_records
 from nebula.storage.disk import Directory, File, Syncable, is_full
 from nebula.storage.layout import SegmentFiles
 from nebula.storage.outline import Outline
+from nebula.storage.read_errors import read_readable
 from nebula.storage.sealed import Sealed
 from nebula.storage.segment import (
     NO_BATCH,
@@ -34,13 +36,13 @@ from nebula.storage.segment import (
     OpenSegment,
     Segment,
     SparseIndex,
-    continues,
     is_next,
     newest_of,
     prefix,
+    read_at_least,
+    read_batch,
     transaction_end,
     walk,
-    whole,
 )
 
 MAX_SLACK_BYTES = 1 << 20
@@ -456,7 +458,7 @@ class Unsynced:
 
 
 class LogReader:
-    """Reads a log by place for Raft, and by offset and by time for clients."""
+    """Reads a log by place for Raft, and by offset and by time for clients. It returns only verified batches (durability rule 11)."""
 
     def __init__(self, chain: Chain, outline: Outline) -> None:
         self._chain = chain
@@ -465,7 +467,7 @@ class LogReader:
         """Where the latest `read_records_at` that found something ended."""
 
     def read(self, place: Position, max_bytes: int) -> Run:
-        """Whole batches from `place` on, all from one segment; at least one if any follows."""
+        """Whole batches from `place` on, all from one segment; at least one if any follows. A read stops before a corrupt batch."""
         chain = self._chain
         if place >= chain.rows[-1].end:
             return Run((), place, 0)
@@ -474,18 +476,18 @@ class LogReader:
         at, inside = chain.locate(number, place)
         if inside is not None:
             return _rest_of(inside, place)
-        data = file.pread(min(max(max_bytes, HEADER_SIZE), segment.size - at), at)
+        data = read_at_least(file, HEADER_SIZE, min(max(max_bytes, HEADER_SIZE), segment.size - at), at)
         try:
-            header = read_header(data)
-            if not continues(place, header):
-                raise InvalidBatch(f"base offset {header.base_offset}, term {header.leader_epoch}")
-            if header.size > len(data):  # one batch above the limit: it goes alone
-                data = file.pread(min(header.size, segment.size - at), at)
-            size, end = whole(data, place)
+            first_size = read_header(data).size
         except InvalidBatch as bad:
             chain.report_corruption(f"no batch after {place}: {bad}")
-        if not size:
-            chain.report_corruption(f"the batch after {place} is longer than its segment")
+        if len(data) < first_size <= segment.size - at:  # one batch above the limit: it goes alone
+            data = read_at_least(file, first_size, first_size, at)
+        size, offset, term = verify(data, place.offset, place.term)
+        end = Position(term, offset)
+        # Only the next batch could show that a marker's term is corrupt, and it may not be among these.
+        if not size or (term != place.term and not self._outline.contains(end, chain.end)):
+            chain.report_corruption(f"the log is corrupt after {place}")
         chain.remember("place", end, segment.base, at + size, end)
         return Run((memoryview(data)[:size],) if size < len(data) else (data,), end, size)
 
@@ -505,23 +507,25 @@ class LogReader:
                 end = batch.end
                 if end.offset > offset:
                     yield number, batch
-            if end < segment.end:
+            if end != segment.end:
                 self._chain.report_corruption(f"the segment at {segment.base} is truncated at {end}")
 
     def read_records_at(self, offset: Offset, max_bytes: int, below: Offset) -> list[Buffer]:
         """Whole batches, from the one that has `offset` on, up to the offset `below`. A read stops before a marker.
 
-        The first batch is checked for corruption. Clients check the others, and ask again for the one that is corrupt: then it
-        is the first. The only replica of a log gives out a corrupt batch: so clients can say what is wrong, and continue after
-        it.
+        The only replica of a log returns the intact batches before a corrupt one. Any other reports the corruption at once.
         """
         number = at = size = 0
-        place = self._outline.start.position
-        if offset < place.offset and self._outline.start.tiered:
+        first = self._outline.start.position
+        if offset < first.offset and self._outline.start.tiered:
             raise NotLocal(f"Offset {offset} is in tiered storage, which only a leader with --tier can read")
         try:
             for found, batch in self._batches_from(offset) if offset < below else ():
                 width = batch.header.size
+                if batch.end.offset > below and not size:
+                    read_batch(
+                        self._chain.view(found).file, batch
+                    )  # a corrupt header must not make a reader wait forever
                 if batch.end.offset > below or (size and (found != number or size + width > max_bytes)):
                     break
                 if batch.header.is_marker:
@@ -529,24 +533,28 @@ class LogReader:
                         break
                     continue
                 if not size:
-                    number, at = found, batch.at
+                    number, at, first = found, batch.at, batch.before
                     mark = self._chain.view(number).sparse.reach(at, max_bytes, below, batch.end.term)
                     if mark is not None and mark.at > at + width:  # no need to scan every batch up to there
-                        size, place = mark.at - at, mark.place
+                        size = mark.at - at
                         break
-                size, place = size + width, batch.end
+                size += width
         except CorruptLog:
             # The only replica returns what it has read: no other replica could serve the records before the corruption.
             if not size or not self._outline.is_alone:
                 raise
-        if not size:
-            return []
-        self.read_to = place.offset
-        self._chain.remember("offset", place.offset, self._chain.rows[number].base, at + size, place)
-        data = self._chain.view(number).file.pread(size, at)
-        if not self._outline.is_alone and not crc_ok(data):
-            self._chain.report_corruption(f"the batch at offset {read_header(data).base_offset} has a wrong checksum")
-        return [data]
+        return [self._verified(number, at, size, first)] if size else []
+
+    def _verified(self, number: int, at: int, size: int, first: Position) -> bytes:
+        """Read and verify the batches after `first`, which are `size` bytes at `at` in a segment."""
+        data, failed = read_readable(self._chain.view(number).file, size, at)
+        intact, offset, term = verify(data, first.offset, first.term)
+        if intact < size and not (intact and self._outline.is_alone):
+            cause = "cannot be read (I/O error)" if failed else "has a wrong checksum"
+            self._chain.report_corruption(f"the batch at offset {offset} {cause}")
+        self.read_to = offset
+        self._chain.remember("offset", offset, self._chain.rows[number].base, at + intact, Position(term, offset))
+        return data[:intact]
 
     def headers_from(self, offset: Offset) -> Iterator[Header]:
         """Headers of the batches, from the one that has `offset` on."""
@@ -576,10 +584,14 @@ class LogReader:
                 continue
             file, index = self._chain.view(number)
             mark = index.by_time(timestamp_ms)
-            for batch in walk(file, mark.at, mark.place, segment.size):
+            end = mark.place
+            for batch in walk(file, mark.at, mark.place, segment.size, check=True):
+                end = batch.end
                 if newest_of(batch) >= timestamp_ms and batch.end > start.position:
-                    records = timed_records(file.pread(batch.header.size, batch.at))
+                    records = timed_records(read_batch(file, batch))
                     yield [record for record in records if record.offset >= start.log_start]
+            if end != segment.end:
+                self._chain.report_corruption(f"the segment at {segment.base} is corrupt after {end}")
 
     def max_timestamp(self) -> tuple[int, Offset] | None:
         """(timestamp, offset) of the record with the largest timestamp."""

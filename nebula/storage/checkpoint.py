@@ -24,6 +24,7 @@ from nebula.model import DecodeError, GroupMembers, Position, Voter
 from nebula.records.entries import checked_body, checksummed
 from nebula.storage.disk import Disk
 from nebula.storage.layout import LogLayout
+from nebula.storage.read_errors import read_small_file
 from nebula.storage.segment import LastBatch, Segment
 
 OWN_ROWS = 64
@@ -80,7 +81,7 @@ class Checkpoint:
             return self
         checksum, first, end = self.listed
         try:
-            data = disk.read_file(layout.segment_list(checksum))
+            data = read_small_file(disk, layout.segment_list(checksum))
         except FileNotFoundError:
             return None
         if crc32c(data) != checksum:

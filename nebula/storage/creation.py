@@ -6,19 +6,19 @@ from nebula.model import START, DecodeError, Position
 from nebula.records.entries import StartRecord
 from nebula.storage.disk import Disk
 from nebula.storage.layout import LogLayout, start_file
-from nebula.storage.small_files import RETURNED, decode_start, encode_quarantine, encode_start
+from nebula.storage.small_files import RETURNED, Quarantine, decode_start, encode_start
 
 
 def create_log(disk: Disk, path: str, start: StartRecord, had: Position | None = None, generation: int = 1) -> None:
     """Make an empty log that begins at the start record's position. Durable when this returns.
 
-    `had` says how far an earlier log of the same replica had come. What that had acknowledged still counts, so the new log is in
-    quarantine until it has come as far.
+    `had` is the mark of an earlier log of the same replica, which may have come further. What that had acknowledged still counts, so
+    the new log is in quarantine until a leader has caught it up.
     """
     layout = LogLayout(path)
     disk.makedirs(path)
     if had is not None:
-        disk.replace_file(layout.quarantine, encode_quarantine(had, RETURNED))
+        disk.replace_file(layout.quarantine, Quarantine(had, RETURNED, former_end_unknown=True).encode())
     disk.replace_file(layout.start, encode_start(generation, start))
     disk.sync_dir(layout.parent)
 

@@ -15,6 +15,7 @@ from nebula.model import Position
 from nebula.storage.background import LogJobs
 from nebula.storage.disk import Disk, File
 from nebula.storage.layout import LogLayout, SegmentFiles
+from nebula.storage.read_errors import read_zero_filled
 
 BLOCK = 1 << 20
 """Bytes that are copied at once."""
@@ -82,6 +83,6 @@ class CutOffSegments:
 
 def _copy(source: File, target: File) -> None:
     at, end = 0, source.size()
-    while at < end and (data := source.pread(min(BLOCK, end - at), at)):
+    while at < end and (data := read_zero_filled(source, min(BLOCK, end - at), at)[0]):
         target.pwritev([data], at)
         at += len(data)

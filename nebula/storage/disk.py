@@ -116,6 +116,15 @@ class Syncable(Protocol):
     def sync(self) -> None: ...
 
 
+def remove_durably(disk: Disk, directory: str, paths: Sequence[str]) -> None:
+    """Delete those of these files in `directory` that exist. Durable when this returns."""
+    existing = [path for path in paths if disk.exists(path)]
+    for path in existing:
+        disk.unlink(path)
+    if existing:
+        disk.sync_dir(directory)
+
+
 def write_cache(disk: Disk, path: str, data: bytes) -> None:
     """Write a file that is only a cache. It is not synced, and readers must check that it is whole.
 

@@ -13,6 +13,7 @@ from nebula.model import START, GroupID, Position
 from nebula.records.entries import checksummed
 from nebula.storage.background import Background
 from nebula.storage.disk import Disk, is_full
+from nebula.storage.read_errors import read_zero_filled
 
 
 class Durability:
@@ -128,7 +129,11 @@ class SyncMarks:
         waiting = self._moved.get(group) if self._held is None else self._held.get(group) or self._moved.get(group)
         if waiting is not None:
             return waiting if waiting[0] else None
-        return read_mark(self._file.pread, group)
+        return read_mark(self._read, group)
+
+    def _read(self, size: int, at: int) -> bytes:
+        """Read slots. Unreadable ones count as empty."""
+        return read_zero_filled(self._file, size, at)[0]
 
     def move(self, group: GroupID, generation: int, place: Position) -> None:
         """Write a group's slot soon."""
@@ -175,7 +180,7 @@ class SyncMarks:
         for groups in blocks.values():
             first = min(groups)
             size = (max(groups) + 1 - first) * _SLOT.size
-            slots = bytearray(self._file.pread(size, first * _SLOT.size).ljust(size, b"\0"))
+            slots = bytearray(self._read(size, first * _SLOT.size).ljust(size, b"\0"))
             for group in groups:
                 at = (group - first) * _SLOT.size
                 slots[at : at + _SLOT.size] = _encode_mark(group, *moved[group])

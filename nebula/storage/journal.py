@@ -15,8 +15,9 @@ Rules:
 3. A start writes the entries into their segments even if these look intact, syncs them, closes the journal, and only then opens logs.
 4. One frame is in flight at a time, and it shares no block with another. So only the last frame can be torn. The checksum covers a frame's
    number and a salt that is drawn at each start, so old frames need not be erased.
-5. An intact frame behind a bad one proves corruption (durability rule 4). Each frame repeats the entry table of the one before, and a log
-   that stays shorter than that table says is quarantined. Two bad frames in a row stop the start.
+5. A later frame behind a bad one proves corruption (durability rule 4). Each frame repeats the entry table of the one before, and the
+   logs in that table are quarantined. All logs are if the table is lost too, if the ring or both headers cannot be read, or if the file
+   is shorter than `journal.size` says. That size is durable before a frame uses the space.
 6. Before a log is truncated or repaired, its segments are synced and it gets a *fence*: a replay skips its earlier entries. A log that
    starts over, or is deleted and created again, has a new generation, so the old entries name files that are not its own.
 7. A failed sync is final (durability rule 3). The ring's start stays, so the next replay writes the bytes again. A segment's descriptor
@@ -37,13 +38,14 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 
-from nebula.levels import JOURNAL, FinalizedLevel
+from nebula.levels import JOURNAL, JOURNAL_SIZE, FinalizedLevel
 from nebula.model import GroupID, Position
 from nebula.native.boundary import JournalLease
 from nebula.storage.background import Background, ErrorCallback, LogJobs
 from nebula.storage.chain import Chain
-from nebula.storage.disk import Disk, File, Syncable, has_none_left, is_full
+from nebula.storage.disk import Disk, File, Syncable, has_none_left, is_full, remove_durably
 from nebula.storage.journal_format import (
+    BLOCK_BYTES,
     CLOSED,
     ENTRY,
     FRAME,
@@ -51,6 +53,7 @@ from nebula.storage.journal_format import (
     JournalHeader,
     encode_fence,
     encode_frame,
+    encode_size,
     padded,
     write_journal_header,
 )
@@ -181,6 +184,8 @@ class NodeJournal:
         self.ring = Ring()
         self._wanted_bytes = settings.initial_bytes
         self._growing = False
+        self._recorded_end = RING_START
+        """The size in the file `journal.size`."""
         self._unsynced = UnsyncedSegments()
         self._syncing: UnsyncedSegments | None = None
         """The segments of the checkpoint that is in progress, or that has to be tried again."""
@@ -416,7 +421,9 @@ class NodeJournal:
 
     def _grow(self) -> None:
         """Take the next step toward the wanted size in the background. The first one opens the journal."""
-        if self._growing or self._stopped or self.ring.size >= self._wanted_bytes:
+        records_size = self._level.now >= JOURNAL_SIZE
+        is_due = self.ring.size < self._wanted_bytes or (records_size and self._recorded_end < self.ring.end)
+        if self._growing or self._stopped or not is_due:
             return
         self._growing = True
         header = JournalHeader(self._salt, self._number) if self._file is None else None
@@ -425,7 +432,10 @@ class NodeJournal:
 
         def work() -> None:
             nonlocal end
-            end = self._extend(end, goal, header)
+            end = max(end, self._extend(end, goal, header))
+            if records_size and end > self._recorded_end:
+                self._disk.replace_file(self._layout.journal_size, encode_size(end))
+                self._recorded_end = end
 
         def done(error: BaseException | None) -> None:
             self._growing = False
@@ -451,11 +461,13 @@ class NodeJournal:
             if header is not None:
                 write_journal_header(file, header)
                 self._disk.sync_dir(self._layout.root)
-            existing = file.size()
-            for at in range(max(end, padded(existing)), goal, ZEROS_PER_SYNC):
+            existing = file.size() // BLOCK_BYTES * BLOCK_BYTES
+            if header is None and existing > end:
+                file.sync()  # an earlier step has run out of space before its sync
+            for at in range(max(end, existing), goal, ZEROS_PER_SYNC):
                 file.pwritev([bytes(min(ZEROS_PER_SYNC, goal - at))], at)
                 file.sync()
-        return max(goal, min(padded(existing), RING_START + self._settings.max_bytes))
+        return max(goal, min(existing, RING_START + self._settings.max_bytes))
 
     # ── stopping ────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -480,6 +492,7 @@ class NodeJournal:
             if not self.failed:
                 self._sync_segments(segments)
                 self._write_header(JournalHeader(CLOSED, self._number))
+                remove_durably(self._disk, self._layout.root, [self._layout.journal_size])
 
 
 class LogJournal:

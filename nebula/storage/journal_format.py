@@ -9,13 +9,16 @@ boundary and is padded with zeros to the next, so a torn write never touches ano
     data             the bytes of the entries, in the order of the table
 
 The frame's length counts these four parts, and the CRC covers all bytes after it. A frame is *live* if it has the header's salt and
-a number of at least the header's `first`. Readers find live frames by scanning the ring, so the header records no position and no size.
+a number of at least the header's `first`. Readers find live frames by scanning the ring, so the header records no position.
+
+The file `journal.size` has a CRC-32C and the uint64 size that the journal has durably reached. It exists only while the journal is in use.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from crc32c import crc32c
@@ -23,6 +26,7 @@ from crc32c import crc32c
 from nebula.model import DecodeError, GroupID, Position
 from nebula.records.entries import checked_body, checksummed
 from nebula.storage.disk import File
+from nebula.storage.read_errors import read_readable, read_zero_filled
 
 BLOCK_BYTES = 4096
 HEADER_POSITIONS = 0, BLOCK_BYTES
@@ -73,6 +77,16 @@ class JournalFrame(NamedTuple):
     repeated: list[JournalEntry]
 
 
+class RingScan(NamedTuple):
+    """The result of reading the whole ring."""
+
+    frames: list[JournalFrame]
+    """The intact live frames, ordered by number. Numbers may be missing."""
+    newest: int
+    """The highest number of anything that claims to be a live frame, intact or not; -1 if there is none."""
+    has_read_errors: bool
+
+
 def padded(size: int) -> int:
     """Round `size` up to whole blocks."""
     return size + -size % BLOCK_BYTES
@@ -118,7 +132,9 @@ def read_journal_header(file: File) -> JournalHeader:
     """
     for at in HEADER_POSITIONS:
         try:
-            magic, salt, first = _HEADER.unpack(checked_body(file.pread(4 + _HEADER.size, at), "a journal header"))
+            magic, salt, first = _HEADER.unpack(
+                checked_body(read_readable(file, 4 + _HEADER.size, at)[0], "a journal header")
+            )
         except (DecodeError, struct.error):
             continue
         if magic == MAGIC:
@@ -135,29 +151,34 @@ def write_journal_header(file: File, header: JournalHeader) -> None:
         file.sync()
 
 
-def live_frames(file: File, header: JournalHeader) -> list[JournalFrame]:
-    """Return the intact live frames, ordered by number. Numbers may be missing."""
+def scan_ring(file: File, header: JournalHeader) -> RingScan:
+    """Find the live frames."""
     if header.salt == CLOSED:
-        return []
-    frames = {}
-    for at, length in _frame_headers(file, header):
-        try:
-            frame = decode_frame(file.pread(length, at))
-        except DecodeError:
-            continue
-        frames[frame.number] = frame
-    return [frames[number] for number in sorted(frames)]
-
-
-def _frame_headers(file: File, header: JournalHeader) -> Iterator[tuple[int, int]]:
-    """Yield the position and the length of everything that claims to be a live frame."""
-    size = file.size()
+        return RingScan([], -1, False)
+    frames, newest, has_read_errors, size = dict[int, JournalFrame](), -1, False, file.size()
     for chunk_at in range(RING_START, size, SCAN_BYTES):
-        chunk = file.pread(SCAN_BYTES, chunk_at)
+        chunk, failed = read_zero_filled(file, min(SCAN_BYTES, size - chunk_at), chunk_at)
+        has_read_errors |= failed
         for at in range(0, len(chunk) - FRAME.size + 1, BLOCK_BYTES):
             _crc, length, salt, number, _count, _repeated = FRAME.unpack_from(chunk, at)
-            if salt == header.salt and number >= header.first and chunk_at + at + length <= size:
-                yield chunk_at + at, length
+            if salt == header.salt and number >= header.first:
+                newest = max(newest, number)
+                with suppress(DecodeError):
+                    frames[number] = decode_frame(read_readable(file, min(length, size), chunk_at + at)[0])
+    return RingScan([frames[number] for number in sorted(frames)], newest, has_read_errors)
+
+
+def encode_size(size: int) -> bytes:
+    """Encode the file `journal.size`."""
+    return checksummed(size.to_bytes(8, "big"))
+
+
+def decode_size(data: bytes) -> int:
+    """Decode the file `journal.size`. A corrupt one proves nothing, and counts as 0."""
+    try:
+        return int.from_bytes(checked_body(data, "the journal's size"), "big")
+    except DecodeError:
+        return 0
 
 
 def encode_fence(salt: int, number: int) -> bytes:

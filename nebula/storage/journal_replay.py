@@ -10,21 +10,24 @@ from collections import defaultdict
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
+from functools import partial
 
-from nebula.model import DecodeError, GroupID, Position, StartRefused
-from nebula.storage.disk import Disk, File
+from nebula.model import START, DecodeError, GroupID
+from nebula.storage.disk import Disk, File, remove_durably
 from nebula.storage.journal_format import (
     CLOSED,
     RING_START,
     JournalEntry,
     JournalHeader,
     decode_fence,
-    live_frames,
+    decode_size,
     read_journal_header,
+    scan_ring,
     write_journal_header,
 )
 from nebula.storage.layout import LogLayout, NodeLayout
-from nebula.storage.small_files import decode_quarantine, encode_quarantine
+from nebula.storage.read_errors import read_small_file
+from nebula.storage.small_files import JOURNAL_DAMAGED, REPLICATED, SURVEYED, Quarantine
 
 NumberedEntry = tuple[int, JournalEntry, bytes | None]
 """An entry with the number of its frame, and its bytes; None if the frame is corrupt."""
@@ -36,8 +39,10 @@ class LogEntries:
 
     segments: dict[str, list[tuple[JournalEntry, bytes]]] = field(default_factory=lambda: defaultdict(list))
     """The entries by the path of their segment, oldest first."""
-    lost: JournalEntry | None = None
-    """The newest entry that cannot be replayed because of corruption."""
+    newest: JournalEntry | None = None
+    """The newest entry, even if it cannot be replayed."""
+    has_lost: bool = False
+    """Whether an entry cannot be replayed because of corruption."""
 
 
 @dataclass(slots=True)
@@ -48,25 +53,27 @@ class JournalContents:
     next_number: int
     """A frame number that is above all that were used."""
     groups: dict[GroupID, list[NumberedEntry]] = field(default_factory=lambda: defaultdict(list))
-    unknown_frames: int = 0
-    """Corrupt frames whose entries no other frame repeats."""
+    has_unknown_frames: bool = False
+    """Whether frames may be lost whose entries no other frame repeats. Then any log may have lost records."""
 
     @classmethod
     def read(cls, file: File) -> JournalContents:
-        """Scan the ring. A frame that is missing before an intact one was synced once, so it is corrupt, not torn.
+        """Scan the ring. A frame that is missing before a later one was synced once, so it is corrupt, not torn.
 
         :raises DecodeError: the header is corrupt.
         """
         header = read_journal_header(file)
-        contents = cls(header, header.first)
-        for frame in live_frames(file, header):
+        scan = scan_ring(file, header)
+        contents = cls(header, header.first, has_unknown_frames=scan.has_read_errors)
+        for frame in scan.frames:
             if frame.number > contents.next_number:
-                contents.unknown_frames += frame.number - contents.next_number - 1
+                contents.has_unknown_frames |= frame.number > contents.next_number + 1
                 for entry in frame.repeated:
                     contents.groups[entry.group].append((frame.number - 1, entry, None))
             for entry, data in frame.entries:
                 contents.groups[entry.group].append((frame.number, entry, data))
             contents.next_number = frame.number + 1
+        contents.has_unknown_frames |= scan.newest > contents.next_number
         return contents
 
     def entries(self, group: GroupID, layout: LogLayout, read_file: Callable[[str], bytes]) -> LogEntries:
@@ -80,13 +87,14 @@ class JournalContents:
         except FileNotFoundError:
             fence = 0
         except DecodeError:
-            found.lost = rows[-1][1]
+            found.newest, found.has_lost = rows[-1][1], True
             return found
         for number, entry, data in rows:
             if number < fence:
                 continue
+            found.newest = entry
             if data is None:
-                found.lost = entry
+                found.has_lost = True
             else:
                 found.segments[layout.segment(entry.generation, entry.base)].append((entry, data))
         return found
@@ -95,30 +103,40 @@ class JournalContents:
 def replay_journal(disk: Disk, layout: NodeLayout) -> int:
     """Bring the segments up to date and close the journal. Return the number for the next frame.
 
-    :raises StartRefused: the journal is so corrupt that it is unknown which logs have lost records.
+    Logs that may have lost entries are quarantined first, because the evidence is gone afterwards.
+
     :raises OSError: the disk is full or fails. The journal is kept.
     """
-    if not disk.exists(layout.journal):
-        return 0
-    with closing(disk.open(layout.journal)) as file:
-        try:
-            contents = JournalContents.read(file)
-        except DecodeError as error:
-            raise _refusal(layout, str(error)) from error
-        if contents.unknown_frames:
-            raise _refusal(layout, "several frames in a row are corrupt")
-        if file.size() <= RING_START:
-            return contents.next_number
-        written = []
-        for directory in layout.logs(disk, contents.groups) if contents.groups else ():
-            log = LogLayout(directory)
-            written += _replay_log(disk, log, contents.entries(log.group, log, disk.read_file))
-        disk.sync_files(written)
-        write_journal_header(file, JournalHeader(CLOSED, contents.next_number))
+    contents = _read_contents(disk, layout)
+    directories = layout.all_logs(disk) if contents.groups or contents.has_unknown_frames else []
+    logs = [LogLayout(directory) for directory in directories]
+    entries = [(log, contents.entries(log.group, log, partial(read_small_file, disk))) for log in logs]
+    damaged = [(log, found) for log, found in entries if found.has_lost or contents.has_unknown_frames]
+    if damaged:
+        with disk.together(layout.partitions):
+            for log, found in damaged:
+                _quarantine(disk, log, found.newest)
+    written = [path for _log, found in entries for path in _replay_log(disk, found)]
+    disk.sync_files(written)
+    _close(disk, layout, contents)
     return contents.next_number
 
 
-def _replay_log(disk: Disk, layout: LogLayout, found: LogEntries) -> list[str]:
+def _read_contents(disk: Disk, layout: NodeLayout) -> JournalContents:
+    contents, size = JournalContents(JournalHeader(CLOSED, 0), 0), 0
+    if disk.exists(layout.journal):
+        with closing(disk.open(layout.journal)) as file:
+            size = file.size()
+            try:
+                contents = JournalContents.read(file)
+            except DecodeError:
+                contents.has_unknown_frames = True
+    if disk.exists(layout.journal_size) and size < decode_size(read_small_file(disk, layout.journal_size)):
+        contents.has_unknown_frames = True
+    return contents
+
+
+def _replay_log(disk: Disk, found: LogEntries) -> list[str]:
     """Write one log's entries, and return the paths of the segments.
 
     No entry is acknowledged before its segment's name is durable. So a segment that is missing was deleted, or is not needed.
@@ -128,22 +146,26 @@ def _replay_log(disk: Disk, layout: LogLayout, found: LogEntries) -> list[str]:
         with closing(disk.open(path)) as segment:
             for entry, data in found.segments[path]:
                 segment.pwritev([data], entry.at)
-    lost = found.lost
-    if lost is not None and disk.exists(layout.segment(lost.generation, lost.base)):
-        _quarantine(disk, layout, lost.end)
     return paths
 
 
-def _quarantine(disk: Disk, layout: LogLayout, place: Position) -> None:
-    """Make recovery read the whole log, and report corruption if it ends before `place`."""
+def _quarantine(disk: Disk, layout: LogLayout, newest: JournalEntry | None) -> None:
+    """Make recovery read the whole log. Its former end is unknown: writes after its `newest` entry may have bypassed the journal."""
+    is_current = newest is not None and disk.exists(layout.segment(newest.generation, newest.base))
+    place, note = newest.end if newest is not None and is_current else START, JOURNAL_DAMAGED
     with suppress(FileNotFoundError, DecodeError):
-        place = max(place, decode_quarantine(disk.read_file(layout.quarantine))[0])
-    disk.replace_file(layout.quarantine, encode_quarantine(place))
+        earlier = Quarantine.decode(read_small_file(disk, layout.quarantine))
+        place, note = max(place, earlier.place), REPLICATED if earlier.note == SURVEYED else earlier.note
+    disk.replace_file(layout.quarantine, Quarantine(place, note, former_end_unknown=True).encode())
 
 
-def _refusal(layout: NodeLayout, cause: str) -> StartRefused:
-    return StartRefused(
-        f"NEB-1303 the journal {layout.journal} cannot be replayed: {cause}. Acknowledged records may be missing from this"
-        " node's logs. Check the disk, then start the node with an empty data directory, so that it copies them from the other"
-        " nodes. If there are no other replicas, save the records with `nebula log rescue` first."
-    )
+def _close(disk: Disk, layout: NodeLayout, contents: JournalContents) -> None:
+    """Leave no live frame. A journal with unknown damage is deleted, so that the next one gets other sectors."""
+    obsolete = [layout.journal_size]
+    if contents.has_unknown_frames:
+        obsolete.append(layout.journal)
+    elif disk.exists(layout.journal):
+        with closing(disk.open(layout.journal)) as file:
+            if file.size() > RING_START:
+                write_journal_header(file, JournalHeader(CLOSED, contents.next_number))
+    remove_durably(disk, layout.root, obsolete)

@@ -3,9 +3,10 @@
     DATA_DIRECTORY/
         lock                                        held by the process that runs on this directory
         identity.json                               node, incarnation, cluster id, and how the cluster was founded
-        ballots                                     terms and votes of all groups; see `ballots.py`
+        ballots, ballots.copy                       terms and votes of all groups; see `ballots.py`
         marks                                       how far each log is known to be synced; see `durability.py`
         journal                                     recent writes of all logs; see `journal.py`
+        journal.size                                how long the journal is, while it is in use
         ballast                                     a few MiB that are given up when the disk is full
         events, events.old                          the node's event log; may be deleted
         w2/, w3/                                    the data directories of the machine's other workers, if it has any
@@ -77,8 +78,10 @@ class NodeLayout:
         self.lock = f"{root}/lock"
         self.identity = f"{root}/identity.json"
         self.ballots = f"{root}/ballots"
+        self.ballots_copy = f"{root}/ballots.copy"
         self.marks = f"{root}/marks"
         self.journal = f"{root}/journal"
+        self.journal_size = f"{root}/journal.size"
         self.ballast = f"{root}/ballast"
         self.events = f"{root}/events"
         self.spares = f"{root}/spares"
@@ -100,6 +103,12 @@ class NodeLayout:
         numbers = {f"{group:08d}" for group in groups}
         names = disk.listdir(self.partitions)
         return [f"{self.partitions}/{name}" for name in names if name.partition("-")[0] in numbers]
+
+    def all_logs(self, disk: Disk) -> list[str]:
+        """The directories of all logs, with the controller's."""
+        names = disk.listdir(self.partitions) if disk.exists(self.partitions) else []
+        paths = (f"{self.partitions}/{name}" for name in names if _PLAIN.fullmatch(name))
+        return [path for path in paths if disk.exists(start_file(path))]
 
     def groups(self, disk: Disk) -> set[GroupID]:
         """The groups of `replicas`, without the work for their names."""

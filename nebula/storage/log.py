@@ -49,8 +49,8 @@ from nebula.storage.segment import CorruptLog, OpenSegment, Segment, transaction
 from nebula.storage.small_files import (
     REPLICATED,
     Cleaning,
+    Quarantine,
     decode_start,
-    encode_quarantine,
     encode_start,
     read_cleaning,
 )
@@ -78,10 +78,15 @@ class NebulaLog(Outlined):
         """Open what recovery has found."""
         self.quarantine = found.quarantine
         """The position that the log had reached before it was truncated at corruption; None if nothing is missing."""
+        self.former_end_unknown = found.former_end_unknown
+        """Whether the log may have reached further than `quarantine`. Then the quarantine lasts until `bound_quarantine`."""
+        self.quarantine_note = found.note
+        """The cause of the quarantine, if its file names one (`small_files.py`)."""
         self.returned = found.returned
         """Whether the quarantine is due to an earlier replica that reached this position and was moved away, rather
         than to corruption.
         """
+        self._was_cut = found.quarantine is not None and found.end < found.quarantine
         self._remains = CutOffSegments(files)
         self.snapshots = Snapshots(files.disk, files.layout)
         self._jobs = LogJobs(background)
@@ -92,7 +97,7 @@ class NebulaLog(Outlined):
             files, found.outline(), segment_bytes, found.segments, found.active, found.checkpointed, found.read_bytes
         )
         self.compaction.cut(self.end())
-        if self.quarantine is None:
+        if not self._was_cut:
             self.compaction.conclude()
 
     def _join(
@@ -269,12 +274,17 @@ class NebulaLog(Outlined):
 
         :raises CorruptLog: always.
         """
+        self.note_corruption()
+        raise CorruptLog(f"{self._files.layout.directory}: {what}")
+
+    def note_corruption(self) -> None:
+        """Record in the quarantine file how far this log has reached, because it is corrupt. Durable when this returns."""
         if not self.is_alone:
             places = [self._durability.persisted, self._checkpoints.claimed]
             place = max(places if self.quarantine is None else [*places, self.quarantine])
             note = REPLICATED if self.outline.is_replicated_since(self._durability.committed) else ""
-            self._files.disk.replace_file(self._files.layout.quarantine, encode_quarantine(place, note))
-        raise CorruptLog(f"{self._files.layout.directory}: {what}")
+            quarantine = Quarantine(place, note, self.former_end_unknown)
+            self._files.disk.replace_file(self._files.layout.quarantine, quarantine.encode())
 
     report_damage = report_corruption  # its name in earlier releases
 
@@ -327,17 +337,28 @@ class NebulaLog(Outlined):
         """
         return self._checkpoints.move_soon(at_least, producers)
 
+    def bound_quarantine(self, place: Position) -> None:
+        """End the quarantine at `place` or later. Raft has found that no commit after it counts a forgotten acknowledgement.
+
+        The file is not rewritten. After a restart Raft finds the place again.
+        """
+        self.former_end_unknown = False
+        self.quarantine = max(self.quarantine or place, place)
+        self._release_quarantine()
+
     def _release_quarantine(self) -> None:
         """End the quarantine if everything that was lost is here again, and durable."""
         if self.quarantine is None:
             return
-        if self._durability.persisted < self.quarantine:
+        if self.former_end_unknown or self._durability.persisted < self.quarantine:
             self._remains.let_go(self._jobs, self._durability.persisted)
             return
         self._jobs.settle()
-        self._checkpoints.start_over(self._durability.sure)
+        if self._was_cut:  # after damage to the journal, thousands of intact logs may come here at once
+            self._checkpoints.start_over(self._durability.sure)
         self._files.disk.unlink(self._files.layout.quarantine)
         self._remains.remove()
+        self._files.disk.sync_dir(self._files.layout.directory)
         self.quarantine = None
 
     # ── giving up and starting over ─────────────────────────────────────────────────────────────────────────────────

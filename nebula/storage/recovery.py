@@ -12,11 +12,14 @@ Rules:
 4. A cut is durable before anything can be appended after it.
 5. The log of a group with one voter is not cut for bit rot. What lies behind the corruption may be whole, and nobody else has all of it.
 6. What is cut off any other log for bit rot is kept beside it until the log has come as far again (`cut_off_segments.py`).
+7. A checkpoint and a mark are lower bounds of the former end. Only a running log knows its end, and writes it into the `quarantine`
+   file when it finds corruption. After any other loss the former end is unknown (durability rule 13).
+8. A batch that cannot be read is never a torn write, not even after the mark.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from dataclasses import replace
 from os.path import basename
 
@@ -30,6 +33,7 @@ from nebula.storage.cut_off_segments import CutOffSegments
 from nebula.storage.disk import Disk, File
 from nebula.storage.layout import SegmentFiles
 from nebula.storage.outline import Outline, Terms
+from nebula.storage.read_errors import read_readable, read_small_file, read_zero_filled
 from nebula.storage.sealed import Sealed
 from nebula.storage.segment import (
     BLOCK,
@@ -39,6 +43,7 @@ from nebula.storage.segment import (
     OpenSegment,
     Segment,
     SparseIndex,
+    UnreadableLog,
     newest_of,
     note,
     rebuild,
@@ -48,8 +53,7 @@ from nebula.storage.small_files import (
     REPLICATED,
     RETURNED,
     SURVEYED,
-    decode_quarantine,
-    encode_quarantine,
+    Quarantine,
     read_cleaning,
 )
 
@@ -90,6 +94,14 @@ class Recovery:
         """The running log knew of other voters when it found the corruption, or a survey has already truncated it."""
         self.returned = False
         """Whether the replica was moved away and is being recreated (`creation.py`), rather than corrupt."""
+        self.note = ""
+        """The note of the quarantine file that was found."""
+        self._noted: Position | None = None
+        """The place in that file."""
+        self.former_end_unknown = False
+        """The log may have reached further than `quarantine` (rule 7)."""
+        self._unreadable = False
+        """The chain ends at a read error."""
         self._claimed: Checkpoint | None = None
         """The checkpoint, as long as the chain has not reached it."""
         self.segments: list[Segment] = []
@@ -176,17 +188,20 @@ class Recovery:
 
     def _read_quarantine(self) -> Position:
         try:
-            place, note = decode_quarantine(self._disk.read_file(self._layout.quarantine))
+            data = read_small_file(self._disk, self._layout.quarantine)
+            place, note, self.former_end_unknown = Quarantine.decode(data)
+            self._noted, self.note = place, note
             self._surveyed, self.returned = note == SURVEYED, note == RETURNED
             self._was_replicated = not self.returned
             self._has_other_voters = note in (REPLICATED, SURVEYED)
             return place
-        except DecodeError:  # torn, because a crash interrupted the creation of a new log in the place of an old one
+        except DecodeError:  # corrupt, or torn by a crash while many such files were written together
+            self.former_end_unknown = True
             return max(self._bases[-1] if self._bases else self._start.position, self._had)
 
     def _read_checkpoint(self) -> Checkpoint | None:
         try:
-            checkpoint = Checkpoint.decode(self._disk.read_file(self._layout.checkpoint))
+            checkpoint = Checkpoint.decode(read_small_file(self._disk, self._layout.checkpoint))
         except DecodeError:
             # The file exists, so this log has had a second segment or was closed. Then all before its last segment was synced.
             if self._bases:
@@ -236,7 +251,7 @@ class Recovery:
     def _follow(self) -> RecoverySteps:
         """Continue with the next segment as long as one begins where the chain ends."""
         bases = set(self._bases)
-        while self.segments:
+        while self.segments and not self._unreadable:
             following = self.segments[-1].end
             if following == self.segments[-1].base or following not in bases:
                 return
@@ -262,7 +277,7 @@ class Recovery:
         segment, (file, index) = self.segments[-1], self.active
         before = sure = segment.size
         rest_at = before + STEP_BYTES
-        for batch in walk(file, segment.size, segment.end, file.size(), check=True):
+        for batch in self._readable_batches(file, segment):
             if not self._is_plausible(batch):
                 break
             if self._marked is not None and batch.end <= self._marked:
@@ -277,6 +292,12 @@ class Recovery:
         if segment.size > sure:
             rewrite(file, sure, segment.size)
             file.sync()
+
+    def _readable_batches(self, file: File, segment: Segment) -> Iterator[FoundBatch]:
+        try:
+            yield from walk(file, segment.size, segment.end, file.size(), check=True)
+        except UnreadableLog:
+            self._unreadable = True
 
     def _is_plausible(self, batch: FoundBatch) -> bool:
         """Whether the batch's term, which its checksum does not cover, is plausible.
@@ -307,26 +328,34 @@ class Recovery:
     def _check_end(self) -> None:
         if self.end < self._start.position:
             self._drop_all()
-        if self._known is not None and self.end < self._known:
-            if self._is_alone():
-                self._drop_all()
-                raise CorruptLog(
-                    f"{self._layout.directory} is corrupt after {self.end}. "
-                    f"The log had reached {self._known}, and its readable part names no other replica to fetch the rest from. "
-                    "If the partition has a leader on another node, reassign this replica away from this node and back. "
-                    "Nothing was truncated"
-                )
-            self.quarantine = self._known
-            note = RETURNED if self.returned else REPLICATED if self._has_other_voters else ""
-            self._disk.replace_file(self._layout.quarantine, encode_quarantine(self._known, note))
+        end = self.end
+        known = self._known or START
+        if (end < known or self._unreadable) and self._is_alone():
+            self._drop_all()
+            evidence = f"The log had reached {known}" if end < known else "The next batch cannot be read (I/O error)"
+            raise CorruptLog(
+                f"{self._layout.directory} is corrupt after {end}. "
+                f"{evidence}, and its readable part names no other replica to fetch the rest from. "
+                "If the partition has a leader on another node, reassign this replica away from this node and back. "
+                "Nothing was truncated"
+            )
+        is_exact = end < known == self._noted
+        if (end < known or self._unreadable) and not is_exact:
+            self.former_end_unknown = True
+        if is_exact or self.former_end_unknown:
+            self.quarantine = known
+            note = REPLICATED if self._has_other_voters else self.note
+            self._disk.replace_file(self._layout.quarantine, Quarantine(known, note, self.former_end_unknown).encode())
 
     def _is_alone(self) -> bool:
         """Return whether the group has only one voter (`Outline.is_alone`).
 
         A group of two has one voter while a disk is replaced. The chain may break off there, before the entry that adds the new voter.
         The same holds for a partition that was created with one replica, but there only the quarantine's note shows the other voters.
+        A replica that returns copies the log from a leader, whatever the part so far says. A founder's was not moved away, but lost.
         """
-        if self._has_other_voters:
+        is_founder = self._start.position == START and bool(self._start.voters)
+        if self._has_other_voters or (self.returned and not is_founder):
             return False
         later = [config for config in self.configs if config[0] > self._start.position]
         sizes = [len(self._start.voters), *(len(config[1]) for config in later)]
@@ -364,7 +393,7 @@ class Recovery:
             last is not None
             and file is not None
             and file.size() > last.size
-            and any(file.pread(HEADER_SIZE, last.size))
+            and (self._unreadable or any(read_zero_filled(file, HEADER_SIZE, last.size)[0]))
         )
         if removed or shortened:
             CutOffSegments(self._files).keep(last.base if last is not None and shortened else None, removed)
@@ -392,7 +421,7 @@ def _ends_with(file: File, segment: Segment) -> bool:
     at, crc = segment.last
     if at < 0:
         return segment.size == 0
-    data = file.pread(segment.size - at, at)
+    data, _failed = read_readable(file, segment.size - at, at)
     if len(data) < max(HEADER_SIZE, segment.size - at) or not crc_ok(data):
         return False
     header = read_header(data)

@@ -8,13 +8,23 @@ from struct import Struct
 from typing import Any, NamedTuple
 
 from nebula.model import Buffer, InvalidBatch, Offset, Position
-from nebula.records.batch import HORIZON, Header, crc_ok, newest_ms, read_header
+from nebula.records.batch import HORIZON, Header, newest_ms, read_header
 from nebula.records.compaction import DIGEST, WIDEST, compacted, filler, rows, short
 from nebula.records.control import ends_transaction
 from nebula.storage.disk import File
 from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.layout import SegmentFiles
-from nebula.storage.segment import NO_BATCH, CorruptLog, FoundBatch, Segment, SparseIndex, note, walk
+from nebula.storage.segment import (
+    NO_BATCH,
+    CorruptLog,
+    FoundBatch,
+    Segment,
+    SparseIndex,
+    note,
+    read_at_least,
+    read_batch,
+    walk,
+)
 from nebula.storage.small_files import Cleaning
 
 RewritingSteps = Generator[None, None, Any]
@@ -217,9 +227,7 @@ def _batches(file: File, segment: Segment) -> Generator[tuple[FoundBatch, memory
     """Every batch of a segment with its bytes, after a check. :raises CorruptLog: a batch is corrupt."""
     end = segment.base
     for batch in walk(file, 0, segment.base, segment.size):
-        data = file.pread(batch.header.size, batch.at)
-        if not crc_ok(data):
-            break
+        data = read_batch(file, batch)
         end = batch.end
         yield batch, memoryview(data)
     if end != segment.end:
@@ -260,7 +268,8 @@ class SegmentWriter:
         source = plan.open(old)
         try:
             for at in range(0, left, BUFFER):
-                self._file.pwritev([source.pread(min(BUFFER, left - at), at)], at)
+                size = min(BUFFER, left - at)
+                self._file.pwritev([read_at_least(source, size, size, at)], at)
                 yield
         finally:
             source.close()

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from nebula.model import Position
 from nebula.native import follow
 from nebula.storage.disk import Disk
-from nebula.storage.segment import Segment, walk
+from nebula.storage.segment import Segment, UnreadableLog, read_at_least, walk
 
 STEP_BYTES = 256 << 10
 """Bytes checked in one step: a fraction of a millisecond for the CRC, and some milliseconds for a slow disk."""
@@ -30,7 +30,7 @@ def scrub(disk: Disk, path: str, segment: Segment) -> Generator[None, None, Scru
     file, at, end, batches, pause = disk.open(path), 0, segment.base, 0, STEP_BYTES
     try:
         while at < segment.size:
-            block = file.pread(min(STEP_BYTES, segment.size - at), at)
+            block = read_at_least(file, 1, min(STEP_BYTES, segment.size - at), at)
             size, offset, _newest, _last, count, *_ = follow(block, end.offset, end.term, 0)
             at, end, batches = at + size, Position(end.term, offset), batches + count
             if not size:  # a control batch, a transaction, another term, a batch longer than the block, or corruption
@@ -44,6 +44,8 @@ def scrub(disk: Disk, path: str, segment: Segment) -> Generator[None, None, Scru
             if at >= pause:
                 pause = at + STEP_BYTES // 2
                 yield
+    except UnreadableLog as error:
+        return ScrubResult(f"the segment at {segment.base} is corrupt after {end}: {error}", batches)
     finally:
         file.close()
     return ScrubResult("" if end == segment.end else f"the segment at {segment.base} is corrupt after {end}", batches)

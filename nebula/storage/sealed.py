@@ -9,6 +9,7 @@ from nebula.model import Position
 from nebula.storage.background import LogJobs
 from nebula.storage.disk import write_cache
 from nebula.storage.layout import SegmentFiles
+from nebula.storage.read_errors import read_small_file
 from nebula.storage.segment import CorruptLog, OpenSegment, Segment, SparseIndex, rebuild
 
 
@@ -65,7 +66,7 @@ class Sealed:
         data = self._unwritten.get(segment.base)
         if data is None:
             try:
-                data = self._files.disk.read_file(self._files.index(segment.base))
+                data = read_small_file(self._files.disk, self._files.index(segment.base))
             except FileNotFoundError:
                 return None
         return SparseIndex.decode(data, segment.base, segment.size, segment.last)

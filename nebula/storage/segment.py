@@ -20,6 +20,7 @@ from nebula.records.batch import BEGINNING, HEADER_SIZE, Header, crc_ok, read_he
 from nebula.records.control import TransactionEnd, ends_transaction, read_end
 from nebula.records.entries import MARKED_EVERY, Entry, checksummed
 from nebula.storage.disk import File
+from nebula.storage.read_errors import read_readable
 
 BLOCK = 256 << 10
 """The most bytes that a walk reads at once. They hold the headers of many small batches."""
@@ -31,6 +32,10 @@ class CorruptLog(NebulaError):
     """Durable bytes of a log are corrupt. The partition stops, and its next start finds out how much is left."""
 
     code = "NEB-1303"
+
+
+class UnreadableLog(CorruptLog):
+    """Bytes of a segment cannot be read, although the read was repeated."""
 
 
 class NotLocal(NebulaError):
@@ -74,13 +79,33 @@ def is_next(place: Position, entry: Entry) -> bool:
     return bool(offset == place.offset and term == place.term)
 
 
+def read_at_least(file: File, needed: int, size: int, at: int) -> bytes:
+    """Read up to `size` bytes of a segment, as far as they can be read. :raises UnreadableLog: the first `needed` of them cannot."""
+    data, failed = read_readable(file, size, at)
+    if failed and len(data) < needed:
+        raise UnreadableLog(f"byte {at + len(data)} of a segment cannot be read (I/O error)")
+    return data
+
+
+def read_batch(file: File, batch: FoundBatch) -> bytes:
+    """Read a batch that a walk has found. :raises CorruptLog: it is unreadable, or has a wrong checksum."""
+    size = batch.header.size
+    data = read_at_least(file, size, size, batch.at)
+    if len(data) < size or not crc_ok(data):
+        raise CorruptLog(f"the batch at offset {batch.before.offset} has a wrong checksum")
+    return data
+
+
 def walk(file: File, at: int, place: Position, limit: int, *, check: bool = False) -> Iterator[FoundBatch]:
-    """The batches from `at` in the file, which is at `place` in the log, as long as they continue the chain. `check` tests CRCs too."""
+    """The batches from `at` in the file, which is at `place` in the log, as long as they continue the chain. `check` tests CRCs too.
+
+    :raises UnreadableLog: the next batch cannot be read.
+    """
     block, start, step, size = b"", at, FIRST_BLOCK // 4, 0
     while at + HEADER_SIZE <= limit:
         if at + HEADER_SIZE > start + len(block):
             step = min(BLOCK, step * 4) if size < step or check else FIRST_BLOCK
-            block, start = file.pread(min(step, limit - at), at), at
+            block, start = read_at_least(file, HEADER_SIZE, min(step, limit - at), at), at
         try:
             header = read_header(block, at - start)
         except InvalidBatch:
@@ -90,23 +115,12 @@ def walk(file: File, at: int, place: Position, limit: int, *, check: bool = Fals
             return
         if check:
             if at + size > start + len(block):
-                block, start = file.pread(max(size, min(BLOCK, limit - at)), at), at
+                block, start = read_at_least(file, size, max(size, min(BLOCK, limit - at)), at), at
             if len(block) < at - start + size or not crc_ok(block, at - start):
                 return
         end = Position(header.leader_epoch, header.end_offset)
         yield FoundBatch(place, end, at, header)
         at, place = at + size, end
-
-
-def whole(data: bytes, place: Position) -> tuple[int, Position]:
-    """How many bytes of `data` are whole batches, and the place where they end. `data` begins at `place`."""
-    at = 0
-    while at + HEADER_SIZE <= len(data):
-        header = read_header(data, at)
-        if at + header.size > len(data):
-            break
-        at, place = at + header.size, Position(header.leader_epoch, header.end_offset)
-    return at, place
 
 
 def newest_of(batch: FoundBatch) -> int:
@@ -156,7 +170,7 @@ def transaction_end(file: File, batch: FoundBatch) -> TransactionEnd | None:
     if not ends_transaction(batch.header):
         return None
     try:
-        return read_end(file.pread(batch.header.size, batch.at))
+        return read_end(read_batch(file, batch))
     except InvalidBatch as bad:
         raise CorruptLog(f"the batch at offset {batch.before.offset}: {bad}") from bad
 

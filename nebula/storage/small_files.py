@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import struct
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from crc32c import crc32c
 
 from nebula.model import START, DecodeError, Position
 from nebula.records.entries import StartRecord, checked_body, checksummed
 from nebula.storage.layout import SegmentFiles
+from nebula.storage.read_errors import read_small_file
 
 # The start file: the start record, and the generation that tells this log's segments from those before a reset.  A
 # reset replaces this file once. From that moment segments of an older generation do not count, even if they are removed
@@ -37,7 +39,8 @@ def decode_start(data: bytes) -> tuple[int, StartRecord]:
     return generation, StartRecord.decode(data[_HEAD.size :])
 
 
-# The quarantine file: how far a log had reached before it lost something. Until it is there again, its replica gives no vote.
+# The quarantine file: how far a log had reached before it lost something. Until it is there again, its replica votes only for logs
+# that reach as far. If the former end is unknown, the place is only a lower bound (durability rule 13).
 
 SURVEYED = "surveyed"
 """The log was read whole after bit rot was found, and the checkpoint describes what is left (`survey.py`)."""
@@ -45,20 +48,35 @@ REPLICATED = "replicated"
 """The group had other voters when the corruption was found. The readable part of the log may not show that."""
 RETURNED = "returned"
 """The note for a replica that was moved away and is being recreated (`creation.py`), rather than corrupt."""
+JOURNAL_DAMAGED = "journal"
+"""The note for a log that may have had entries in a corrupt part of the node's journal (`journal_replay.py`)."""
 
 
-def encode_quarantine(place: Position, note: str = "") -> bytes:
-    """The file's content, as JSON. `note` is SURVEYED, REPLICATED, RETURNED or empty."""
-    return json.dumps([*place, note] if note else place).encode()
+class Quarantine(NamedTuple):
+    """The contents of a log's `quarantine` file."""
 
+    place: Position
+    note: str = ""
+    """SURVEYED, REPLICATED, RETURNED, JOURNAL_DAMAGED or empty."""
+    former_end_unknown: bool = False
+    """The log may have reached further than `place`."""
 
-def decode_quarantine(data: bytes) -> tuple[Position, str]:
-    """The place and the note. :raises DecodeError: the file is corrupt."""
-    try:
-        term, offset, *note = json.loads(data)
-        return Position(term, offset), note[0] if note else ""
-    except (ValueError, TypeError) as torn:
-        raise DecodeError(f"a quarantine file that cannot be decoded: {torn}") from torn
+    def encode(self) -> bytes:
+        """JSON, whose last field is the CRC-32C of the others. Releases up to 0.3.0 write and read only the first three fields."""
+        fields = [*self.place, self.note, self.former_end_unknown]
+        return json.dumps([*fields, crc32c(json.dumps(fields).encode())]).encode()
+
+    @classmethod
+    def decode(cls, data: bytes) -> Quarantine:
+        """Decode the file's content. :raises DecodeError: it is corrupt."""
+        try:
+            term, offset, *rest = json.loads(data)
+            found = cls(Position(term, offset), *rest[:2])
+        except (ValueError, TypeError) as torn:
+            raise DecodeError(f"a quarantine file that cannot be decoded: {torn}") from torn
+        if len(rest) > 1 and found.encode() != data:
+            raise DecodeError("a quarantine file with a wrong checksum")
+        return found
 
 
 # The cleaning file: how far a log is compacted, and whether a compaction pass is in progress.  After a crash during a
@@ -94,7 +112,7 @@ def read_cleaning(files: SegmentFiles) -> Cleaning:
     if not files.disk.exists(files.layout.cleaning):
         return Cleaning(files.generation)
     try:
-        found = Cleaning.decode(files.disk.read_file(files.layout.cleaning))
+        found = Cleaning.decode(read_small_file(files.disk, files.layout.cleaning))
     except DecodeError:
         return Cleaning(files.generation, running=True)
     return found if found.generation == files.generation else Cleaning(files.generation)

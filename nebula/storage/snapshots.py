@@ -16,6 +16,7 @@ from nebula.model import Offset, Position
 from nebula.records.entries import checksummed
 from nebula.storage.disk import Disk, write_cache
 from nebula.storage.layout import LogLayout
+from nebula.storage.read_errors import read_readable, read_small_file
 
 _HEAD = struct.Struct(">Iqq")
 """CRC-32C of what follows it; the term and the offset of the state's place."""
@@ -80,7 +81,7 @@ class Snapshots:
     def _read_place(self, path: str) -> Offset:
         file = self._disk.open(path)
         try:
-            head = file.pread(_HEAD.size, 0)
+            head = read_readable(file, _HEAD.size, 0)[0]
         finally:
             file.close()
         return int(_HEAD.unpack(head)[2]) if len(head) == _HEAD.size else 0
@@ -101,7 +102,7 @@ class Snapshots:
     def _read(self, path: str) -> tuple[Position, bytes] | None:
         if not self._disk.exists(path):
             return None
-        data = self._disk.read_file(path)
+        data = read_small_file(self._disk, path)
         if len(data) < _HEAD.size or int.from_bytes(data[:4], "big") != crc32c(data[4:]):
             return None
         _, term, offset = _HEAD.unpack_from(data)

@@ -16,7 +16,7 @@ from nebula.storage.checkpoint import Checkpoint
 from nebula.storage.disk import Disk, write_cache
 from nebula.storage.layout import LogLayout, SegmentFiles
 from nebula.storage.recovery import Recovery
-from nebula.storage.small_files import SURVEYED, Cleaning, decode_start, encode_quarantine, read_cleaning
+from nebula.storage.small_files import SURVEYED, Cleaning, Quarantine, decode_start, read_cleaning
 
 
 def survey(disk: Disk, path: str, mark: tuple[int, Position] | None) -> Generator[None, None, None]:
@@ -43,4 +43,4 @@ def survey(disk: Disk, path: str, mark: tuple[int, Position] | None) -> Generato
     clean = min(read_cleaning(files).clean, found.end)
     disk.replace_file(layout.cleaning, Cleaning(generation, clean).encode())
     if found.quarantine is not None:
-        disk.replace_file(layout.quarantine, encode_quarantine(found.quarantine, SURVEYED))
+        disk.replace_file(layout.quarantine, Quarantine(found.quarantine, SURVEYED, found.former_end_unknown).encode())

@@ -4,6 +4,7 @@ A mutant breaks one rule, in one line. If nothing notices it, the net has a hole
 the net: a test, an invariant, a kind of world. Do not change the mutant.
 
     table.py        all mutants, each with what catches it
+    damage.py       those of corrupt and unreadable files
     journal.py      those of the node's journal
     steady.py       those of steady groups
     tiers.py        those of tiered storage

@@ -58,6 +58,7 @@ from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan
 from tests.mutants.catchers import Seeds, Test
 from tests.mutants.coordinators import COORDINATORS
+from tests.mutants.damage import DAMAGE
 from tests.mutants.fitness import FITNESS
 from tests.mutants.journal import JOURNAL
 from tests.mutants.markers import MEMBERS_IN_MARKERS
@@ -246,10 +247,10 @@ DISK = (
            "self._files.disk.open(self._files.layout.start).pwritev([self._prepare(start)], 0)",
            (Test(f"{SCENES}.DurabilityTests.test_power_cuts_after_snapshots"),)),
     Mutant("a node votes again after a power cut, because the sync of its ballots was left out",
-           Drain._sync_ballots, "[self._ballots.file]", "[]",
+           Drain._sync_ballots, "self._ballots.files", "[]",
            (Seeds("a forgotten vote"),)),
     Mutant("a node whose votes are damaged on disk starts without them",
-           BallotJournal._load, "if not at:", "if False:",
+           BallotJournal._load, "_body_at(raw, 0) is not None", "True",
            (Test("storage.test_ballots.BallotTests.test_rot_in_the_snapshot_refuses_to_start"),)),
     Mutant("write.caching holds for groups' offsets too",
            assigned_replicas.caches, "topic.name not in INTERNAL and ", "",
@@ -258,10 +259,10 @@ DISK = (
            GroupCommit._finish, "self._failed = current.error", "pass",
            (Test("broker.disk.test_commit.CommitTests.test_failure_is_final"),)),
     Mutant("bit rot is taken for a torn tail",
-           Recovery._check_end, "if self._known is not None and self.end < self._known:", "if False:",
+           Recovery._check_end, "known = self._known or START", "known = START",
            (Test("storage.test_marks.MarkTests.test_rot_in_the_last_synced_batch"),)),
     Mutant("the only replica is cut at bit rot",
-           Recovery._check_end, "if self._is_alone():", "if False:",
+           Recovery._check_end, " and self._is_alone():", " and False:",
            (Test("storage.test_crash.RotTests.test_the_only_voter_is_not_cut"),)),
     Mutant("a start believes that what it can read is on disk",
            Recovery._extend, "if segment.size > sure:", "if False:",
@@ -400,7 +401,7 @@ READERS = (
            Sessions.of, "session is not None and session.owner != owner", "False",
            (Test("broker.kafka.test_sessions.SessionTests.test_whose_it_is"),)),
     Mutant("damaged records go to consumers",
-           LogReader.read_records_at, " and not crc_ok(data)", " and False",
+           LogReader._verified, "verify(data, first.offset, first.term)", "size, first.offset + 1, first.term",
            (Test("storage.test_crash.RotTests.test_a_damaged_record_is_not_read"),)),
     Mutant("a sleeping leader does not look after a replica that is repaired",
            Dormancy.gone, "replica.wake()", "pass",
@@ -480,6 +481,7 @@ MUTANTS = (
     *MEMBERS,
     *MEMBERS_IN_MARKERS,
     *DISK,
+    *DAMAGE,
     *JOURNAL,
     *FITNESS,
     *STEADY,

@@ -53,7 +53,7 @@ def fetch_request(rng: random.Random) -> bytes:
 def check_fetch(extension: Any, data: bytes, corrupt_at: int | None = None) -> bool:
     """Give bytes to a consumer's connection, and return whether the fast path has responded.
 
-    It may respond only to a request that Python can decode, and only with committed batches from the requested offset on.
+    It may respond only to a request that Python can decode, and only with intact, committed batches from the requested offset on.
     """
     for session_id in (0, 5):
         harness = _consumer(extension, data[7:8] >= b"\x0d", session_id, corrupt_at)
@@ -61,7 +61,7 @@ def check_fetch(extension: Any, data: bytes, corrupt_at: int | None = None) -> b
         released = harness.release(0)
         assert bool(released.fetches) == bool(harness.sent[0]) and len(released.received) in (0, len(data)), data.hex()
         if released.fetches:
-            _check_response(wire.decode_request(memoryview(data)[4:]), harness.sent[0], corrupt_at is None)
+            _check_response(wire.decode_request(memoryview(data)[4:]), harness.sent[0])
             return True
     return False
 
@@ -72,21 +72,21 @@ def _consumer(extension: Any, by_id: bool, session_id: int, corrupt_at: int | No
         segment[corrupt_at % 600] ^= 1 << corrupt_at % 7
     for group in range(PARTITIONS):
         harness.files[group] = bytes(segment)
-        extension.set_readable(harness.handle, ReadableLog(harness.segment(group, 2, BATCHES), COMMIT, NEVER, 0))
+        active = harness.segment(group, 2, BATCHES)._replace(base_term=0)
+        extension.set_readable(harness.handle, ReadableLog(active, COMMIT, NEVER, 0))
     name = TOPIC_ID if by_id else b"t"
     grants = {b"\0" * by_id + name: TopicGrant(name, tuple(range(PARTITIONS)))}
-    positions = [FetchPosition(name, 0, -1, -1, COMMIT, 1 << 20, COMMIT, 0, 0, 0)]
+    positions = [FetchPosition(name, 0, -1, -1, COMMIT, 1 << 20, COMMIT, 0, 0, 0, 0)]
     epoch = 1 if session_id else -1
     harness.connect(0, fetcher=FetcherSetup(b"c", b"", grants, session_id, epoch, by_id, 1 << 20, positions))
     return harness
 
 
-def _check_response(request: wire.Request, response: bytes, is_intact: bool) -> None:
+def _check_response(request: wire.Request, response: bytes) -> None:
     offsets = {row["partition"]: row["fetch_offset"] for each in request.body["topics"] for row in each["partitions"]}
     correlation_id, body = wire.decode_response(1, request.version, memoryview(response)[4:])
     assert correlation_id == request.correlation_id
     for row in (row for topic in body["responses"] for row in topic["partitions"]):
         committed, records = STORED[offsets.get(row["partition_index"], COMMIT) : COMMIT], bytes(row["records"])
         assert row["high_watermark"] == COMMIT
-        if is_intact:
-            assert records in [b"".join(committed[:count]) for count in range(len(committed) + 1)]
+        assert records in [b"".join(committed[:count]) for count in range(len(committed) + 1)]

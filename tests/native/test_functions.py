@@ -88,6 +88,19 @@ class KernelTests(SynchronousTestCase):
             followed.add(expected[4])
         self.assertEqual(followed, set(range(8)))
 
+    def test_verify(self) -> None:
+        """If this failed, a node with the C extension would serve bytes that one without it refuses, or the other way round."""
+        rng, terms = random.Random(2), set()
+        for _ in range(500):
+            data = bytearray(marker(3, 5, 0)) + some_run(rng)
+            if rng.random() < 0.3:
+                data[rng.randrange(min(len(data), 200))] ^= 1 << rng.randrange(8)
+            data = data[: rng.choice((len(data), rng.randint(0, len(data))))]
+            expected = reference.verify(data, 5, 2)
+            self.assertEqual(compiled_extension().verify(data, 5, 2), expected, data.hex())
+            terms.add(expected[2])
+        self.assertLessEqual({2, 3}, terms)
+
     def test_wrong_arguments(self) -> None:
         """If this failed, a mistake in Python code would end the process, and not raise an error."""
         for wrong in ((), (b"", 1), ("text", 1, 1, 0), (b"", "1", 1, 0), (b"", 1 << 70, 1, 0)):

@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.model import Position
 from nebula.raft import messages as m
 from nebula.records.entries import Run
+from nebula.storage import CorruptLog
 from tests.raft.script import Script
 from tests.raft.test_paper import N2, N3, a_leader, drain, node, propose
 from tests.raft.test_scenarios import ends, played
@@ -96,8 +97,7 @@ class ProbingTests(SynchronousTestCase):
         disk = self.script.members["n1"].disk
         disk.durable_files("/d/p/", ".log")[0].flip(250_000, 3)
         self.script.run("restart n3")
-        self.script.run("tick 0.5")  # it reports what would stop the replica
-        self.assertIn("checksum", " ".join(self.script.take()))
+        self.assertRaises(CorruptLog, self.script.run, "tick 0.5")  # which stops a replica
         self.assertTrue(disk.exists("/d/p/quarantine"))
 
 

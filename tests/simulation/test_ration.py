@@ -8,6 +8,7 @@ from tests.simulator.cluster.world import WholeWorld
 from tests.simulator.kinds import STEADY
 from tests.simulator.partition import groups
 from tests.simulator.partition.compaction import CompactedWorld
+from tests.simulator.partition.damage import DamagedWorld
 from tests.simulator.partition.observed import ObservedWorld
 from tests.simulator.partition.transacting import CompactedTransactionWorld, TransactionWorld
 from tests.simulator.partition.world import World
@@ -35,6 +36,7 @@ class SeedTests(SynchronousTestCase):
             World(seed, seconds=4.0, rot=True).run()
             World(seed, seconds=4.0, full=True).run()
             World(seed, seconds=4.0, failing=True).run()
+        DamagedWorld(0).run()
 
     def test_logs_that_lose_their_beginning(self) -> None:
         """If this failed, deletion or compaction under crashes loses the last value of a key."""

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 
 from nebula.model import Buffer
 
-SECTOR = 512
+SECTOR, PAGE = 512, 4096
 
 
 class PowerLost(BaseException):
@@ -23,7 +23,7 @@ class PowerLost(BaseException):
 class Inode:
     """One file's two images."""
 
-    __slots__ = ("_found", "dirty", "durable", "lost", "seen")
+    __slots__ = ("_found", "dirty", "durable", "lost", "seen", "unreadable")
 
     def __init__(self, data: bytes = b"") -> None:
         self.seen = bytearray(data)
@@ -32,6 +32,8 @@ class Inode:
         """Sectors that may differ in the two images."""
         self.lost: set[int] = set()
         """Sectors that a failed sync has dropped. They can still be read, but no later sync writes them."""
+        self.unreadable: set[int] = set()
+        """Bad sectors. A read of their page fails until they are written again or cut off."""
         self._found = 0
         """Where `has` has found something last. What is looked for next mostly lies behind it."""
 
@@ -59,8 +61,17 @@ class Inode:
 
     sync = persist
 
+    def read(self, size: int, at: int) -> bytes:
+        """Read as programs do. :raises OSError: the range touches a page with a bad sector."""
+        end = min(at + size, len(self.seen))
+        if at < end and any(at // PAGE <= sector * SECTOR // PAGE <= (end - 1) // PAGE for sector in self.unreadable):
+            raise OSError(errno.EIO, "the simulated sector is unreadable")
+        return bytes(self.seen[at:end])
+
     def write(self, data: bytes, at: int) -> None:
         """Write into the page cache."""
+        if self.unreadable:
+            self.unreadable -= set(range(at // SECTOR, (at + len(data) - 1) // SECTOR + 1))
         if len(self.seen) < at:
             self.seen.extend(bytes(at - len(self.seen)))
         self.seen[at : at + len(data)] = data
@@ -71,6 +82,7 @@ class Inode:
         first = min(size, len(self.seen)) // SECTOR
         if size < len(self.seen):
             del self.seen[size:]
+            self.unreadable = {sector for sector in self.unreadable if sector * SECTOR < size}
         else:
             self.seen.extend(bytes(size - len(self.seen)))
         last = max(len(self.seen), len(self.durable)) // SECTOR
@@ -96,7 +108,8 @@ class Inode:
     def forget(self) -> None:
         """The page cache drops what a failed sync has left there: programs see again what is on disk."""
         for at in (sector * SECTOR for sector in sorted(self.lost)):
-            self.seen[at : at + SECTOR] = self.durable[at : at + SECTOR]
+            size = len(self.seen[at : at + SECTOR])
+            self.seen[at : at + size] = self.durable[at : at + size].ljust(size, b"\0")
         self.lost.clear()
 
     def drop(self) -> None:
@@ -109,6 +122,14 @@ class Inode:
         for image in (self.durable, self.seen):
             if at < len(image):
                 image[at] ^= 1 << bit
+
+    def cut(self, size: int) -> None:
+        """Truncate both images, as a corrupt file system does."""
+        del self.seen[size:], self.durable[size:]
+
+    def spoil(self, at: int) -> None:
+        """Make the sector that has the byte `at` unreadable."""
+        self.unreadable.add(at // SECTOR)
 
 
 class SimulatedFile:
@@ -130,7 +151,7 @@ class SimulatedFile:
         return SimulatedFile(self._disk, self.inode)
 
     def pread(self, size: int, at: int) -> bytes:
-        return bytes(self.inode.seen[at : at + size])
+        return self.inode.read(size, at)
 
     def pwritev(self, buffers: Sequence[Buffer], at: int) -> int:
         self._disk.operation("write")
@@ -231,6 +252,14 @@ class SimulatedDisk:
         files = self._durable if durable else self._seen
         return any(path.startswith(prefix + "/") and files[path].has(data, durable) for path in reversed(files))
 
+    def inode(self, path: str) -> Inode:
+        """The file of this name, for a test that damages it."""
+        return self._seen[path]
+
+    def by_path(self) -> dict[str, Inode]:
+        """All files."""
+        return dict(self._seen)
+
     # ── storage.disk.Disk ───────────────────────────────────────────────────────────────────────────────────────────
 
     def open(self, path: str, create: bool = False, kept: bool = False) -> SimulatedFile:
@@ -329,7 +358,7 @@ class SimulatedDisk:
     def read_file(self, path: str) -> bytes:
         if path not in self._seen:
             raise FileNotFoundError(path)
-        return bytes(self._seen[path].seen)
+        return self._seen[path].read(len(self._seen[path].seen), 0)
 
     def replace_file(self, path: str, data: bytes) -> None:
         self.operation("replace")

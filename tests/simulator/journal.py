@@ -6,7 +6,7 @@ import random
 
 from nebula.model import GroupID
 from nebula.storage.journal import JournalSettings
-from nebula.storage.journal_format import BLOCK_BYTES, live_frames, read_journal_header
+from nebula.storage.journal_format import BLOCK_BYTES, read_journal_header, scan_ring
 from tests.simulator.disk import Inode, SimulatedDisk, SimulatedFile
 
 
@@ -28,5 +28,5 @@ def is_journaled(image: bytearray, data: bytes, group: GroupID | None = None) ->
     inode = Inode()
     inode.seen = image
     file = SimulatedFile(SimulatedDisk(), inode)
-    entries = (each for frame in live_frames(file, read_journal_header(file)) for each in frame.entries)
+    entries = (each for frame in scan_ring(file, read_journal_header(file)).frames for each in frame.entries)
     return any(group in (None, entry.group) and data in batches for entry, batches in entries)

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from tests.simulator.cluster.damage import DamagedDisks
 from tests.simulator.cluster.mirrors import MirrorWorld
 from tests.simulator.cluster.partial import PartialFailureWorld
 from tests.simulator.cluster.restoring import RestoringWorld
 from tests.simulator.cluster.tiers import TieredWorld
 from tests.simulator.cluster.world import BusyWorld, WholeWorld
 from tests.simulator.partition.compaction import CompactedWorld
+from tests.simulator.partition.damage import DamagedWorld
 from tests.simulator.partition.groups import GroupWorld
 from tests.simulator.partition.links import steady
 from tests.simulator.partition.observed import ObservedWorld
@@ -29,6 +31,7 @@ ONE_GROUP: dict[str, Callable[[int], World]] = {
     "clients and deletions": lambda seed: ObservedWorld(seed, seconds=6.0, cleaning=True),
     "clients and rot": lambda seed: ObservedWorld(seed, seconds=6.0, rot=True),
     "rot": lambda seed: World(seed, seconds=6.0, rot=True),
+    "damaged files": DamagedWorld,
     "full disks": lambda seed: World(seed, seconds=6.0, full=True),
     "failing disks": lambda seed: World(seed, seconds=4.0, failing=True),
     "write caching": lambda seed: World(seed, seconds=6.0, caching=True),
@@ -56,6 +59,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
     "busy nodes": BusyWorld,
     "partial failures": PartialFailureWorld,
+    "damaged disks of whole nodes": DamagedDisks,
     "moves during a restore": RestoringWorld,
     "mirrors": MirrorWorld,
     "tiers": TieredWorld,

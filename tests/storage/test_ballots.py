@@ -6,12 +6,19 @@ import random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.levels import FIFTH, SIXTH, FinalizedLevel
 from nebula.model import StartRefused, Voter
-from nebula.storage import BallotJournal
+from nebula.storage import BallotJournal, SyncMarks
 from nebula.storage import ballots as module
 from tests.storage.world import PowerCut, StoppableDisk
 
 A, B = Voter("a", "1"), Voter("b", "2")
+BOTH = "/n/ballots", "/n/ballots.copy"
+
+
+def sync(journal: BallotJournal) -> None:
+    for file in journal.files:
+        file.sync()
 
 
 class BallotTests(SynchronousTestCase):
@@ -24,7 +31,7 @@ class BallotTests(SynchronousTestCase):
         journal = BallotJournal.open(disk, "/n")
         journal.append([(0, 1, A), (7, 3, None)])
         journal.append([(7, 3, B)])
-        journal.file.sync()
+        sync(journal)
         disk.crash(random.Random(1))
         self.assertEqual(BallotJournal.open(disk, "/n").ballots, {0: (1, A), 7: (3, B)})
 
@@ -41,7 +48,7 @@ class BallotTests(SynchronousTestCase):
                     journal = BallotJournal.open(disk, "/n")
                     for term in range(1, 20):
                         journal.append([(1, term, A)])
-                        journal.file.sync()
+                        sync(journal)
                         synced = term
                 except PowerCut:
                     pass
@@ -66,7 +73,7 @@ class BallotTests(SynchronousTestCase):
         """If this failed, a node would forget its votes and give them again."""
         disk = StoppableDisk()
         disk.makedirs("/n")
-        BallotJournal.open(disk, "/n").append([(1, 1, A)])
+        BallotJournal.open(disk, "/n", FinalizedLevel(FIFTH)).append([(1, 1, A)])
         BallotJournal.open(disk, "/n")
         disk.damage("/n/ballots", 12)
         self.assertRaises(StartRefused, BallotJournal.open, disk, "/n")
@@ -83,3 +90,64 @@ class BallotTests(SynchronousTestCase):
             journal.append([(1, term, B)])
         self.assertLess(journal.file.size(), 1200)
         self.assertEqual(BallotJournal.open(disk, "/n").ballots, {1: (499, B)})
+
+
+class DamageTests(SynchronousTestCase):
+    """Durability rule 14."""
+
+    def prepare(self, level: int = SIXTH) -> dict:
+        self.disk = StoppableDisk()
+        self.journal = BallotJournal.open(self.disk, "/n", FinalizedLevel(level))
+        SyncMarks(self.disk, "/n/marks")
+        for ballot in (1, 1, A), (2, 1, None), (2, 1, B), (1, 2, B):
+            self.journal.append([ballot])
+        sync(self.journal)
+        return dict(self.journal.ballots)
+
+    def test_any_damage_to_one_file(self) -> None:
+        """If this failed, one flipped bit, bad sector or truncation would make a node forget a vote, or keep it from starting."""
+        for path in BOTH:
+            self.prepare()
+            for at in range(0, len(self.disk.read_file(path)), 3):
+                for damage in (
+                    lambda inode: inode.flip(at, at % 8),
+                    lambda inode: inode.cut(at),
+                    lambda inode: inode.spoil(at),
+                ):
+                    ballots = self.prepare()
+                    damage(self.disk.inode(path))
+                    self.assertEqual(BallotJournal.open(self.disk, "/n").ballots, ballots)
+                    self.assertEqual(*map(self.disk.read_file, BOTH))
+
+    def test_it_is_reported(self) -> None:
+        """If this failed, nobody would learn of a disk that corrupts files."""
+        self.prepare()
+        self.assertEqual(BallotJournal.open(self.disk, "/n").restored, [])
+        self.disk.unlink(BOTH[0])
+        self.assertEqual(BallotJournal.open(self.disk, "/n").restored, [BOTH[0]])
+        self.disk.damage(BOTH[1], 12)
+        self.assertEqual(BallotJournal.open(self.disk, "/n").restored, [BOTH[1]])
+
+    def test_a_corrupt_record_without_a_copy(self) -> None:
+        """If this failed, a node below level 6 would silently forget votes, although an intact record proves the corruption."""
+        for at in range(10, 40):
+            self.prepare(FIFTH)
+            self.disk.damage(BOTH[0], at)
+            self.assertIn("NEB-1303", str(self.assertRaises(StartRefused, BallotJournal.open, self.disk, "/n")))
+            self.assertFalse(self.disk.exists(BOTH[1]))
+
+    def test_both_files_are_gone(self) -> None:
+        """If this failed, a node would start as if it had never voted."""
+        self.prepare()
+        for path in BOTH:
+            self.disk.unlink(path)
+        self.assertRaises(StartRefused, BallotJournal.open, self.disk, "/n")
+
+    def test_many_unsynced_records(self) -> None:
+        """If this failed, a power cut during many elections would leave gaps that keep the node from starting."""
+        for seed in range(40):
+            self.prepare(FIFTH)
+            for term in range(3, 60):
+                self.journal.append([(1, term, A)] * (1 + seed % 3))
+            self.disk.crash(random.Random(seed))
+            self.assertEqual(BallotJournal.open(self.disk, "/n").ballots[2], (1, B))

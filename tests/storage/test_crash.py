@@ -8,7 +8,6 @@ from collections.abc import Callable
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, DecodeError, InvariantBroken, Position
-from nebula.records.batch import crc_ok
 from nebula.records.entries import Entry, StartRecord
 from nebula.storage import CorruptLog, NebulaLog
 from nebula.storage.segment import EVERY
@@ -358,6 +357,7 @@ class RotTests(SynchronousTestCase):
         disk.damage(disk.files()[0], len(joined(entries[:-3])) + 70)
         log = reopen(disk, 1 << 20, verify=True)
         self.assertEqual(log.end(), entries[-4].end)
+        log.bound_quarantine(START)
         log.append(entries[-3:-1])
         settle(log)
         self.assertEqual(log.quarantine, entries[-1].end)
@@ -374,6 +374,7 @@ class RotTests(SynchronousTestCase):
             disk, entries = self.prepare(1 << 20)  # its checkpoint is at the end of the last entry
             disk.damage(disk.files()[0], len(joined(entries[:-3])) + 70)
             log = reopen(disk, 1 << 20, verify=True)
+            log.bound_quarantine(START)
             missing = entries[-1].end.offset - log.end().offset
             log.append([data(log.end(), missing + 1)])
             if full:
@@ -413,13 +414,15 @@ class RotTests(SynchronousTestCase):
         self.assertEqual(reopen(disk, 1 << 20).quarantine, entries[-1].end)
 
     def test_a_damaged_record_of_the_only_replica(self) -> None:
-        """If this failed, consumers would wait for ever for a batch that nobody can repair, instead of saying where the damage is."""
+        """If this failed, consumers would get a corrupt batch that nobody can repair, or would not get the intact ones around it."""
         disk = StoppableDisk()
         log = create(disk, 1 << 20, StartRecord(START, (), start_at().voters[:1], (), b"", b""))
         entries = fill(log)
         disk.damage(disk.files()[0], len(joined(entries[:4])) - 2)
         place = entries[3].end.offset - 1
-        self.assertFalse(crc_ok(log.read_records_at(place, 1, log.end().offset)[0]))
+        self.assertRaises(CorruptLog, log.read_records_at, place, 1, log.end().offset)
+        self.assertEqual(log.read_records_at(0, 1 << 20, log.end().offset), [joined(entries[1:3])])
+        self.assertEqual(log.read_records_at(place + 1, 1 << 20, log.end().offset), [joined(entries[4:])])
 
     def test_a_damaged_end_of_a_batch(self) -> None:
         """If this failed, a flipped bit in a batch's last offset would pass for a bug, and its replica would never be repaired."""

@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.files import RealDisk
 from nebula.broker.disk.offline import PartitionFiles, raw_records
+from nebula.model import START
 from nebula.records.entries import Entry
 from nebula.storage import NebulaLog
 from tests.storage.world import StoppableDisk, content, create, fill, joined, reopen, settle, start_at
@@ -48,6 +49,7 @@ class CutOffSegmentsTests(SynchronousTestCase):
     def test_it_goes_when_the_log_is_whole(self) -> None:
         """If this failed, a repaired log would take twice its room, for ever or for as long as the repair lasts."""
         log, before = reopen(self.disk, verify=True), len(self.kept())
+        log.bound_quarantine(START)
         for entry in self.missing(log)[:-1]:
             log.append([entry])
             settle(log)

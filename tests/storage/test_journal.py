@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.space import Space
 from nebula.broker.replicas.replica import Replica
-from nebula.levels import FOURTH, FinalizedLevel
-from nebula.model import START, GroupID, Position, StartRefused, Voter
+from nebula.levels import FIFTH, FOURTH, SIXTH, FinalizedLevel
+from nebula.model import START, GroupID, Position, Voter
 from nebula.raft import messages
 from nebula.records.entries import Entry, Run
 from nebula.storage import CorruptLog
@@ -387,7 +387,7 @@ class CrashTests(JournalTestCase):
 
     def test_during_a_truncation(self) -> None:
         """If this failed, a replay would bring truncated batches back, or a fence would drop the batches before the cut."""
-        for stop in range(1, 22):
+        for stop in range(1, 26):
             self.disk = StoppableDisk()
             node = Follower(self.disk, segment_bytes=400)
             for _ in range(6):
@@ -471,19 +471,73 @@ class CorruptionTests(JournalTestCase):
             [again.content(group) for group in (1, 3)], [self.node.acknowledged(1), self.node.acknowledged(3)]
         )
 
+    def assert_all_are_quarantined(self) -> None:
+        """Also at a second start, when the journal shows no damage any more."""
+        for _start in range(2):
+            replicas = Follower(self.disk, 3).replicas.groups.values()
+            self.assertEqual([replica.raft.former_end_unknown for replica in replicas], [True] * 3)
+            self.disk.crash(LoseAll())
+
     def test_two_frames_in_a_row(self) -> None:
-        """If this failed, a node would start without knowing which logs have lost records."""
+        """If this failed, a node would vote without knowing which logs have lost records."""
         self.corrupt(0, 1)
-        for _ in range(2):
-            self.assertIn("NEB-1303", str(self.assertRaises(StartRefused, Follower, self.disk, 3)))
+        self.assert_all_are_quarantined()
+
+    def test_two_frames_at_the_end(self) -> None:
+        """If this failed, acknowledged frames would be dropped as torn, although only one frame is ever in flight."""
+        self.corrupt(2, 3)
+        self.assert_all_are_quarantined()
+
+    def test_an_unreadable_last_frame(self) -> None:
+        """If this failed, a bad sector would keep the node from starting, or would pass for a torn write."""
+        self.disk.inode(LAYOUT.journal).spoil(RING_START + 3 * BLOCK_BYTES)
+        self.assert_all_are_quarantined()
+
+    def test_a_truncated_or_missing_file(self) -> None:
+        """If this failed, any number of acknowledged frames would count as one torn write."""
+        for size in None, 0, RING_START, RING_START + 100, RING_START + 2 * BLOCK_BYTES:
+            self.setUp()
+            self.disk.unlink(LAYOUT.journal) if size is None else self.disk.inode(LAYOUT.journal).cut(size)
+            self.assert_all_are_quarantined()
+
+    def test_a_power_cut_while_logs_are_quarantined(self) -> None:
+        """If this failed, a second power cut could destroy the evidence of the damage before every log has its quarantine file."""
+        for stop in range(1, 16):
+            self.setUp()
+            self.disk.inode(LAYOUT.journal).cut(RING_START)
+            self.disk.stop_at = self.disk.count + stop
+            self.assertRaises(PowerCut, Follower, self.disk, 3)
+            self.disk.crash(random.Random(stop))
+            self.assert_all_are_quarantined()
+
+    def test_the_quarantine_ends(self) -> None:
+        """If this failed, a replica would fall asleep without its vote, or would lose it again at every start."""
+        self.disk.inode(LAYOUT.journal).cut(RING_START)
+        again = Follower(self.disk, 3)
+        again.run()
+        self.assertTrue(again.replicas.groups[1].busy)
+        self.assertEqual([damage.state for damage in again.replicas.damaged()], ["quarantined"] * 3)
+        again.write(1, 2, 3)
+        self.assertEqual(list(again.replicas.damaged()), [])
+        self.assert_survives(again)
+
+    def test_the_size_is_recorded_from_level_6_on(self) -> None:
+        """If this failed, a cluster that was upgraded would not notice a truncated journal, or would write the file too early."""
+        disk, level = StoppableDisk(), FinalizedLevel(FIFTH)
+        node = Follower(disk, level=level)
+        self.assertFalse(disk.exists(LAYOUT.journal_size))
+        level.now = SIXTH
+        node.drain.tick()
+        self.assertTrue(disk.exists(LAYOUT.journal_size))
 
     def test_the_header(self) -> None:
-        """If this failed, one bad sector would stop the node, or a journal without a header would count as empty."""
+        """If this failed, one bad sector would cost a repair, or a journal without a header would count as empty."""
+        self.disk.damage(LAYOUT.journal, HEADER_POSITIONS[0] + 10)
+        self.assert_survives(self.node)
+        self.setUp()
         for at in HEADER_POSITIONS:
             self.disk.damage(LAYOUT.journal, at + 10)
-        self.assertRaises(StartRefused, Follower, self.disk, 3)
-        self.disk.damage(LAYOUT.journal, HEADER_POSITIONS[1] + 10)
-        self.assert_survives(self.node)
+        self.assert_all_are_quarantined()
 
     def test_a_fence(self) -> None:
         """If this failed, a corrupt fence would let a replay guess which entries are obsolete."""

@@ -55,6 +55,7 @@ class MarkTests(SynchronousTestCase):
         """Broken: a replica that the leader has repaired stays out of elections."""
         self.disk.damage(self.disk.files()[0], len(joined(self.entries)) - 3)
         log = self.open()
+        log.bound_quarantine(self.entries[-1].end)
         log.append(self.entries[-1:])
         settle(log)
         self.assertIsNone(log.quarantine)

@@ -10,6 +10,9 @@ import json
 import random
 import re
 import uuid
+from typing import Any
+
+from crc32c import crc32c
 
 from nebula.levels import FIRST, NEWEST, THIRD, Level
 from nebula.model import NodeName, StartRefused, Voter
@@ -69,7 +72,7 @@ class Identity:
             identity = cls(disk, path, node, "%032x" % rng.getrandbits(128))
             identity.save()
             return identity
-        stored = json.loads(disk.read_file(path))
+        stored = _decode(disk.read_file(path), path)
         if stored.get("level", FIRST) > NEWEST:
             raise StartRefused(
                 f"NEB-1211 data directory {directory} was used by a newer release of Nebula, in a cluster whose upgrade is finalized. "
@@ -108,7 +111,7 @@ class Identity:
             "founded": self.founded,
             "level": self.level,
         }
-        self._disk.replace_file(self._path, json.dumps(stored, indent=1).encode())
+        self._disk.replace_file(self._path, json.dumps({**stored, "crc": _checksum(stored)}, indent=1).encode())
 
     @property
     def born_open(self) -> bool:
@@ -138,6 +141,25 @@ class Identity:
         self.cluster, self.voters, self.founded = cluster, voters, founded
         self.level = max(self.level, founded)
         self.save()
+
+
+def _checksum(fields: dict[str, Any]) -> int:
+    return crc32c(json.dumps(fields, sort_keys=True).encode())
+
+
+def _decode(data: bytes, path: str) -> dict[str, Any]:
+    """The fields of `identity.json`. Releases up to 0.3.0 write no checksum. :raises StartRefused: the file is corrupt."""
+    try:
+        stored = json.loads(data)
+    except ValueError:
+        stored = None
+    if isinstance(stored, dict) and stored.keys() >= {"node", "incarnation", "cluster", "voters"}:
+        crc = stored.pop("crc", None)
+        if crc is None or crc == _checksum(stored):
+            return stored
+    raise StartRefused(
+        f"NEB-1204 {path} is corrupt. Check the disk, and restore that file, or use an empty --data-dir. Nothing was changed."
+    )
 
 
 def preferred_id(name: NodeName) -> int:

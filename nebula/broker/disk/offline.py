@@ -23,7 +23,8 @@ from nebula.storage.durability import read_mark
 from nebula.storage.journal_format import CLOSED, JournalEntry, JournalHeader
 from nebula.storage.journal_replay import JournalContents, LogEntries
 from nebula.storage.layout import LogLayout, NodeLayout, UnsafePath, is_cut, name_file, start_file
-from nebula.storage.segment import FoundBatch, walk
+from nebula.storage.read_errors import read_readable, read_zero_filled
+from nebula.storage.segment import FoundBatch, UnreadableLog, walk
 from nebula.storage.small_files import decode_start
 
 DELETED, ABORTED, UNDECIDED = "deleted", "aborted", "undecided"
@@ -175,7 +176,7 @@ class PartitionFiles:
                 found: tuple[int, Position] | None = (0, base)
                 while found is not None:
                     at, self.end = found
-                    for last in walk(file, at, self.end, file.size(), check=check):
+                    for last in _readable_batches(file, at, self.end, check):
                         yield file, last
                         at, self.end = last.at + last.header.size, last.end
                     if (
@@ -206,14 +207,20 @@ class PartitionFiles:
         return True
 
 
+def _readable_batches(file: ReadOnlyFile, at: int, place: Position, check: bool) -> Iterator[FoundBatch]:
+    """Walk a segment. A batch that cannot be read ends the chain, as a corrupt one does."""
+    with suppress(UnreadableLog):
+        yield from walk(file, at, place, file.size(), check=check)
+
+
 def _behind(file: ReadOnlyFile, at: int) -> tuple[int, Position] | None:
     """Find where the chain continues after the corrupt batch at `at`, if that batch's length is intact."""
     try:
-        at += read_header(file.pread(HEADER_SIZE, at)).size
-        header = read_header(file.pread(HEADER_SIZE, at))
+        at += read_header(read_readable(file, HEADER_SIZE, at)[0]).size
+        header = read_header(read_readable(file, HEADER_SIZE, at)[0])
     except InvalidBatch:
         return None
-    if not crc_ok(file.pread(header.size, at)):
+    if not crc_ok(read_zero_filled(file, header.size, at)[0]):
         return None
     return at, Position(header.leader_epoch - header.is_marker, header.base_offset)
 

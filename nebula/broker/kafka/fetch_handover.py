@@ -107,10 +107,10 @@ def _position(topic: bytes, part: FetchedPartition, replica: Replica) -> FetchPo
     chain = replica.log.chain
     segment = chain.rows[-1]
     if part.next_offset >= segment.end.offset:
-        hint_offset, hint_position = segment.end.offset, segment.size
+        hint, hint_position = segment.end, segment.size
     else:
         mark = chain.active.sparse.by_offset(part.next_offset)
-        hint_offset, hint_position = mark.place.offset, mark.at
+        hint, hint_position = mark.place, mark.at
     asked = part.asked
     sent_high_watermark, sent_log_start = part.sent or (-1, -1)
     return FetchPosition(
@@ -122,6 +122,7 @@ def _position(topic: bytes, part: FetchedPartition, replica: Replica) -> FetchPo
         max_bytes=asked["partition_max_bytes"],
         sent_high_watermark=sent_high_watermark,
         sent_log_start=sent_log_start,
-        hint_offset=hint_offset,
+        hint_offset=hint.offset,
+        hint_term=hint.term,
         hint_position=hint_position,
     )

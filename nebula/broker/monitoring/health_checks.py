@@ -47,6 +47,22 @@ HANGS_S = MAX_TRANSACTION_TIMEOUT_MS / 1000 + 300
 """A coordinator would have ended the transaction long before."""
 LONG_STALL_S = 0.5
 """The event-loop stall that counts as a problem: half of the election timeout."""
+DAMAGE = {
+    "repairing": ("is stopped for a repair", "The repair is automatic."),
+    "quarantined": (
+        "waits for a leader to resend records",
+        "The repair is automatic. If `nebula explain {0}` shows no leader, start all nodes of that partition.",
+    ),
+    "closed": (
+        "is closed",
+        "Restart the node. If the replica stays closed, follow 'Data corruption' in the manual's troubleshooting page.",
+    ),
+    "only copy": (
+        "is corrupt, and no other replica can repair it",
+        "Consumers cannot pass the corrupt batch. `nebula log verify` finds it; moving their offsets past it skips its records.",
+    ),
+}
+"""For each state of a damaged replica: its description, and the advice."""
 
 
 class HeldPartition(NamedTuple):
@@ -165,6 +181,7 @@ class HealthChecks:
             self._hanging,
             self._dead_letters,
             self._disk,
+            self._damaged,
             self._store_outage,
             self._tier,
             self._unread,
@@ -270,6 +287,13 @@ class HealthChecks:
         began, before = self._free[0] if self._free else (now, free)
         shrinks = now - began >= MIN_PACE_S and free < before
         return filling(self._me, free, size, free * (now - began) / (before - free) if shrinks else FULL_SOON_S)
+
+    def _damaged(self) -> Iterator[HealthProblem]:
+        for name, state, cause in self._replicas.damaged():
+            condition, todo = DAMAGE[state]
+            text = f"The replica of {name} on {self._me} {condition}: {cause}."
+            is_bad = state in ("closed", "only copy")
+            yield _problem("replica", name, text, f"Check the disk of {self._me}. {todo.format(name)}", bad=is_bad)
 
     def _full_without_store_s(self) -> float | None:
         """Seconds until the disk is full, at its pace since the object store began to fail; None if it does not fail or fill."""

@@ -40,6 +40,7 @@ ProblemKind = Literal[
     "store",
     "tier",
     "mirror",
+    "replica",
 ]
 
 

@@ -9,8 +9,8 @@ The order is the contract of `RaftNode.ready()` (durability rule 2):
    segments themselves. Only after it is `persisted` called on the partitions, and only then does Raft create its replies, votes and
    acknowledgements.
 
-For a topic with write.caching, `persisted` is called at once, and the sync follows within a second. If a majority loses power, the records
-acknowledged in between are lost, which is reported (acknowledgement rule 4). Its sync rounds share the queue of all others, so the config
+For a topic with write.caching, `persisted` is called at once, and the sync follows within a second. If a replica loses power, the records
+acknowledged in between may be lost (acknowledgement rule 4). Its sync rounds share the queue of all others, so the config
 may change at any time.
 
 The fast path keeps the same order for the partitions that it serves (`fast_path.py`).
@@ -51,7 +51,7 @@ class Ballots(Protocol):
     """The node's journal of terms and votes."""
 
     @property
-    def file(self) -> Any: ...
+    def files(self) -> Sequence[Any]: ...
     def append(self, ballots: Sequence[tuple[GroupID, int, Voter | None]]) -> None: ...
 
 
@@ -286,7 +286,7 @@ class Drain:
             for replica, ballot in votes:
                 self.call_replica(replica, replica.ballot_persisted, ballot)
 
-        self._ballot_syncs.request([self._ballots.file], 64 * len(votes), done)
+        self._ballot_syncs.request(self._ballots.files, 64 * len(votes), done)
 
     def _sync_writes(self) -> None:
         for replica in [replica for replica in self._writes if replica.caching]:

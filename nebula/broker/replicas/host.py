@@ -52,7 +52,7 @@ class ReplicaHost:
         """`failed`: the disk failed, and nothing is carried out any more. `gave_up`: one replica is broken, the others continue.
         `repairs`: without them, a replica that is corrupt stays closed until the next start."""
         self.ballots = retry_if_disk_full(
-            environment.space, BallotJournal.open, environment.disk, environment.directory
+            environment.space, BallotJournal.open, environment.disk, environment.directory, environment.level
         )
         self._gave_up = gave_up
         self._calm_pause = min(max(TICK, settings.heartbeat), TICK_CALM)

@@ -8,7 +8,7 @@ left for investigation.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Literal, NamedTuple
 
 from twisted.logger import Logger
 
@@ -16,12 +16,29 @@ from nebula.broker.process.jobs import JobRunner
 from nebula.model import GroupID, NebulaError, Position
 from nebula.storage import CorruptLog, NebulaLog
 from nebula.storage.disk import Disk
+from nebula.storage.small_files import JOURNAL_DAMAGED
 from nebula.storage.survey import survey
 
 FIRST_S, MAX_DELAY_S = 1.0, 3600.0
 """Seconds before a replica's first repair since the node started, and the maximum delay. The delay doubles each time,
 so that a failing disk is not constantly reread and its replicas resent.
 """
+
+
+class Damage(NamedTuple):
+    """A replica on this node that is not whole. `monitoring/health_checks.py` reports it."""
+
+    name: str
+    state: Literal["repairing", "quarantined", "closed", "only copy"]
+    """Closed until its log is surveyed; open, and waiting for a leader's records; closed for good; or serving its intact records."""
+    cause: str
+
+
+def quarantine_cause(log: NebulaLog) -> str:
+    """Describe why `log` is in quarantine."""
+    if log.quarantine_note == JOURNAL_DAMAGED:
+        return "the node's journal was corrupt or truncated, so the log may lack acknowledged records"
+    return f"bit rot on this node's disk. The log now ends at {log.end()}, but had reached {log.quarantine}"
 
 
 class Repairs:
@@ -90,20 +107,21 @@ class CorruptionReports:
 
     def __init__(self, name: str, records: NebulaLog, stop: Callable[[CorruptLog], None]) -> None:
         self._name, self._records, self._stop = name, records, stop
-        self._last_error = ""
-        """The latest corruption that was logged. Consumers ask for the same bytes repeatedly; one line is enough."""
+        self.unrepairable = ""
+        """The latest corruption in a group's only replica. Consumers ask for the same bytes repeatedly; one line is enough."""
 
     def found(self, error: Exception) -> None:
         """Handle a read that failed with `error`. A corrupt replica stops, and is repaired from the others.
 
-        A group's only replica continues, and serves its intact records. An I/O error alone does not prove corruption.
+        A group's only replica continues, and serves its intact records. A read error that repeats is raised as `CorruptLog` too; any
+        other error, such as a lack of descriptors, says nothing about the log.
         """
         if not isinstance(error, CorruptLog):
             return
         if not self._records.is_alone:
             self._stop(error)
-        elif str(error) != self._last_error:
-            self._last_error = str(error)
+        elif str(error) != self.unrepairable:
+            self.unrepairable = str(error)
             self.log.critical(
                 "NEB-1303 {name}: {error}. There is no other replica to fetch it from; the intact records are still served.",
                 name=self._name, error=error,

@@ -29,6 +29,7 @@ from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.topics import INTERNAL
 from nebula.levels import STEADY_GROUPS
 from nebula.model import (
+    START,
     DiskFull,
     GroupID,
     InvariantBroken,
@@ -126,8 +127,8 @@ class Replica(ReplicaState):
         """Whether this replica is the preferred leader while the group has none."""
         self.led_before = False
         """Whether the group has had a leader since this node started. From then on Raft alone decides about elections."""
-        self._corruption = CorruptionReports(name, log, self._stop)
-        self.read_failed = self._corruption.found
+        self.corruption = CorruptionReports(name, log, self._stop)
+        self.read_failed = self.corruption.found
         self.caching = False
         """Whether the topic has write.caching, so that a batch counts as persisted once it is in a majority's page caches."""
         self.admission = NOTHING_KNOWN
@@ -297,9 +298,12 @@ class Replica(ReplicaState):
 
     @property
     def busy(self) -> bool:
-        """Whether the replica needs ticks, because a request waits for more than a commit or the log must move its start."""
+        """Whether the replica needs ticks, because a request waits for more than a commit, the log must move its start, or
+        its quarantine waits for a leader's append.
+        """
         lags = self.log.log_start < min(self.raft.start_goal, self.high_watermark)
-        return bool(lags or self._rounds or self.appends.strict or self.start_agreement.waited_for)
+        waits = self._rounds or self.appends.strict or self.start_agreement.waited_for
+        return bool(lags or waits or self.raft.former_end_unknown)
 
     @property
     def is_strict(self) -> bool:
@@ -426,13 +430,15 @@ class Replica(ReplicaState):
         if ready.reset is not None:
             self._install(ready.reset)
         if ready.lost is not None:
-            self._corruption.lost(*ready.lost)
+            self.corruption.lost(*ready.lost)
         if ready.truncate is not None:
             drain.retry_if_disk_full(self.log.truncate, ready.truncate)
         if ready.truncate is not None or lost:
             self.producers.rebuild()
         if ready.entries:
             self.write(ready.entries, drain)
+        if self.log.former_end_unknown and not raft.former_end_unknown:
+            self.log.bound_quarantine(raft.quarantine or START)
         self.short = bool(raft.tail.entries)
         self._leadership()
         self.advance(ready.commit if not self.short else min(ready.commit, self.log.end()))
@@ -554,7 +560,7 @@ class Replica(ReplicaState):
 
     def free_memory(self) -> None:
         """Allow the memory of a closed replica to be freed with its last reference."""
-        loosen(self, self.members, self.appends, self._corruption)
+        loosen(self, self.members, self.appends, self.corruption)
         loosen(self.raft, self.raft.following, self.raft.lead, self.raft.elector)
         loosen(self.log, self.log.chain)
 

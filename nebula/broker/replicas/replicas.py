@@ -20,7 +20,7 @@ from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.early_messages import EarlyMessages
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.presence import Presence
-from nebula.broker.replicas.repair import Repairs
+from nebula.broker.replicas.repair import Damage, Repairs, quarantine_cause
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replica_files import FileRemoval, IncompleteLog, ReplicaFiles
 from nebula.broker.replicas.rounds import Rounds
@@ -88,6 +88,11 @@ class Replicas(ReplicaListener):
         self.me = me
         self._files = ReplicaFiles(environment, drain.journal)
         self._ballots = ballots
+        for path in ballots.restored:
+            self.log.critical(
+                "NEB-1303 {path} was corrupt or missing, and has been restored from its copy. Check the disk.",
+                path=path,
+            )
         self._removal = FileRemoval(self._files, ballots, environment.clock)
         self._drain = drain
         self._presence = presence
@@ -106,8 +111,8 @@ class Replicas(ReplicaListener):
         """The partitions that are led here."""
         self._to_save = Rounds(self.groups)
         """Rotates checkpoints among the replicas, so that a few busy ones cannot starve the rest."""
-        self._unopened: dict[GroupID, str] = {}
-        """Replicas that could not be opened, and the reason that was logged."""
+        self._closed: dict[GroupID, Damage] = {}
+        """Replicas that could not be opened or were stopped, with the reason that was logged."""
         self.without_room: set[GroupID] = set()
         """Replicas that could not be opened because the disk was full. `AssignedReplicas.resume` opens them later."""
         self._newest: GroupID = 0
@@ -161,16 +166,18 @@ class Replicas(ReplicaListener):
         term, voted_for = self._ballots.ballots.get(group, (term, None))
         raft = RaftNode(
             self.me, group, log, Ballot(term, voted_for), random.Random(self._rng.random()), self._clock(),
-            self._settings, log.quarantine,
+            self._settings, log.quarantine, log.former_end_unknown,
         )  # fmt: skip
         if log.quarantine is not None and not log.returned:
             self.log.critical(
-                "NEB-1303 {name}: bit rot on this node's disk. The log now ends at {end}, but had reached {place}. "
-                "The leader is resending the missing records, and this replica cannot lead until it has them.",
-                name=name, end=log.end(), place=log.quarantine,
+                "NEB-1303 {name}: {cause}. {next}",
+                name=name, cause=quarantine_cause(log),
+                next="There is no other replica to compare it with." if raft.voters == (self.me,) else
+                "This replica counts toward no majority that could elect a shorter log, until a leader has resent the missing records.",
             )  # fmt: skip
         replica = Replica(group, name, raft, log, self._drain, self, tp)
         self.groups[group] = self.active[group] = replica
+        self._closed.pop(group, None)
         self._newest = max(self._newest, group)
         self._early.forget_before(group)
         if tp is not None:
@@ -207,15 +214,14 @@ class Replicas(ReplicaListener):
         except (NebulaError, OSError) as error:
             if is_full(error):
                 self._wait_for_space(group, name, error)
-            elif self._unopened.get(group) != str(error):
-                self._unopened[group] = str(error)
+            elif self._closed.get(group) != (damage := Damage(name, "closed", str(error))):
+                self._closed[group] = damage
                 self.log.critical(
                     "NEB-1304 {name}: this replica cannot be opened: {error}. "
                     "Its files are left unchanged, and the node continues without it. `nebula log dump` shows the readable records.",
                     name=name, error=error,
                 )  # fmt: skip
             return None
-        self._unopened.pop(group, None)
         self.without_room.discard(group)
         return replica
 
@@ -269,7 +275,7 @@ class Replicas(ReplicaListener):
         if self._repairs is not None:
             self._repairs.forget(group)
         replica = self.groups.pop(group, None)
-        self._unopened.pop(group, None)
+        self._closed.pop(group, None)
         self.without_room.discard(group)
         has_requests = replica is not None and replica.leads and replica.commit < replica.end
         if replica is not None:
@@ -459,10 +465,19 @@ class Replicas(ReplicaListener):
         """Whether `replica` still belongs to this node."""
         return self.groups.get(replica.group) is replica
 
+    def damaged(self) -> Iterator[Damage]:
+        """The replicas that are closed, corrupt or being repaired."""
+        for group, damage in self._closed.items():
+            yield damage._replace(state="repairing") if self._repairs is not None and group in self._repairs else damage
+        for replica in self.groups.values():
+            if replica.log.quarantine is not None and not replica.log.returned:
+                yield Damage(replica.name, "quarantined", quarantine_cause(replica.log))
+            elif replica.corruption.unrepairable:
+                yield Damage(replica.name, "only copy", replica.corruption.unrepairable)
+
     def count_corrupt(self) -> int:
-        """The number of replicas that await a repair or could not be opened."""
-        rotten = sum(p.log.quarantine is not None and not p.log.returned for p in self.groups.values())
-        return len(self._unopened) + len(self._repairs or ()) + rotten
+        """The number of `damaged` replicas."""
+        return sum(1 for _damage in self.damaged())
 
     def suspect(self, node: NodeName) -> None:
         """There is evidence that `node`'s process is gone: the groups that it led may begin a pre-vote early.
@@ -522,6 +537,7 @@ class Replicas(ReplicaListener):
         """Write checkpoints of a few replicas to which `at_least` bytes came since the last one; the others have their turn later."""
         try:
             self._files.sync_marks()
+            self._ballots.add_copy()
         except OSError as error:
             return self._drain.disk_failed(error)
         saved = 0
@@ -544,6 +560,9 @@ class Replicas(ReplicaListener):
         self.groups.pop(replica.group, None)
         self.active.pop(replica.group, None)
         self._unname(replica)
+        self._closed[replica.group] = Damage(replica.name, "closed", str(error))
+        if isinstance(error, CorruptLog):
+            self._drain.retry_if_disk_full(replica.log.note_corruption)  # only now is its end final
         self._drain.retry_if_disk_full(replica.log.chain.fence)  # a repair may cut the log
         replica.close()
         if repairs is not None:

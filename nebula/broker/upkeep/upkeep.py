@@ -18,6 +18,7 @@ from nebula.broker.upkeep.compaction import CompactionRounds
 from nebula.broker.upkeep.retention import GroupNeeds, GroupNeedsQuery, RetentionRounds
 from nebula.cluster.config_edits import PRODUCER_EXPIRATION, in_force
 from nebula.cluster.state import ClusterState
+from nebula.storage import CorruptLog
 from nebula.storage.scrub import ScrubResult
 from nebula.storage.segment import Segment
 
@@ -199,14 +200,13 @@ class Scrubber:
         return cuts == replica.cuts and (segment in rows or segment.base == rows[-1].base)
 
     def _report(self, replica: Replica, segment: Segment, what: str, error: BaseException | None) -> None:
+        if isinstance(error, FileNotFoundError):  # its row is still there, so no deletion explains this
+            what, error = f"the segment at {segment.base} is missing", None
         if error is not None:
             self.log.warn("{name}: a segment cannot be read: {error}", name=replica.name, error=error)
         elif what and not replica.log.is_alone:
             self._call_replica(replica, replica.log.report_corruption, what)
         elif what:
-            self.log.critical(
-                "NEB-1303 {name}: {what}. There is no other replica to fetch it from; the intact records are still served.",
-                name=replica.name, what=what,
-            )  # fmt: skip
+            replica.read_failed(CorruptLog(what))
         else:
             self.checked_bytes += segment.size

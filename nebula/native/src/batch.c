@@ -116,3 +116,27 @@ PYTHON_FUNCTION(follow) {
     PyBuffer_Release(&run);
     return result;
 }
+
+/* See `verify` in reference.py. */
+PYTHON_FUNCTION(verify) {
+    int64_t offset, term;
+    Py_buffer run;
+    if (!check_argument_count("verify", nargs, 3) || !as_integer(args[1], &offset) || !as_integer(args[2], &term)
+        || PyObject_GetBuffer(args[0], &run, PyBUF_SIMPLE)) {
+        return NULL;
+    }
+    Py_ssize_t at = 0;
+    while (run.len - at >= BATCH_HEADER_SIZE) {
+        const uint8_t *batch = (const uint8_t *)run.buf + at;
+        if (batch_size(batch) < BATCH_HEADER_SIZE || batch_size(batch) > run.len - at
+            || batch_base_offset(batch) != offset || batch[BATCH_MAGIC] != CURRENT_MAGIC
+            || !batch_continues_term(batch, term) || !batch_has_valid_crc(batch)) {
+            break;
+        }
+        offset = batch_end_offset(batch);
+        term = batch_leader_epoch(batch);
+        at += batch_size(batch);
+    }
+    PyBuffer_Release(&run);
+    return Py_BuildValue("(nLL)", at, (long long)offset, (long long)term);
+}

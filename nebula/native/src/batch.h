@@ -82,6 +82,14 @@ int64_t batch_newest_timestamp(const uint8_t *batch);
 bool batch_has_valid_crc(const uint8_t *batch);
 bool batch_is_transaction_marker(const uint8_t *batch);
 
+/* Whether the header's term may follow `term`: only a term marker has a higher one. The checksum does not cover it. */
+static inline bool batch_continues_term(const uint8_t *batch, int64_t term) {
+    if (batch_offset_count(batch) > 0) {
+        return batch_leader_epoch(batch) == term;
+    }
+    return batch_offset_count(batch) == 0 && batch_is_control(batch) && batch_leader_epoch(batch) > term;
+}
+
 /* Whether the `available` bytes begin with a whole, valid batch that continues a log at `offset` in `term`. */
 bool batch_continues_log(const uint8_t *batch, int64_t available, int64_t offset, int64_t term);
 
@@ -90,3 +98,4 @@ bool batch_continues_log(const uint8_t *batch, int64_t available, int64_t offset
 bool batch_has_keys(const uint8_t *batch, int64_t oldest_ms);
 
 PYTHON_FUNCTION(follow);
+PYTHON_FUNCTION(verify);

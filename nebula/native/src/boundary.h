@@ -96,6 +96,7 @@
     X(int64_t, sent_high_watermark) \
     X(int64_t, sent_log_start)      \
     X(int64_t, hint_offset)         \
+    X(int64_t, hint_term)           \
     X(int64_t, hint_position)
 
 #define FetcherSetup_FIELDS(X) \

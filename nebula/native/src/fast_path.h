@@ -66,6 +66,7 @@ typedef struct {
 /* A boundary between two batches of a segment. */
 typedef struct {
     int64_t offset;
+    int64_t term;
     int64_t position;
     uint64_t segment; /* the partition's `segment_number` at that time; 0 if the cursor is not set */
 } Cursor;

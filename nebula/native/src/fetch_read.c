@@ -15,7 +15,7 @@ static Cursor nearer_cursor(const FetchRow *row, Cursor best, Cursor candidate) 
 /* The last known boundary that is not after the row's offset. */
 static Cursor nearest_cursor(const FetchRow *row) {
     const Partition *partition = row->partition;
-    Cursor cursor = {partition->segment.base_offset, 0, partition->segment_number};
+    Cursor cursor = {partition->segment.base_offset, partition->segment.base_term, 0, partition->segment_number};
     cursor = nearer_cursor(row, cursor, row->read_start);
     cursor = nearer_cursor(row, cursor, row->read_end);
     return nearer_cursor(row, cursor, partition->latest_read);
@@ -29,12 +29,12 @@ int64_t fetch_bytes_available(const FetchRow *row) {
 static bool is_header_at(const ActiveSegment *segment, Cursor cursor, const uint8_t *batch) {
     return batch_base_offset(batch) == cursor.offset && batch[BATCH_MAGIC] == CURRENT_MAGIC
            && batch_size(batch) >= BATCH_HEADER_SIZE && batch_size(batch) <= segment->size - cursor.position
-           && batch_offset_count(batch) >= 0 && batch_leader_epoch(batch) >= segment->base_term
-           && batch_leader_epoch(batch) <= segment->term;
+           && batch_continues_term(batch, cursor.term) && batch_leader_epoch(batch) <= segment->term;
 }
 
 static void pass_batch(Cursor *cursor, const uint8_t *batch) {
     cursor->offset = batch_end_offset(batch);
+    cursor->term = batch_leader_epoch(batch);
     cursor->position += batch_size(batch);
 }
 
@@ -92,14 +92,15 @@ static const uint8_t *read_from_offset(FastPath *fp, Buffer *out, size_t start, 
     return read_at(fp, out, start, segment, row->read_start.position, size);
 }
 
-/* Returns the boundary after the whole batches in `data` that a client may have. */
+/* Returns the boundary after the whole, intact batches in `data` that a client may have (durability rule 11). The
+   next fetch begins with a corrupt one, and goes to Python, which reports it. */
 static Cursor take_whole_batches(const FetchRow *row, const uint8_t *data, int64_t size, int64_t end_offset) {
     Cursor cursor = row->read_start;
     for (int64_t at = 0; size - at >= BATCH_HEADER_SIZE; at = cursor.position - row->read_start.position) {
         const uint8_t *batch = data + at;
         if (!is_header_at(&row->partition->segment, cursor, batch) || batch_size(batch) > size - at
             || batch_end_offset(batch) > end_offset || !batch_offset_count(batch)
-            || (batch_is_control(batch) && !batch_is_transaction_marker(batch))) {
+            || (batch_is_control(batch) && !batch_is_transaction_marker(batch)) || !batch_has_valid_crc(batch)) {
             break;
         }
         pass_batch(&cursor, batch);
@@ -135,8 +136,7 @@ bool fetch_write_records(FastPath *fp, Buffer *out, FetchRow *row, int64_t end_o
     }
     Cursor end = take_whole_batches(row, data, (int64_t)(out->size - start), end_offset);
     size_t size = (size_t)(end.position - row->read_start.position);
-    /* Clients check the later batches, and fetch a corrupt one again: then it is the first. */
-    if (!size || !batch_has_valid_crc(data)) {
+    if (!size) {
         return false;
     }
     size_t records_at = length_at + encoded_length_size((int64_t)size, flexible);

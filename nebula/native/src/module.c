@@ -14,6 +14,7 @@ static PyMethodDef methods[] = {
     METHOD(set_readable),   METHOD(set_unreadable),  METHOD(take_progress),
     METHOD(add_connection), METHOD(set_writable),    METHOD(request_count),
     METHOD(release),        METHOD(simulate),        METHOD(murmur2),
+    METHOD(verify),
 #ifdef HAS_LINUX_IO
     METHOD(wait),           METHOD(use_tls),
 #endif

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import random
 
@@ -32,6 +33,18 @@ class DirectoryTests(SynchronousTestCase):
         self.assertEqual((self.load().node, self.load().level), ("n1", THIRD))
         with self.assertRaisesRegex(StartRefused, "belongs to node n1 of cluster c. Start the node with --id n1,"):
             self.load("n2")
+
+    def test_a_corrupt_file(self) -> None:
+        """If this failed, a flipped bit would give the node another identity, turn off its security, or end it with a traceback."""
+        identity = self.load()
+        identity.adopt("c", ())
+        identity.secure()
+        inode = self.disk.inode("/d/identity.json")
+        for at in range(len(inode)):
+            inode.flip(at, 0)
+            with contextlib.suppress(StartRefused):
+                self.assertEqual(vars(self.load()) | {"run": ""}, vars(identity) | {"run": ""}, at)
+            inode.flip(at, 0)
 
     def test_a_newer_release(self) -> None:
         """Broken: this release goes on where a newer one has finished an upgrade."""

@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.lag import PartitionLag
 from nebula.broker.monitoring.health_checks import CHECK_INTERVAL_S, HANGS_S, HealthChecks, unread
+from nebula.broker.replicas.repair import Damage
 from nebula.cluster.producers import PartitionTransactions
 from nebula.model import TopicPartition
 
@@ -23,10 +24,11 @@ class TroubleTests(SynchronousTestCase):
         cluster = SimpleNamespace(
             me=SimpleNamespace(node="n1"), state=SimpleNamespace(nodes={}, topics=SimpleNamespace(topics={}))
         )
+        self.damaged = []
         self.replica = SimpleNamespace(
             serving=False, producers=SimpleNamespace(state=SimpleNamespace(transactions=self.open))
         )
-        replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica})
+        replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica}, damaged=lambda: self.damaged)
         nothing = SimpleNamespace(rows=list, shards=list, recent=list, blocked_dead_letters=list)
         self.tiers = SimpleNamespace(outage=None, problems=list)
         self.troubles = HealthChecks(
@@ -57,6 +59,14 @@ class TroubleTests(SynchronousTestCase):
             self.after(HOUR / 2, 100), ["The disk of n1 (30%) is filling up: at this rate it will be full in 7 hours."]
         )
         self.assertEqual(self.after(3 * HOUR, 10), [])
+
+    def test_damaged_replicas(self) -> None:
+        """If this failed, `doctor` would say that everything works while a replica is closed, or is being repaired."""
+        self.damaged = [
+            Damage("bills-0", state, "a bad sector") for state in ("closed", "only copy", "repairing", "quarantined")
+        ]
+        self.assertEqual(self.after(0)[0], "The replica of bills-0 on n1 is closed: a bad sector.")
+        self.assertEqual([each["status"] for each in self.troubles.all()], ["bad", "bad", "warn", "warn"])
 
     def test_a_transaction(self) -> None:
         """If this failed, a producer that is always in some transaction would be said to hang, or a new leader would count anew."""

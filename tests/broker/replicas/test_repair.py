@@ -80,6 +80,21 @@ class RepairsTests(SynchronousTestCase):
         self.assertEqual((self.replica.log.end().offset, self.replica.raft.quarantine), (10, None))
         self.assertEqual(self.replicas.count_corrupt(), 0)
 
+    def test_an_unreadable_sector(self) -> None:
+        """If this failed, a read error that repeats would block consumers for good, and no health check would know of it."""
+        self.disk.durable_files(PATH + "/", ".log")[1].spoil(90)
+        replica = self.replica
+        with self.assertRaises(CorruptLog) as damage:
+            list(replica.log.headers_from(0))
+        replica.read_failed(damage.exception)
+        self.assertEqual([each.state for each in self.replicas.damaged()], ["repairing"])
+        self.clock.advance(FIRST_S)
+        self.steps.finish()
+        self.assertEqual((self.replica.raft.quarantine, self.replica.raft.former_end_unknown), (self.end, False))
+        self.assertEqual([each.state for each in self.replicas.damaged()], ["quarantined"])
+        self.feed_from(self.replica.log.end())
+        self.assertEqual(list(self.replicas.damaged()), [])
+
     def feed_from(self, place: Position) -> None:
         """The leader of a later term sends what is missing, and its marker."""
         missing = [batch(number) for number in range(place.offset, 10)]

@@ -329,7 +329,7 @@ class SimulatedFiles:
             raise PowerLost
 
     def pread(self, fd: int, length: int, offset: int) -> bytes:
-        return bytes(self._inode(fd).seen[offset : offset + length])
+        return self._inode(fd).read(length, offset)
 
     def pwritev(self, fd: int, buffers: Sequence[Buffer], offset: int) -> int:
         """As on Linux, the write is a short one if the disk fills up in its middle, and so is a large one now and then."""

@@ -45,11 +45,14 @@ class SimulatedNode:
         self.journal_path = NodeLayout(f"/{name}").journal
         self.up = False
         self.boot = 0
+        self._marks_at = 0.0
         self.replica: Replica | None = None
         self.cleaner: Cleaner
         self.heard: dict[str, float] = {}
         self.rotten = self.rotting = False
         """A durable bit has flipped. `rotting`: the running node does not know it yet. `rotten`: it waits for the leader's copy."""
+        self.was_damaged = False
+        """One of its files was damaged once (`damage.py`). Any later start may be the first to notice."""
 
     def start(self) -> None:
         """Start the node. If its disk is too full for that, or the power fails meanwhile, try again later."""
@@ -78,7 +81,7 @@ class SimulatedNode:
             ballot_syncs=SimulatedSyncer(world.rng, self.later),
             at_turn_end=self._at_turn_end, clock=lambda: world.clock.now, rng=random.Random(world.rng.random()),
             space=self._space, background=SimulatedBackground(world.clock, world.rng.random(), self.guarded),
-            journal=world.journal, verify=world.rot,
+            journal=world.journal, verify=world.verify,
         )  # fmt: skip
         disk.fuse = world.rng.choice([0, 0, 0, 1, 3, 9, 27]) if world.faults_on else 0  # the host replays the journal
         try:
@@ -90,9 +93,9 @@ class SimulatedNode:
         if world.cleaning is not None:
             world.cleaning.attend(self)
         replica = self.host.replicas.open(GROUP, "p", world.voters, world.place, world.segment_bytes)
-        if replica.log.quarantine is not None and not self.rotten:
+        if replica.log.quarantine is not None and not (self.rotten or self.was_damaged):
             raise SimulationFailed(f"seed {world.seed}: {self.voter.node}: it mistakes a torn tail for bit rot")
-        self.rotten = self.rotten and replica.log.quarantine is not None
+        self.rotten = replica.log.quarantine is not None
         self.replica = replica
         if world.cleaning is not None:
             world.cleaning.started(self, replica)
@@ -138,7 +141,9 @@ class SimulatedNode:
             self.host.tick() if self.world.links is not None else self.host.replicas.tick()
             if self._space.tick():
                 self.host.replicas.resume()
-            self.host.replicas.checkpoint(CHECKPOINT_BYTES)
+            if self.world.clock.now >= self._marks_at:
+                self._marks_at = self.world.clock.now + self.world.marks_every_s
+                self.host.replicas.checkpoint(CHECKPOINT_BYTES)
             self.replica.configure(segment_bytes=self.world.segment_bytes, min_durable=1, caching=self.world.caching)
             self.host.drain.tick()
             self.rotten = self.rotten and self.replica.log.quarantine is not None

@@ -32,6 +32,7 @@ class World:
     """A cluster, its network, its clients and its faults, all drawn from one seed."""
 
     place: TopicPartition | None = None  # what its one group replicates, where that matters
+    marks_every_s = 0.0  # between a node's writes of marks and checkpoints; 0: at every tick
     links: Links | None = None  # with them the group becomes steady
 
     def __init__(
@@ -64,7 +65,7 @@ class World:
         self.slow = 0.0
         """The share of messages that take ten times as long."""
         self.turmoil = turmoil
-        self.rot = rot and size > 1
+        self.rot = self.verify = rot and size > 1
         self.caching, self.failing = caching, failing
         if failing:
             self.crash_every = 1.0
