@@ -199,6 +199,17 @@ def short_path(path: str) -> Iterator[str]:
             yield os.path.join(short, "d", name)
 
 
+def kill_at_end_of_file(read_end: int, group: int) -> None:
+    """Let Linux kill a process group when the write end of a pipe closes. A process of the group must hold `read_end`.
+
+    PR_SET_PDEATHSIG would kill it as soon as the thread that started it ends. Other systems have neither.
+    """
+    if hasattr(_fcntl, "F_SETSIG"):
+        _fcntl.fcntl(read_end, _fcntl.F_SETOWN, -group)
+        _fcntl.fcntl(read_end, _fcntl.F_SETSIG, SIGKILL)
+        _fcntl.fcntl(read_end, _fcntl.F_SETFL, os.O_ASYNC)
+
+
 def reserve_port_number(port: int) -> bool:
     """Reserve a number against other processes until this one ends, without binding the port. False if it is taken."""
     try:

@@ -18,6 +18,7 @@ real processes for that.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Collection
 from typing import Any
 
 from twisted.internet.defer import Deferred, gatherResults
@@ -27,6 +28,7 @@ from nebula.broker.settings import NodeSettings, with_current_names
 from nebula.model import StartRefused
 from nebula.platforms import LINUX, raise_open_files
 from nebula.ports import Ports
+from nebula.testing.clock import AdjustableSystem, until
 from nebula.testing.directories import new_directory, remove_directory
 from nebula.testing.processes import free_base
 
@@ -51,6 +53,9 @@ class EmbeddedCluster:
         self.base = base if base is not None else free_base(size)
         self.names = [f"n{number}" for number in range(1, size + 1)]
         self.nodes: dict[str, NebulaNode] = {}
+        self.system = AdjustableSystem()
+        self.on_begin: list[Callable[[NebulaNode], None]] = [self.system.adopt]
+        """Functions that are called with each node before it starts."""
         self._url = ""
 
     @property
@@ -104,9 +109,64 @@ class EmbeddedCluster:
         peers = {other: ("127.0.0.1", port) for other, port in ports.items() if other != name}
         folder = os.path.join(self.directory, f"data_{name}")
         settings = NodeSettings(node=name, port=ports[name], peers=peers, data_dir=folder, **self._settings)
-        node = NebulaNode(settings, self._reactor)
+        node = NebulaNode(settings, self._reactor, self.system)
         node.begin()
         self.nodes[name] = node
+        for call in self.on_begin:
+            call(node)
+
+    async def restart(self) -> None:
+        """Drop all client connections, stop all nodes, and start them again with their data."""
+        had_registry = bool(self._url)
+        for node in self.nodes.values():
+            node.server.close_all()
+        await gatherResults([node.stopService() for node in self.nodes.values()], consumeErrors=True)
+        self.nodes.clear()
+        await self.start()
+        if had_registry:
+            self._url = self.registry_url
+
+    async def depose_leaders(self, topics: Collection[str]) -> int:
+        """Let the leaders of these topics' partitions hand over, or stand for election again if they are alone. Return their number."""
+        leaders = {
+            replica: replica.term
+            for node in self.nodes.values()
+            for place, replica in node.replicas.by_name.items()
+            if place.topic in topics and replica.serving
+        }
+
+        def deposed() -> bool:
+            left = [each for each, term in leaders.items() if each.leads and each.term == term and not each.stopped]
+            for replica in left:
+                others = [voter for voter in replica.members.voters if voter != replica.leader]
+                if not others:
+                    replica.wake()
+                    replica.step_down()
+                    self._reactor.callLater(0, replica.members.stand)
+                elif not replica.members.transferring:
+                    replica.members.transfer(max(others, key=replica.members.progress))
+            return not any(replica.leads for replica in left)
+
+        nodes = list(self.nodes.values())
+        if leaders:
+            await until(nodes[0], "the leaders hand over", lambda: not nodes[0].running or deposed())
+        return len(leaders)
+
+    async def move_leaders(self, topic: str) -> None:
+        """Elect new leaders for all partitions of a topic. :raises ValueError: there is no such topic."""
+        known = next(filter(None, (node.view.state.topics.topics.get(topic) for node in self.nodes.values())), None)
+        if known is None:
+            raise ValueError(f"the topic {topic!r} does not exist; create it first, or pass nth")
+
+        def led() -> bool:
+            replicas = [row for node in self.nodes.values() for row in node.replicas.by_name.items()]
+            return len({place for place, each in replicas if place.topic == topic and each.serving}) >= len(
+                known.partitions
+            )
+
+        await until(self.node, f"{topic} has leaders", led)
+        await self.depose_leaders([topic])
+        await until(self.node, f"{topic} has new leaders", led)
 
     def stop(self) -> Deferred[None]:
         """Stop all nodes, and remove the directory if this object made it. The Deferred fires when that is done."""

@@ -2,19 +2,27 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from types import TracebackType
 from typing import Any, Self
 
 from nebula.addresses import text_of
 from nebula.client import NebulaClient
 from nebula.ports import Ports
+from nebula.testing.consumed import wait_until_consumed
+from nebula.testing.faults.kinds import RequestFault
+from nebula.testing.faults.named import NamedFaults
+
+NOT_POSSIBLE = (
+    "{} needs a broker in the test's process, and this one is external. Unset NEBULA_TEST_BROKERS, or skip the test"
+)
 
 
-class ExternalBroker:
+class ExternalBroker(NamedFaults):
     """A running broker that is reserved for tests.
 
     If it has no topics and no groups when the `with` block begins, those that exist at the end are deleted, so that the next test finds it
-    empty too. Nothing is deleted from any other broker. Registered schemas stay.
+    empty too. Nothing is deleted from any other broker. Registered schemas stay. Faults and `advance` are not possible.
     """
 
     def __init__(self, bootstrap: str, registry_url: str = "", clean_up: bool = True) -> None:
@@ -34,9 +42,27 @@ class ExternalBroker:
         return f"http://{text_of((host.strip('[]'), Ports.of_clients(int(port)).http))}"
 
     def client(self, **settings: Any) -> NebulaClient:
-        """A new client of this broker. It is closed at the end of the `with` block."""
+        """A new client of this broker and its schema registry. It is closed at the end of the `with` block."""
+        if "registry_url" not in settings:
+            with suppress(ValueError):  # the address has no port
+                settings["registry_url"] = self.registry_url
         self._clients.append(NebulaClient(self.bootstrap, **settings))
         return self._clients[-1]
+
+    def wait_until_consumed(self, group: str, *topics: str, timeout: float = 30.0) -> None:
+        """See `Broker.wait_until_consumed`."""
+        with NebulaClient(self.bootstrap) as client:
+            wait_until_consumed(client, group, topics, timeout)
+
+    def advance(self, **_duration: float) -> None:
+        """:raises NotImplementedError: always."""
+        raise NotImplementedError(NOT_POSSIBLE.format("advance"))
+
+    def _add_fault(self, fault: RequestFault) -> None:
+        raise NotImplementedError(NOT_POSSIBLE.format(fault.kind))
+
+    def _inject_now(self, kind: str, topic: str = "", seconds: float = 0.0) -> None:
+        raise NotImplementedError(NOT_POSSIBLE.format(kind))
 
     def __enter__(self) -> Self:
         with NebulaClient(self.bootstrap) as client:

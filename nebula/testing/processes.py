@@ -15,17 +15,21 @@ import time
 from collections.abc import Callable, Mapping
 from itertools import cycle, islice
 from types import TracebackType
-from typing import Any, Protocol, Self
+from typing import TYPE_CHECKING, Any, Protocol, Self, overload
+from urllib.parse import quote
 
 from nebula.addresses import text_of
 from nebula.broker.trust.client_trust import client_authorities
 from nebula.broker.trust.secret import admin_password, read_secrets
 from nebula.model import NebulaError
-from nebula.platforms import LINUX, SIGKILL, reserve_port_number, resident_bytes
+from nebula.platforms import LINUX, SIGKILL, kill_at_end_of_file, reserve_port_number, resident_bytes
 from nebula.ports import Ports
 from nebula.testing import fork_server
 from nebula.testing.directories import new_directory, owner_of, remove_directory
 from nebula.testing.wireclient import WireClient
+
+if TYPE_CHECKING:
+    from nebula.client import NebulaClient
 
 
 class ClusterFailed(NebulaError):
@@ -135,9 +139,10 @@ class ProcessCluster:
         """`settings` are passed to every node as NEBULA_ variables, for example {"GROUP_INITIAL_DELAY": "0"}. With a `password` clients
         must authenticate, and the first user is `admin`. A `secured` cluster has a secret: `trusted` is what its clients trust.
 
-        `forked` nodes are forks of a process that has imported the server. They start in a fraction of the time, and end with this
-        process. They are not started by `command`, so one that a subclass or a `wrapper` changes is run all the same. Only Linux
-        forks."""
+        `forked` nodes are forks of a process that has imported the server. They start in a fraction of the time. They are not
+        started by `command`, so one that a subclass or a `wrapper` changes is run all the same. Only Linux forks.
+
+        On Linux, all nodes end with this process, even if it is killed."""
         self.wrapper: list[str] = []
         """A command that runs every node's command, for example ["fiu-run", "-x"]."""
         self.flags: dict[str, list[str]] = {}
@@ -160,6 +165,9 @@ class ProcessCluster:
         if secured:
             self._secure()
         self.processes: dict[str, NodeProcess] = {}
+        self._clients: list[NebulaClient] = []
+        self._pipes: dict[NodeProcess, int] = {}
+        """For each process that is not a fork, the write end of a pipe whose closing kills it."""
 
     def add_settings(self, settings: Mapping[str, str]) -> None:
         """Pass more settings to the nodes that are started from now on, as `__init__` does."""
@@ -199,6 +207,14 @@ class ProcessCluster:
     def bootstrap(self) -> str:
         return ",".join(text_of(self.client_address(name)) for name in self.names)
 
+    @property
+    def registry_url(self) -> str:
+        """The URL of the first node's schema registry and HTTP API."""
+        return self._http_url(self.names[0])
+
+    def _http_url(self, name: str) -> str:
+        return f"http://127.0.0.1:{Ports.of(self.port(name)).http}"
+
     def data_dir(self, name: str) -> str:
         return os.path.join(self.directory, f"data_{name}")
 
@@ -234,16 +250,25 @@ class ProcessCluster:
             calls = [*self._first(name), ("nebula.testing.fork_server:twistd", self.arguments(name))]
             self.processes[name] = fork_server.fork_server().start(calls, self.environ(name), self.directory, path)
             return
-        with open(path, "ab") as log:
-            self.processes[name] = subprocess.Popen(
+        for ended in [each for each in list(self._pipes) if each.returncode is not None]:
+            self._close_pipe(ended)
+        read_end, write_end = os.pipe()
+        with open(path, "ab") as log, open(read_end, "rb"):
+            process = self.processes[name] = subprocess.Popen(
                 [*self.wrapper, *self.command(name)],
                 cwd=self.directory,
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
-                pass_fds=owner_of(self.directory),
+                pass_fds=(*owner_of(self.directory), read_end),
                 env=self.environ(name),
             )
+            self._pipes[process] = write_end
+            kill_at_end_of_file(read_end, process.pid)
+
+    def _close_pipe(self, process: NodeProcess) -> None:
+        if (write_end := self._pipes.pop(process, None)) is not None:
+            os.close(write_end)
 
     def start(self) -> Self:
         """Start all nodes, and wait until each of them knows all.
@@ -298,10 +323,27 @@ class ProcessCluster:
 
         return str(eventually("a controller", led, seconds))
 
-    def client(self, name: str) -> WireClient:
-        """A connection to a node."""
+    @overload
+    def client(self, name: str) -> WireClient: ...
+    @overload
+    def client(self, **settings: Any) -> NebulaClient: ...
+    def client(self, name: str | None = None, **settings: Any) -> WireClient | NebulaClient:
+        """A new client of the cluster and its schema registry, which `close` closes. With a `name`, a connection to that node."""
         tls = ssl.create_default_context(cafile=self.trusted) if self.trusted else None
-        return WireClient(self.client_address(name), login=self.login, tls=tls)
+        if name is not None:
+            if settings:
+                raise TypeError("a connection to one node takes no settings")
+            return WireClient(self.client_address(name), login=self.login, tls=tls)
+        from nebula.client import NebulaClient
+
+        defaults: dict[str, Any] = {"ssl_context": tls}
+        urls = list(map(self._http_url, self.names))
+        if self.login is not None and not {"user", "token"} & settings.keys():
+            defaults["user"], defaults["password"] = self.login
+            urls = [url.replace("//", f"//{self.login[0]}:{quote(self.login[1], safe='')}@") for url in urls]
+        defaults["registry_url"] = ",".join(urls)
+        self._clients.append(NebulaClient(self.bootstrap, **defaults | settings))
+        return self._clients[-1]
 
     def any_client(self) -> WireClient:
         """A connection to some node that is up. :raises OSError: those that run do not listen yet."""
@@ -356,11 +398,15 @@ class ProcessCluster:
 
         :raises ClusterFailed: a node has logged a traceback, and `judge` is true.
         """
+        while self._clients:
+            self._clients.pop().close(timeout=1.0)
         for process in self.processes.values():
             if process.poll() is None:
                 process.kill()
         for process in self.processes.values():
             process.wait(PATIENT_S)
+        for process in list(self._pipes):
+            self._close_pipe(process)
         surprises = self.surprises() if judge else []
         if self._own:
             remove_directory(self.directory)

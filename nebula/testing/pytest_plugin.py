@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import nullcontext
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import TYPE_CHECKING
@@ -26,23 +27,66 @@ class PlainImports:
 sys.meta_path.insert(0, PlainImports())
 
 
+RUNS = "nebula-fault-runs"
+"""The name under which `FaultRuns` is registered."""
+BROKER: pytest.StashKey[Broker] = pytest.StashKey()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    add = parser.getgroup("nebula", "faults of the fixture nebula").addoption
+    add("--nebula-faults", type=int, default=0, metavar="N", help="run each test N more times, with faults")
+    add("--nebula-seed", type=int, default=0, metavar="SEED", help="the seed from which the faults are drawn (0)")
+    add("--nebula-replay", default="", metavar="FAULTS", help="inject these faults, as a failed run has printed them")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    text = "nebula_faults(*kinds, exclude=()): the faults that --nebula-faults draws for this test; False for none"
+    config.addinivalue_line("markers", text)
+    count, replay = config.getoption("nebula_faults"), config.getoption("nebula_replay")
+    if count < 0:
+        raise pytest.UsageError("--nebula-faults must not be negative")
+    if count or replay:
+        from nebula.testing.faults.pytest_runs import FaultRuns
+
+        if os.environ.get("NEBULA_TEST_BROKERS"):
+            raise pytest.UsageError("faults need a broker in the test's process; unset NEBULA_TEST_BROKERS")
+        config.pluginmanager.register(FaultRuns(config), RUNS)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
+    """Fail a test if a fault that it asked for has not happened."""
+    __tracebackhide__ = True
+    result = yield
+    runs = item.config.pluginmanager.get_plugin(RUNS)
+    if BROKER in item.stash and not (runs and runs.has_drawn_faults):
+        item.stash[BROKER].check_faults()
+    return result
+
+
 @pytest.fixture
-def nebula() -> Iterator[Broker | ExternalBroker]:
-    """A real, empty broker for one test, with `client()`, `bootstrap` and `registry_url`.
+def nebula(request: pytest.FixtureRequest) -> Iterator[Broker | ExternalBroker]:
+    """A real, empty broker for one test, with `client()`, `bootstrap`, `registry_url` and the faults of `Broker`.
 
     If NEBULA_TEST_BROKERS is set, the fixture uses the broker at that address instead of starting one.
     """
     from nebula import testing
     from nebula.platforms import UnsupportedPlatform
 
-    broker: Broker | ExternalBroker
     if bootstrap := os.environ.get("NEBULA_TEST_BROKERS"):
         alone = "PYTEST_XDIST_WORKER" not in os.environ
-        broker = testing.ExternalBroker(bootstrap, os.environ.get("NEBULA_TEST_REGISTRY", ""), clean_up=alone)
-    else:
-        try:
-            broker = testing.Broker()
-        except UnsupportedPlatform as unsupported:
-            raise pytest.fail.Exception(str(unsupported), pytrace=False) from None
-    with broker:
-        yield broker
+        with testing.ExternalBroker(bootstrap, os.environ.get("NEBULA_TEST_REGISTRY", ""), clean_up=alone) as external:
+            yield external
+        return
+    try:
+        broker = testing.Broker().start()
+    except UnsupportedPlatform as unsupported:
+        raise pytest.fail.Exception(str(unsupported), pytrace=False) from None
+    runs = request.config.pluginmanager.get_plugin(RUNS)
+    request.node.stash[BROKER] = broker
+    try:
+        with runs.injecting(broker) if runs else nullcontext():
+            yield broker
+    finally:
+        del request.node.stash[BROKER]
+        broker.stop()

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import threading
+import time
+from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred, DeferredLock
 from twisted.python.failure import Failure
 
 from nebula.broker.process.reactor import close_reactor, new_reactor
 from nebula.testing.embedded import EmbeddedCluster
+from nebula.testing.faults.injector import FaultInjector
+from nebula.testing.faults.kinds import FaultNotInjected, RequestFault
+from nebula.testing.faults.named import NamedFaults
 from nebula.testing.processes import ClusterFailed
 
 if TYPE_CHECKING:
@@ -22,7 +27,7 @@ SLOWEST_S = 120.0
 """How long a start or a stop may take on a busy machine."""
 
 
-class Broker:
+class Broker(NamedFaults):
     """A cluster of one node or more inside this process: the server's own code, on free ports and in a new directory.
 
     ::
@@ -32,6 +37,8 @@ class Broker:
             client.publish("alerts", "key1", "Hello")
 
     Any Kafka client reaches it at `bootstrap`. Several brokers may run at the same time. Nothing is left of one that has stopped.
+
+    Methods such as `lose_ack` and `rebalance` inject faults. The end of the `with` block calls `check_faults`.
     """
 
     def __init__(self, nodes: int = 1, **settings: Any) -> None:
@@ -40,6 +47,9 @@ class Broker:
         self.cluster = EmbeddedCluster(self._reactor, nodes, **settings)
         """The nodes. Use them in the reactor's thread only."""
         self._clients: list[NebulaClient] = []
+        self._lock = DeferredLock()
+        """Held during each `_call`, and while a fault restarts the nodes."""
+        self._injector: FaultInjector | None = None
         self._thread = threading.Thread(target=self._reactor.run, args=(False,), name="nebula-broker", daemon=True)
 
     @property
@@ -51,17 +61,80 @@ class Broker:
     def registry_url(self) -> str:
         """The URL for `schema.registry.url`, records by HTTP and the console. Its port opens when this is first asked for."""
         if self._thread.is_alive():
-            self._call(lambda: self.cluster.registry_url)
+            return str(self._call(lambda: self.cluster.registry_url))
         return self.cluster.registry_url
 
     def client(self, **settings: Any) -> NebulaClient:
-        """A new client of this broker and of its schema registry. `stop` closes it."""
+        """A new client of this broker and its schema registry. `stop` closes it."""
         from nebula.client import NebulaClient
 
         made = NebulaClient(self.bootstrap, **settings)
         made._find_registry = lambda: self.registry_url
         self._clients.append(made)
         return made
+
+    def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
+        """Set the broker's clock forward, for retention, locks, delays and schedules. Group members and transactions do not time out."""
+        total = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds).total_seconds()
+        if total < 0:
+            raise ValueError("the broker's clock cannot be set back")
+        self._call(lambda: self.cluster.system.advance(list(self.cluster.nodes.values()), total))
+
+    def wait_until_consumed(self, group: str, *topics: str, timeout: float = 30.0) -> None:
+        """Wait until a group has committed, or acknowledged, all records of the topics that it reads and of `topics`.
+
+        :raises AssertionError: it has not within `timeout` seconds. The text has the group's state and its offsets.
+        """
+        from nebula.client import NebulaClient
+        from nebula.testing.consumed import wait_until_consumed
+
+        __tracebackhide__ = True
+        with NebulaClient(self.bootstrap) as client:
+            wait_until_consumed(client, group, topics, timeout)
+
+    def check_faults(self) -> None:
+        """:raises AssertionError: a fault that was requested has not happened. It is then withdrawn."""
+        __tracebackhide__ = True
+        if missed := self._withdraw_faults():
+            raise FaultNotInjected("\n  ".join(["a fault that the test asked for never happened:", *missed]))
+
+    def _withdraw_faults(self) -> list[str]:
+        """Withdraw the faults that have not happened, and return the reasons."""
+        injector = self._injector
+        if injector is None:
+            return []
+        pending, injector.pending = injector.pending, []
+        return [each.explain() for each in pending]
+
+    def _intercept(self) -> FaultInjector:
+        """Intercept the nodes' requests from now on."""
+
+        def attach() -> FaultInjector:
+            if self._injector is None:
+                cluster = self.cluster
+                self._injector = FaultInjector(self._reactor, self._restart_unless_stopped, cluster.depose_leaders)
+                cluster.on_begin.append(self._injector.attach)
+                for node in cluster.nodes.values():
+                    self._injector.attach(node)
+            return self._injector
+
+        injector: FaultInjector = self._call(attach)
+        return injector
+
+    def _restart_unless_stopped(self) -> Deferred[Any]:
+        return self._lock.run(lambda: self.cluster.restart() if self.cluster.node.running else None)
+
+    def _add_fault(self, fault: RequestFault) -> None:
+        injector = self._intercept()
+        self._call(lambda: injector.add(fault))
+
+    def _inject_now(self, kind: str, topic: str = "", seconds: float = 0.0) -> None:
+        if kind == "move_leader":
+            self._call(lambda: self.cluster.move_leaders(topic))
+        elif kind == "restart":
+            self._call(self.cluster.restart)
+        else:
+            self._call(lambda: None, then=lambda: time.sleep(seconds))
 
     def start(self) -> Broker:
         """Start the nodes, and return when they are ready. :raises nebula.model.StartRefused: a setting is not possible."""
@@ -90,27 +163,34 @@ class Broker:
         if not self._thread.is_alive():
             close_reactor(self._reactor)
 
-    def _call(self, act: Callable[[], Any]) -> None:
-        """Call `act` in the reactor's thread, and wait until its Deferred has fired."""
+    def _call(self, act: Callable[[], Any], then: Callable[[], None] = lambda: None) -> Any:
+        """Call `act` in the reactor's thread, and wait for its result. `then` is called there immediately afterwards."""
+        if not self._thread.is_alive():
+            raise ClusterFailed("the broker is not running")
         done = threading.Event()
+        results: list[Any] = []
         failed: list[BaseException] = []
 
         def note(failure: Failure) -> None:
             failed.append(failure.value or ClusterFailed("no reason was given"))
 
         def begin() -> None:
-            outcome: Deferred[Any] = maybeDeferred(act)
-            outcome.addErrback(note)
+            outcome: Deferred[Any] = self._lock.run(act)
+            outcome.addCallbacks(results.append, note)
             outcome.addCallback(lambda _result: done.set())
+            outcome.addCallback(lambda _result: then())
 
         self._reactor.callFromThread(begin)
         if not done.wait(SLOWEST_S):
-            raise ClusterFailed(f"the broker did not start or stop within {SLOWEST_S:g} s")
+            raise ClusterFailed(f"the broker did not respond within {SLOWEST_S:g} s")
         if failed:
             raise failed[0]
+        return results[0]
 
     def __enter__(self) -> Broker:
         return self.start()
 
     def __exit__(self, kind: type[BaseException] | None, value: BaseException | None, tb: TracebackType | None) -> None:
         self.stop()
+        if kind is None:
+            self.check_faults()

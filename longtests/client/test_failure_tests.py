@@ -1,0 +1,73 @@
+"""`pytest --nebula-faults` on the example applications and on the manual's example, with xdist and with asyncio."""
+
+import re
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from longtests.docs.manual import ROOT
+
+ASYNCIO = """
+import aiokafka, pytest
+
+@pytest.mark.asyncio
+@pytest.mark.nebula_faults("lose_ack")
+@pytest.mark.parametrize("idempotent", [True, False])
+async def test_publish(nebula, idempotent):
+    async with aiokafka.AIOKafkaProducer(bootstrap_servers=nebula.bootstrap, enable_idempotence=idempotent) as producer:
+        await producer.send_and_wait("t", b"a")
+    assert len(list(nebula.client().consume("t", until_end=True))) == 1
+"""
+
+
+def pytest(folder, *arguments):
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--show-capture=no", *arguments]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=1200)
+    return done.stdout + done.stderr
+
+
+class FailureTests(SynchronousTestCase):
+    def folder_with(self, name, text):
+        folder = Path(self.mktemp())
+        folder.mkdir()
+        (folder / "pytest.ini").touch()
+        (folder / name).write_text(text)
+        return folder
+
+    def test_each_bug_is_found(self):
+        """If this failed, the flag would miss a typical bug with one of the two clients, or blame more faults than it needs."""
+        printed = pytest(ROOT, "examples/faults", "--nebula-faults=20", "-k", "buggy")
+        self.assertIn("12 failed", printed)
+        commands = re.findall(r"--nebula-replay (.*)", printed)
+        self.assertEqual([command.count(";") <= 1 for command in commands], [True] * 12, printed)
+
+    def test_corrected_applications_pass(self):
+        """If this failed, a fault would do what no cluster does, or an example would teach a wrong correction."""
+        printed = pytest(ROOT, "examples/faults", "--nebula-faults=2", "-k", "corrected")
+        self.assertIn("12 passed", printed)
+        self.assertNotIn("no fault applied", printed)
+
+    def test_xdist_and_asyncio(self):
+        """If this failed, the runs of a worker would not be reported, or an async test could not be repeated."""
+        printed = pytest(self.folder_with("test_async.py", ASYNCIO), "-n", "2", "--nebula-faults=2")
+        self.assertIn("1 failed, 1 passed", printed)
+        self.assertIn('nebula.lose_ack("t", nth=1)', printed)
+        self.assertIn("in 3 runs of 2 tests", printed)
+
+    def test_the_manual(self):
+        """If this failed, a reader of the page would not find the bug, or its correction would not work."""
+        program, output, correction = re.findall(
+            r"```\w+\n(.*?)```", (ROOT / "docs/failure-tests.md").read_text(), re.S
+        )
+        folder = self.folder_with("test_billing.py", program)
+        printed = pytest(folder, "--nebula-faults=20")
+        self.assertIn("OffsetCommit of group billing", printed)
+        command = shlex.split(re.findall(r"    pytest (.*)", output)[0])
+        self.assertIn("'order 2'] == ['order 1', 'order 2']", pytest(folder, *command))
+        (folder / "test_billing.py").write_text(
+            program.replace("            charges.append(order.text())\n", correction)
+        )
+        self.assertIn("1 passed", pytest(folder, "--nebula-faults=20"))

@@ -1,0 +1,64 @@
+"""The clock of a test broker, which a test can set forward.
+
+The wall clock jumps, and with it the clock of share groups' locks and delays. The monotonic clock does not, so sessions, transactions
+and elections do not time out.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Collection
+
+from nebula.broker.disk.system import RealSystem
+from nebula.broker.node import NebulaNode
+from nebula.broker.process.clock import NodeClock, pause
+from nebula.testing.processes import PATIENT_S, ClusterFailed
+
+POLL_S = 0.01
+
+
+class AdjustableSystem(RealSystem):
+    """The real system, with a wall clock that is `ahead_s` seconds ahead."""
+
+    def __init__(self) -> None:
+        self.ahead_s = 0.0
+        self.time = lambda: time.time() + self.ahead_s
+
+    def adopt(self, node: NebulaNode) -> None:
+        """Let the locks and delays of a node that has not started yet follow this clock."""
+        clock = NodeClock(node.reactor, lambda: time.monotonic() + self.ahead_s, self.time)
+        node.broker.shares._clock = clock
+
+    async def advance(self, nodes: Collection[NebulaNode], seconds: float) -> None:
+        """Set the clock forward. Return when locks and delays that are due have ended, and retention has been applied."""
+        self.ahead_s += seconds
+        for node in nodes:
+            shares = node.broker.shares
+            for led in list(shares._led.values()):
+                led.used_at += seconds  # its members are not idle
+                led.tick(shares.now())
+        for node in nodes:
+            await until(node, "the nodes agree on the time", lambda: _has_the_time(node))
+        for node in nodes:
+            node.coordinators._shards.sweeps._next = node.upkeep.compaction._looked_at = -math.inf
+            await node.upkeep.retention._round()
+        for node in nodes:
+            replicas = node.replicas.by_name.values()
+            await until(
+                node, "retention is applied", lambda: all(r.log_start >= r.start_goal for r in replicas if r.serving)
+            )
+
+
+def _has_the_time(node: NebulaNode) -> bool:
+    """A node distrusts its own clock until it has read those of the others."""
+    return not node.clock.doubt_ms() and abs(node.clock.wall_ms() / 1000 - node.clock.wall_s()) < 1
+
+
+async def until(node: NebulaNode, what: str, check: Callable[[], object]) -> None:
+    """Wait on a node's reactor until `check` returns something true. :raises ClusterFailed: it does not in time."""
+    deadline = time.monotonic() + PATIENT_S
+    while not check():
+        if time.monotonic() > deadline:
+            raise ClusterFailed(f"not within {PATIENT_S:g} s: {what}")
+        await pause(node.reactor, POLL_S)

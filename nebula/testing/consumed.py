@@ -1,0 +1,64 @@
+"""Waits until a group has consumed its topics."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+
+from nebula.client import NebulaClient
+from nebula.errors import ClientError, InvalidGroup
+
+POLL_S = 0.02
+
+
+class NotConsumed(AssertionError):
+    """A group has not consumed its topics in time. The text has its state and its offsets."""
+
+
+def wait_until_consumed(client: NebulaClient, group: str, topics: Sequence[str], timeout: float) -> None:
+    """Wait until a group has committed, or acknowledged, all records of the topics that it reads and of `topics`."""
+    __tracebackhide__ = True
+    deadline = time.monotonic() + timeout
+    while True:
+        late = time.monotonic() >= deadline
+        try:
+            missing = _missing(client, group, topics, every=late)
+        except InvalidGroup:
+            missing = ["The group does not exist: no consumer has joined it or committed an offset."]
+        except ClientError as error:
+            missing = [f"Its offsets cannot be read: {error}"]
+        if not missing:
+            return
+        if late:
+            raise NotConsumed(
+                "\n  ".join([f"group {group} has not consumed all records within {timeout:g} s", *missing])
+            )
+        time.sleep(POLL_S)
+
+
+def _missing(client: NebulaClient, group: str, topics: Sequence[str], every: bool) -> list[str]:
+    """The group's state, and the first partition with records left or `every` one. Empty if there is none."""
+    info = client.describe_group(group)
+    state = f"The group is {info.state}, and has {len(info.members)} member{'s' * (len(info.members) != 1)}."
+    rows = {(row.topic, row.partition): row for row in client.group_lag(group)}
+    if not rows and not topics:
+        return [state, "It has no partitions and no offsets."]
+    lines = []
+    for topic in sorted({*topics, *(topic for topic, _partition in rows)}):
+        for partition, (start, end) in sorted(client.offsets(topic).items()):
+            row = rows.get((topic, partition))
+            committed = -1 if row is None else row.committed
+            position = max(start, committed)
+            if position >= end or (row is not None and row.lag == 0 and row.end >= end):
+                continue
+            with client.consume(topic, partition, position, until_end=True, reset="earliest") as records:
+                if next(records, None) is None:  # only markers and aborted records are left
+                    continue
+            where = "nothing is committed" if committed < 0 else f"the group is at offset {committed}"
+            lines.append(f"{topic}-{partition}: {where}, and the partition ends at {end}.")
+            if not every:
+                return [state, *lines]
+    if not lines:  # or the test would miss the output of a transaction whose offsets are already visible
+        ending = [each.name for each in client.open_transactions() if each.state.startswith("Prepare")]
+        lines = [f"The transaction of {name} is still ending." for name in ending]
+    return [state, *lines] if lines else []

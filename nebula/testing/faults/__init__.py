@@ -1,0 +1,16 @@
+"""Faults that a test broker injects into the requests of its clients.
+
+    kinds.py         the kinds of faults, the requests that they apply to, and their descriptions
+    requests.py      what a request is aimed at, and how its retry is recognized
+    injector.py      intercepts the requests of nodes, and injects faults into them
+    named.py         one method for each kind of fault, for `Broker`
+    search.py        draws faults from a seed, and shrinks those of a failed run
+    pytest_runs.py   `pytest --nebula-faults` and `--nebula-replay`
+
+Rules:
+
+1. A fault does only what a real cluster or network can do.
+2. A fault is tied to a request, such as the second commit of a group, and not to a time. So it can be repeated.
+3. The server has no code for these faults. A `FaultInjector` replaces the dispatch function of a node in its own process, and only
+   when a fault is requested. So no setting, route or request can enable it, and other nodes pay nothing.
+"""

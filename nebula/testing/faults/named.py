@@ -1,0 +1,113 @@
+"""`NamedFaults`: one method for each kind of fault."""
+
+from __future__ import annotations
+
+from nebula.testing.faults.kinds import ANY, GROUP, KINDS, TOPIC, TRANSACTIONAL_ID, FaultTarget, RequestFault
+
+MAX_SECONDS = 60.0
+"""The longest pause or delay. A broker must be able to stop afterwards within its timeout."""
+
+
+class NamedFaults:
+    """The faults of a test broker. Each call injects one fault, into the `nth` request for its target after the call.
+
+    The requests of a topic are its produce requests, those of a group its commits or acknowledgements, and those of a transactional ID
+    the ends of its transactions. The name "*" matches any topic, group or ID.
+    """
+
+    def _add_fault(self, fault: RequestFault) -> None:
+        raise NotImplementedError
+
+    def _inject_now(self, kind: str, topic: str = "", seconds: float = 0.0) -> None:
+        raise NotImplementedError
+
+    def lose_ack(
+        self, topic: str | None = None, *, group: str | None = None, transactional_id: str | None = None, nth: int = 1
+    ) -> None:
+        """Store a request's records or offsets, and close the connection instead of responding."""
+        self._add_fault(_fault("lose_ack", nth, topic, group, transactional_id))
+
+    def delay_request(
+        self,
+        topic: str | None = None,
+        *,
+        group: str | None = None,
+        transactional_id: str | None = None,
+        nth: int = 1,
+        seconds: float = 0.0,
+    ) -> None:
+        """Close the connection while a request is on its way, and deliver the request `seconds` after its retry has succeeded."""
+        self._add_fault(_fault("delay_request", nth, topic, group, transactional_id, seconds))
+
+    def rebalance(self, group: str, *, nth: int = 1) -> None:
+        """Take a member's partitions away just before its commit, as if its session had expired. The commit is rejected."""
+        self._add_fault(_fault("rebalance", nth, group=group))
+
+    def fail_commit(self, group: str, *, nth: int = 1) -> None:
+        """Reject a commit with UNKNOWN_SERVER_ERROR. The member keeps its partitions."""
+        self._add_fault(_fault("fail_commit", nth, group=group))
+
+    def expire_lock(self, group: str, *, nth: int = 1) -> None:
+        """Let the locks of a share group's worker expire just before it acknowledges a job. Its jobs are delivered again."""
+        self._add_fault(_fault("expire_lock", nth, group=group))
+
+    def fence_producer(self, transactional_id: str = ANY, *, nth: int = 1) -> None:
+        """Start another producer with the same transactional ID just before a transaction commits. The transaction is aborted."""
+        self._add_fault(_fault("fence_producer", nth, transactional_id=transactional_id))
+
+    def move_leader(self, topic: str, *, nth: int | None = None) -> None:
+        """Elect new leaders for a topic's partitions: now, or before the `nth` produce request. A sole replica is elected again."""
+        fault = _fault("move_leader", 1 if nth is None else nth, topic)
+        if nth is None:
+            self._inject_now(fault.kind, topic)
+        else:
+            self._add_fault(fault)
+
+    def pause(
+        self,
+        seconds: float,
+        topic: str | None = None,
+        *,
+        group: str | None = None,
+        transactional_id: str | None = None,
+        nth: int = 1,
+    ) -> None:
+        """Let the broker stand still before a request. Without a target, the pause begins now, and the call does not wait for its end."""
+        if (topic, group, transactional_id, nth) == (None, None, None, 1):
+            self._inject_now("pause", seconds=_checked_seconds(seconds))
+        else:
+            self._add_fault(_fault("pause", nth, topic, group, transactional_id, seconds))
+
+    def restart(
+        self, topic: str | None = None, *, group: str | None = None, transactional_id: str | None = None, nth: int = 1
+    ) -> None:
+        """Restart all nodes instead of handling a request. Without a target, restart them now, and return when they are ready."""
+        if (topic, group, transactional_id, nth) == (None, None, None, 1):
+            self._inject_now("restart")
+        else:
+            self._add_fault(_fault("restart", nth, topic, group, transactional_id))
+
+
+def _fault(
+    kind: str,
+    nth: int,
+    topic: str | None = None,
+    group: str | None = None,
+    transactional_id: str | None = None,
+    seconds: float = 0.0,
+) -> RequestFault:
+    names = {TOPIC: topic, GROUP: group, TRANSACTIONAL_ID: transactional_id}
+    targets = [FaultTarget(scope, name) for scope, name in names.items() if name is not None]
+    if len(targets) != 1:
+        raise ValueError(f"{kind} needs exactly one topic, group or transactional ID, such as {KINDS[kind].scope}='*'")
+    if not isinstance(targets[0].name, str) or not targets[0].name:
+        raise ValueError(f"{kind}: {targets[0].scope} must be a name, not {targets[0].name!r}")
+    if not isinstance(nth, int) or nth < 1:
+        raise ValueError(f"{kind}: nth counts requests from 1, and cannot be {nth!r}")
+    return RequestFault(kind, targets[0], nth, _checked_seconds(seconds))
+
+
+def _checked_seconds(seconds: float) -> float:
+    if not isinstance(seconds, int | float) or not 0 <= seconds <= MAX_SECONDS:
+        raise ValueError(f"seconds must be a number from 0 to {MAX_SECONDS:g}, not {seconds!r}")
+    return seconds

@@ -1,0 +1,283 @@
+"""The named faults of `Broker`, its clock, and waiting for a group, with real clients."""
+
+import asyncio
+import subprocess
+import sys
+import time
+from urllib.request import urlopen
+
+import aiokafka
+import confluent_kafka
+import kafka
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.errors import ClientError, CommitFailed, ProducerFenced
+from nebula.testing import Broker, ExternalBroker
+from nebula.testing.consumed import NotConsumed
+from nebula.testing.faults.kinds import FaultNotInjected
+from nebula.testing.processes import eventually
+
+IN_A_SUBPROCESS = """
+import sys, confluent_kafka
+producer = confluent_kafka.Producer({"bootstrap.servers": sys.argv[1], "log_level": 0})
+producer.produce("t", b"a")
+sys.exit(producer.flush(60))
+"""
+
+
+class BrokerCase(SynchronousTestCase):
+    nodes = 1
+
+    def setUp(self):
+        self.broker = self.enterContext(Broker(self.nodes, offsets_partitions=1))
+        self.client = self.broker.client()
+        self.client.create_topic("t", 1)
+
+    def values(self, topic="t"):
+        return b"".join(record.value for record in self.client.consume(topic, until_end=True))
+
+    def publish(self, values, client=None):
+        for value in values:
+            (client or self.client).publish("t", None, value)
+
+    def consumer(self, **options):
+        return self.client.consume("t", group="g", timeout=60, **options)
+
+
+class ProduceTests(BrokerCase):
+    def test_lost_acknowledgement(self):
+        """Broken: the fault would hit another request or topic, or lose the record instead of its acknowledgement."""
+        plain = self.broker.client(idempotence=False)
+        self.publish("a", plain)  # its connection is on the fast path now
+        self.broker.lose_ack("t", nth=2)
+        plain.publish("other", None, "x")
+        self.publish("bcd", plain)
+        self.broker.lose_ack("*")
+        self.publish("e")
+        self.assertEqual((self.values(), self.values("other")), (b"abccde", b"x"))
+
+    def test_late_request(self):
+        """Broken: the request would arrive before its retry, or never."""
+        self.broker.delay_request("t")
+        self.assertEqual(self.broker.client(idempotence=False).publish("t", None, "a")["offset"], 0)
+        self.broker.delay_request("t")
+        self.publish("b")
+        self.assertEqual(self.values(), b"aab")
+
+    def test_other_producers(self):
+        """Broken: faults would miss the request versions of another library, or a client in another process."""
+        bootstrap = self.broker.bootstrap
+
+        async def with_aiokafka():
+            async with aiokafka.AIOKafkaProducer(bootstrap_servers=bootstrap, enable_idempotence=True) as producer:
+                await producer.send_and_wait("t", b"c")
+
+        def with_kafka_python():
+            producer = kafka.KafkaProducer(bootstrap_servers=bootstrap, enable_idempotence=False, retries=5)
+            producer.send("t", b"b").get(60)
+            producer.close()
+
+        self.broker.lose_ack("t")
+        subprocess.run([sys.executable, "-c", IN_A_SUBPROCESS, bootstrap], check=True, timeout=120)
+        self.broker.delay_request("t")
+        with_kafka_python()
+        self.broker.delay_request("t")
+        asyncio.run(with_aiokafka())
+        self.assertEqual(self.values(), b"aabbc")
+
+    def test_fenced_producer(self):
+        """Broken: the transaction would commit, or the next producer could not start."""
+        self.broker.fence_producer("w")
+        fenced = self.broker.client(transactional_id="w")
+        with self.assertRaises(ProducerFenced), fenced.transaction():
+            self.publish("a", fenced)
+        self.broker.lose_ack(transactional_id="w")
+        successor = self.broker.client(transactional_id="w")
+        with successor.transaction():
+            self.publish("b", successor)
+        self.assertEqual(eventually("the commit is visible", self.values), b"b")
+
+    def test_pause_restart_and_election(self):
+        """Broken: these faults would do nothing, lose records, or leave the registry closed."""
+
+        def term():
+            return next(
+                each.term for place, each in self.broker.cluster.node.replicas.by_name.items() if place.topic == "t"
+            )
+
+        url, first_node, began = self.broker.registry_url, self.broker.cluster.node, time.monotonic()
+        self.broker.pause(0.2)
+        self.broker.pause(0.2, "t")
+        self.publish("a")
+        self.assertGreater(time.monotonic() - began, 0.4)
+        before = term()
+        self.broker.move_leader("t")
+        self.broker.move_leader("t", nth=1)
+        self.publish("b")
+        self.assertEqual(term(), before + 2)
+        self.broker.restart("t")
+        self.publish("c")
+        self.broker.restart()
+        self.assertIsNot(self.broker.cluster.node, first_node)
+        self.assertEqual(self.values(), b"abc")
+        with urlopen(f"{url}/subjects", timeout=60) as page:
+            self.assertEqual(page.read(), b"[]")
+
+    def test_a_fault_that_never_happens(self):
+        """Broken: a test with a misspelled name would pass without its fault."""
+        self.broker.lose_ack("t", nth=2)
+        self.broker.rebalance("biling")
+        self.publish("a")
+        text = str(self.assertRaises(FaultNotInjected, self.broker.__exit__, None, None, None))
+        self.assertIn('lose_ack("t", nth=2): the broker received 1 Produce request for topic t', text)
+        self.assertIn("received 0 OffsetCommit or TxnOffsetCommit requests for group biling", text)
+
+    def test_wrong_arguments(self):
+        """Broken: a mistake would be reported only at the end of the test, or not at all."""
+        broker = self.broker
+        for wrong in (
+            broker.lose_ack, lambda: broker.lose_ack("t", group="g"), lambda: broker.rebalance("g", nth=0),
+            lambda: broker.pause(-1), lambda: broker.pause("t"), lambda: broker.restart(nth=2),
+            lambda: broker.move_leader("missing"), lambda: broker.advance(days=-1),
+        ):  # fmt: skip
+            self.assertRaises(ValueError, wrong)
+        self.assertRaises(NotImplementedError, ExternalBroker(broker.bootstrap).lose_ack, "t")
+
+
+class ThreeNodeTests(BrokerCase):
+    nodes = 3
+
+    def test_leader_moves_and_time_advances(self):
+        """Broken: the leader would stay, or the nodes would outvote the new time."""
+
+        def leader():
+            nodes = self.broker.cluster.nodes.items()
+            return [
+                name
+                for name, node in nodes
+                for place, each in node.replicas.by_name.items()
+                if place.topic == "t" and each.leads
+            ]
+
+        self.publish("a")
+        before = leader()
+        self.broker.move_leader("t", nth=1)
+        self.publish("b")
+        self.assertNotEqual(leader(), before)
+        self.assertEqual(self.values(), b"ab")
+        self.broker.advance(days=8)
+        self.assertEqual(self.client.offsets("t")[0], (2, 2))
+
+
+class GroupTests(BrokerCase):
+    def test_rebalance(self):
+        """Broken: the commit would succeed, or the member would not get its record again."""
+        for protocol in ("classic", "consumer"):
+            self.publish("a")
+            self.broker.rebalance("g")
+            with self.consumer(protocol=protocol, auto_commit=False) as records:
+                offset = next(records).offset
+                self.assertRaises(CommitFailed, records.commit)
+                self.assertEqual(next(records).offset, offset)
+                records.commit()
+
+    def test_failed_commit(self):
+        """Broken: the application would not notice, or the offset would be stored."""
+        self.publish("a")
+        self.broker.fail_commit("g")
+        with self.consumer(auto_commit=False) as records:
+            next(records)
+            self.assertRaises(ClientError, records.commit)
+            self.assertEqual(self.client.group_offsets("g"), {})
+            records.commit()
+
+    def test_other_consumers(self):
+        """Broken: faults would miss the commits of another library."""
+        bootstrap = self.broker.bootstrap
+        self.publish("a")
+        for group in ("aiokafka", "kafka-python", "confluent"):
+            self.broker.rebalance(group)
+        options = {"bootstrap_servers": bootstrap, "auto_offset_reset": "earliest", "enable_auto_commit": False}
+
+        async def with_aiokafka():
+            async with aiokafka.AIOKafkaConsumer("t", group_id="aiokafka", **options) as consumer:
+                await consumer.getone()
+                with self.assertRaises(aiokafka.errors.CommitFailedError):
+                    await consumer.commit()
+
+        asyncio.run(with_aiokafka())
+        consumer = kafka.KafkaConsumer("t", group_id="kafka-python", **options)
+        self.addCleanup(consumer.close)
+        next(consumer)
+        self.assertRaises(kafka.errors.CommitFailedError, consumer.commit)
+        config = {
+            "group.id": "confluent",
+            "group.protocol": "consumer",
+            "auto.offset.reset": "earliest",
+            "log_level": 0,
+        }
+        with confluent_kafka.Consumer({"bootstrap.servers": bootstrap, "enable.auto.commit": False, **config}) as newer:
+            newer.subscribe(["t"])
+            self.assertRaises(confluent_kafka.KafkaException, newer.commit, newer.poll(60), asynchronous=False)
+
+    def test_expired_lock(self):
+        """Broken: the acknowledgement would succeed, or the job would not be delivered again."""
+        self.publish("a")
+        self.broker.expire_lock("g")
+        with self.consumer(protocol="share") as jobs:
+            self.assertEqual([next(jobs).deliveries, next(jobs).deliveries], [1, 2])
+            jobs.commit()
+        self.broker.wait_until_consumed("g")
+
+    def test_waiting(self):
+        """Broken: the wait would end early, never end behind a transaction's marker, or not say where the group stands."""
+
+        def reason(*topics):
+            return str(self.assertRaises(NotConsumed, self.broker.wait_until_consumed, "g", *topics, timeout=0))
+
+        self.assertIn("The group does not exist", reason())
+        writer = self.broker.client(transactional_id="w")
+        with writer.transaction():
+            self.publish("ab", writer)
+        with self.consumer(auto_commit=False) as records:
+            next(records)
+            records.commit({("t", 0): 1})
+            self.assertIn("has 1 member.\n  t-0: the group is at offset 1, and the partition ends at", reason())
+            records.commit({("t", 0): 2})
+            self.broker.wait_until_consumed("g")
+        self.client.publish("other", None, "x", partition=2)
+        self.assertIn("other-2: nothing is committed, and the partition ends at 1", reason("other"))
+
+
+class ClockTests(BrokerCase):
+    def test_retention(self):
+        """Broken: records would expire too early or only minutes later, or a live member would lose its partitions."""
+        self.publish("a")
+        with self.consumer(auto_commit=False) as records:
+            next(records)
+            records.commit()
+            members = self.client.describe_group("g").members
+            self.broker.advance(days=6)
+            self.assertEqual(self.values(), b"a")
+            self.broker.advance(days=1, minutes=1)
+            self.assertEqual(self.client.offsets("t")[0], (1, 1))
+            self.publish("b")
+            self.assertEqual(next(records).value, b"b")
+            records.commit()
+            self.assertEqual(self.client.describe_group("g").members, members)
+
+    def test_delays_and_locks(self):
+        """Broken: a test of a delayed retry would have to wait for it."""
+        self.publish("a")
+        with self.consumer(protocol="share") as jobs:
+            jobs.release(next(jobs), delay=3600)
+            self.broker.advance(minutes=40)
+            self.assertEqual(jobs.poll(timeout=0.1), [])
+            self.broker.advance(minutes=40)
+            self.assertEqual(next(jobs).deliveries, 2)
+            self.broker.advance(minutes=1)
+            self.assertRaises(CommitFailed, jobs.commit)
+
+    def test_the_client_knows_the_registry(self):
+        """Broken: each test of serialization would have to pass the registry's URL."""
+        self.assertEqual(self.client.serializer("t-value", '"string"')("a"), b"\0\0\0\0\1\2a")
