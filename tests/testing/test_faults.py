@@ -191,6 +191,18 @@ class GroupTests(BrokerCase):
             self.assertEqual(self.client.group_offsets("g"), {})
             records.commit()
 
+    def test_failed_commit_in_a_transaction(self):
+        """Broken: the error would be its own cause, and the client would follow that chain forever."""
+        self.publish("a")
+        self.broker.fail_commit("g")
+        writer = self.broker.client(transactional_id="w")
+        with writer.consume("t", group="g", timeout=60) as records:
+            next(records)
+            with self.assertRaises(ClientError) as raised, writer.transaction(records):
+                writer.publish("t", None, "b")
+        self.assertIsNot(raised.exception.__cause__, raised.exception)
+        self.assertEqual((self.values(), self.client.group_offsets("g")), (b"a", {}))
+
     def test_other_consumers(self):
         """Broken: faults would miss the commits of another library."""
         bootstrap = self.broker.bootstrap

@@ -437,7 +437,7 @@ class ClientTransactions:
         except ClientError as failed:
             if failed.kafka_code in OVER:
                 raise await self._why_over() from failed
-            raise self._reason(failed) from failed
+            raise self._reason(failed)  # noqa: B904  # it may be the same error, which must not be its own cause
 
     async def _decide(self, deadline: float) -> None:
         """Commit at the coordinator. :raises TransactionUnknown: the outcome is unknown. :raises ClientError: it did not commit."""
@@ -463,7 +463,7 @@ class ClientTransactions:
                 raise reason from failed
             if doubt:
                 raise TransactionUnknown(f"last error: {brief(failed)}") from failed
-            raise self._reason(failed) from failed
+            raise self._reason(failed)  # noqa: B904  # it may be the same error, which must not be its own cause
 
     async def _end(self, committed: bool, deadline: float) -> None:
         response = await self._call(END_TXN, {**self._who(), "committed": committed}, deadline)
