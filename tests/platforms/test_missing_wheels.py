@@ -15,15 +15,19 @@ from murmurhash2 import murmurhash2
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.pattern_topics import compile_pattern
-from nebula.broker.kafka.topic_automaton import full_matcher
+from nebula.broker.kafka.topic_automaton import ALPHABET, POSIX_CLASSES, UNICODE_CLASSES, full_matcher
 from nebula.cluster.groups import GroupError
 from nebula.errors import extras
 from nebula.records.partitioner import SEED, murmur2, murmur2_in_python
 
 ROOT = Path(__file__).resolve().parents[2]
 NAMES = [a + b + c for a in "ab1." for b in ("", "a", "B", "-") for c in ("", "a", "ab", "bbb")]
+ONLY_IN_RE2 = (
+    "[[:digit:]]", "[^[:upper:]1]", "[[:^lower:]-]", "[[:punct:][:space:]]", "[[:^print:]]", r"\Qa.\E", r"\Q[[:digit:]]\E", r"\pL",
+    r"\P{Lu}", r"[\p{^Nd}]", r"\z", "[]a]", r"\\Q", "a{,2}",
+)  # fmt: skip
 EXPRESSIONS = st.recursive(
-    st.sampled_from(["a", "b", ".", r"\.", r"\d", r"\w", "[a-b]", "[^a]", "^", "$", ""]),
+    st.sampled_from(["a", "b", ".", r"\.", r"\d", r"\w", "[a-b]", "[^a]", "^", "$", "", *ONLY_IN_RE2]),
     lambda inner: (
         st.builds("{}{}".format, inner, inner)
         | st.builds("({}|{})".format, inner, inner)
@@ -49,11 +53,21 @@ class ReplacementTests(SynchronousTestCase):
         reference = re2.compile(flags + expression).fullmatch
         self.assertEqual(list(filter(full_matcher(flags + expression), NAMES)), list(filter(reference, NAMES)))
 
+    def test_translated_syntax(self) -> None:
+        """If this failed, a subscription with a POSIX class, or from Java's `Pattern.quote`, would fail or select other topics."""
+        classes = [f"[[:{no}{name}:]]" for name in POSIX_CLASSES for no in ("", "^")]
+        classes += [rf"\{letter}{{{name}}}" for name in UNICODE_CLASSES for letter in "pP"]
+        for pattern in (*classes, *ONLY_IN_RE2, r"\Qa.\E+", r"\Qa.", r"a\Q\E+", "(?i)[[:^upper:]]"):
+            names = [*NAMES, *ALPHABET, "a.."]
+            self.assertEqual(
+                list(filter(full_matcher(pattern), names)), list(filter(re2.compile(pattern).fullmatch, names)), pattern
+            )
+
     def test_hostile_patterns(self) -> None:
         """Broken: an expression stalls a node without RE2, or is refused without a remedy."""
         with mock.patch.dict(sys.modules, {"re2": None}):
             self.assertEqual(compile_pattern("(a*)*b")(["a" * 249, "aab"]), ["aab"])
-            for pattern in ("(", "(?=a)a", r"(a)\1", "[[:alpha:]]", ".*a.{20}", "((){999}){999}", "(" * 2000):
+            for pattern in ("(", "(?=a)a", r"(a)\1", "[[:none:]]", r"a\Z", ".*a.{20}", "((){999}){999}", "(" * 2000):
                 self.assertIn("google-re2", str(self.assertRaises(GroupError, compile_pattern, pattern)))
 
 

@@ -21,7 +21,20 @@ MAX_POSITIONS = MAX_STATES = MAX_REPEAT = 1000
 """With these limits, building an automaton takes a fraction of a second at worst."""
 MAX_TERMS = 10_000
 """Terms visited while repetitions are expanded, including those that match only the empty string."""
-DIFFERENT_IN_RE2 = re.compile(r"\[:|\{,|\\Z")
+POSIX_CLASSES = {
+    "alnum": "0-9A-Za-z", "alpha": "A-Za-z", "ascii": r"\x00-\x7f", "blank": r"\t ", "cntrl": r"\x00-\x1f", "digit": "0-9",
+    "graph": "!-~", "lower": "a-z", "print": " -~", "punct": r"!-/:-@\[-`{-~", "space": r"\s", "upper": "A-Z", "word": r"\w",
+    "xdigit": "0-9A-Fa-f",
+}  # fmt: skip
+UNICODE_CLASSES = {
+    "L": "A-Za-z", "Latin": "A-Za-z", "Lu": "A-Z", "Ll": "a-z", "N": "0-9", "Nd": "0-9", "P": r"._\-", "Any": " -~",
+}  # fmt: skip
+"""The characters of each class. Only those in ALPHABET matter."""
+UNICODE_CLASS = r"\\(?P<p>[pP])(?:(?P<letter>\w)|\{(?P<not>\^?)(?P<name>\w+)\})"
+TOKEN = re.compile(rf"\\Q(?P<quoted>.*?)(?:\\E|\Z)|{UNICODE_CLASS}|\\.|\[\^?\]?|\{{,|.", re.S)
+TOKEN_IN_BRACKETS = re.compile(rf"\[:(?P<negated>\^?)(?P<posix>\w*):\]|{UNICODE_CLASS}|\\.|.", re.S)
+RESPELLED = {r"\z": r"\Z", "{,": r"\{,"}
+"""Tokens of RE2, and those with the same meaning in `re`."""
 _parser: Any = import_module("re._parser")
 _compiler: Any = import_module("re._compiler")
 
@@ -120,14 +133,48 @@ class PositionAutomaton:
         return whole
 
 
+def _class_ranges(token: re.Match[str], ignore_case: bool) -> str:
+    """A named class as the inside of brackets. It begins and ends with a range, so that a `-` next to it stays a character."""
+    if token["p"]:
+        ranges, negated = (
+            UNICODE_CLASSES.get(token["letter"] or token["name"]),
+            (token["p"] == "P") != bool(token["not"]),
+        )
+    else:
+        ranges, negated = POSIX_CLASSES.get(token["posix"]), bool(token["negated"])
+    if ranges is None:
+        raise UnsupportedPattern(f"the class {token[0]} is not supported")
+    is_member = re.compile(f"[{ranges}]", re.IGNORECASE if ignore_case else 0).match
+    members = (each for each in f" {ALPHABET}" if each == " " or bool(is_member(each)) != negated)
+    return "".join(f"{re.escape(each)}-{re.escape(each)}" for each in members)
+
+
+def _in_python_syntax(pattern: str) -> str:
+    """Translate the quotations and named classes of RE2, which `re` lacks or reads in another way."""
+    ignore_case = bool(re.match(r"\(\?[msU]*i", pattern))
+    pieces, at, in_brackets = [], 0, False
+    while token := (TOKEN_IN_BRACKETS if in_brackets else TOKEN).match(pattern, at):
+        text, at = token[0], token.end()
+        if text == r"\Z":
+            raise UnsupportedPattern("it uses unsupported syntax")
+        if token["p"] or (in_brackets and token["posix"] is not None):
+            text = ("{}" if in_brackets else "[{}]").format(_class_ranges(token, ignore_case))
+        elif in_brackets:
+            in_brackets = text != "]"
+        elif token["quoted"] is not None:
+            text = "".join(f"[{re.escape(each)}]" for each in token["quoted"])
+        else:
+            in_brackets, text = text.startswith("["), RESPELLED.get(text, text)
+        pieces.append(text)
+    return "".join(pieces)
+
+
 def _parse(pattern: str) -> PositionAutomaton:
     if len(pattern) > MAX_PATTERN_LENGTH:
         raise UnsupportedPattern("it is too large")
-    if DIFFERENT_IN_RE2.search(pattern):
-        raise UnsupportedPattern("it uses unsupported syntax")
     try:
         with warnings.catch_warnings(action="ignore"):
-            return PositionAutomaton(_parser.parse(pattern, re.ASCII))
+            return PositionAutomaton(_parser.parse(_in_python_syntax(pattern), re.ASCII))
     except (re.error, RecursionError, OverflowError) as error:
         raise UnsupportedPattern(str(error)) from None
 
