@@ -41,11 +41,12 @@ def topic(name: str | None, output: str) -> None:
 def node(name: str | None, output: str) -> None:
     """List all node settings with their flags, environment variables and TOML keys. With NAME, explain that setting."""
     from nebula.broker.settings import ALIASES
-    from nebula.cli.settings_reference import rows
+    from nebula.cli.settings_reference import rows, with_deprecated_names
 
     known = {row["key"]: row for row in rows()}
     if name is None:
-        show([{key: row[key] for key in ("key", "flag", "variable", "default")} for row in known.values()], output)
+        listed = [{key: row[key] for key in ("key", "flag", "variable", "default")} for row in known.values()]
+        show(with_deprecated_names(listed) if output == "json" else listed, output)
         return
     key = name.removeprefix("--").replace("-", "_")
     row = known.get(ALIASES.get(key, key))

@@ -8,7 +8,7 @@ import click
 
 from nebula.cli import names
 from nebula.cli.output import output_option, show, show_one
-from nebula.errors.registry import BY_KAFKA, REGISTRY, ErrorEntry, find
+from nebula.errors.registry import BY_KAFKA, FORMER_NAMES, REGISTRY, ErrorEntry, find
 
 
 @click.command()
@@ -17,7 +17,10 @@ from nebula.errors.registry import BY_KAFKA, REGISTRY, ErrorEntry, find
 def errors(code: str | None, output: str) -> None:
     """Explain an error and its remedy. CODE is a code (NEB-...), or the error's name in Nebula or Kafka. Without CODE, list all errors."""
     if code is None:
-        show([{"code": e.code, "name": e.name, "what": e.what} for e in REGISTRY.values()], output)
+        show(
+            [{"code": e.code, "name": e.name, "what": e.what} | _former_name(e, output) for e in REGISTRY.values()],
+            output,
+        )
         return
     entry = find(code) or _of_kafka(code)
     if entry is None:
@@ -25,7 +28,7 @@ def errors(code: str | None, output: str) -> None:
         near = difflib.get_close_matches(code, names, 1, 0.5)
         hint = f" Did you mean {near[0]}?" if near else " `nebula errors` lists them all."
         raise click.UsageError(f"No error has the code or name {code!r}.{hint}")
-    show_one(_row(entry), output)
+    show_one(_row(entry) | _former_name(entry, output), output)
 
 
 def _of_kafka(name: str) -> ErrorEntry | None:
@@ -34,6 +37,10 @@ def _of_kafka(name: str) -> ErrorEntry | None:
 
     number = getattr(numbers, name.upper(), None)
     return BY_KAFKA.get(number) if isinstance(number, int) else None
+
+
+def _former_name(entry: ErrorEntry, output: str) -> dict[str, object]:
+    return {"former_name": FORMER_NAMES.get(entry.code)} if output == "json" else {}
 
 
 def _row(entry: ErrorEntry) -> dict[str, object]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import MISSING
 from typing import Any
 
-from nebula.broker.settings import NUMBERS, SETTABLE, meanings
+from nebula.broker.settings import ALIASES, NUMBERS, SETTABLE, meanings
 
 HEAD = """# Node settings
 
@@ -37,6 +37,15 @@ def rows() -> Iterator[dict[str, Any]]:
             "default": setting.default if setting.default is not MISSING else None,
             "from": bounds and bounds[1], "to": bounds and bounds[2], "meaning": meanings()[setting.name],
         }  # fmt: skip
+
+
+def with_deprecated_names(current: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """These rows, and one for each deprecated name. Programs look settings up by their key or variable."""
+    by_key = {row["key"]: row | {"replaced_by": None} for row in current}
+    for old, new in ALIASES.items():
+        names = {"key": old, "flag": by_key[new]["flag"] and f"--{old}", "variable": f"NEBULA_{old.upper()}"}
+        by_key[old] = by_key[new] | names | {"replaced_by": new}
+    return list(by_key.values())
 
 
 def page() -> str:

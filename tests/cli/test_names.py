@@ -63,6 +63,14 @@ class SettingTests(SynchronousTestCase):
             self.assertEqual(getattr(replace(NodeSettings(node="n1"), **{old: value}), new), value)
             self.assertIn(f"| `{old}` | `{new}` |", GLOSSARY.read_text())
             self.assertEqual(nebula("config", "node", old), nebula("config", "node", new))
+            rows = {row["key"]: row for row in json.loads(nebula("config", "node", "-o", "json").out)}
+            self.assertEqual((rows[old]["replaced_by"], rows[old]["default"]), (new, rows[new]["default"]))
+            self.assertIsNone(rows[new]["replaced_by"])
+
+    def test_former_names_of_errors(self) -> None:
+        """If this failed, a script could not find an error of 0.2.0 in the JSON list."""
+        rows = json.loads(nebula("errors", "-o", "json").out)
+        self.assertEqual([row["name"] for row in rows if row["former_name"] == "RightsOff"], ["AuthorizationDisabled"])
 
     def test_flags(self) -> None:
         """If this failed, a unit file with `--login on` would not start its node after an upgrade."""

@@ -10,6 +10,7 @@ from twisted.logger import LogLevel
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.kafka.auth.audit import Audit
 from nebula.broker.process.logs import MAX_MESSAGE, observer
 from nebula.broker.settings import load_settings
 from nebula.model import StartRefused
@@ -44,6 +45,14 @@ class LogTests(SynchronousTestCase):
              "msg": "c1 said hello"},
         )  # fmt: skip
         self.assertEqual(json.loads(self.event("json", log_format="NEB-1301 {client}"))["code"], "NEB-1301")
+
+    def test_name_of_the_audit_logger(self) -> None:
+        """If this failed, a filter on a released name would lose the audit trail."""
+        row = json.loads(self.event("json", log_namespace=Audit.log.namespace))
+        self.assertEqual(
+            (row["logger"], row["former_logger"]),
+            ("nebula.broker.kafka.auth.audit.Audit", "nebula.broker.process.audit.Audit"),
+        )
 
     def test_a_quiet_start(self) -> None:
         """Broken: a node's log begins with the names of Python's classes and their addresses in memory."""

@@ -23,6 +23,7 @@ from typing import Any, Protocol
 from twisted.logger import Logger
 
 from nebula.broker.process.limited_warnings import LimitedWarnings
+from nebula.broker.process.logs import AUDIT_LOGGER
 from nebula.model import StartRefused
 
 LINES = 200
@@ -48,7 +49,7 @@ class Actor(Protocol):
 
 
 class Audit:
-    log = Logger()
+    log = Logger(namespace=AUDIT_LOGGER)
     warnings = LimitedWarnings()
 
     def __init__(self, place: str, node: str, seconds: Callable[[], float] = monotonic) -> None:
