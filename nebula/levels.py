@@ -48,6 +48,8 @@ TIER_METADATA: Level = SIXTH
 """The cluster records its store, the bucket describes its topics, and start records have the largest timestamp in the bucket."""
 STEADY_GROUPS: Level = FIFTH
 """Raft groups send no heartbeats while records flow; per-node peer calls replace them."""
+CONTEXT_SETTINGS: Level = FIFTH
+"""The schema registry's config and mode without a subject apply only to the default context. Before, they applied to all."""
 MEMBERS_IN_MARKERS: Level = FIFTH
 """A term marker may carry a membership change, which earlier releases would overlook."""
 TRANSACTION_PARTITIONS: Level = SIXTH

@@ -322,11 +322,15 @@ class ReadingTests(SynchronousTestCase):
 
     def test_copy_of_a_topic(self) -> None:
         """If this failed, a copy's values would stay bytes without a word, or although the caller says that they have schemas."""
-        self.client.publish("copy", None, self.register("paid-value", "AVRO", '"int"') + b"\2")
+        named = self.register("paid-value", "AVRO", '"int"')
+        self.client.publish("retry", None, named + b"\2")
+        self.both_ways("retry")
+        self.assertEqual(self.client.table("retry")["value"].to_pylist(), [1])
+        self.client.publish("copy", None, named + b"\x80\x80\1")  # eight bytes may be a long
         with self.assertLogs("nebula.client") as logs:
             self.assertEqual(self.client.table("copy").column_names[5:], ["_value"])
         self.assertIn("under the subject copy-value", "".join(logs.output))
-        self.assertEqual(self.client.table("copy", values="schema")["value"].to_pylist(), [1])
+        self.assertEqual(self.client.table("copy", values="schema")["value"].to_pylist(), [8192])
 
     def test_schema_that_spells_out_millions(self) -> None:
         """If this failed, a short schema would keep a reader busy for hours."""

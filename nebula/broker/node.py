@@ -362,7 +362,7 @@ class NebulaNode(MultiService):
         readers = ConsoleUsers(self.broker.authorizer, self.broker.authenticator)
         self.rest = RestService(
             self.view, self.broker.authorizer, self.settings, self.broker.schemas, self.broker.topics, self.peers, self.broker.calls,
-            self.clock, self.calls.serve, self._thread, readers.reader, caller, lambda: self.identity.cluster,
+            self.clock, self.calls.serve, self._thread, readers.reader, caller, self.identity,
         )  # fmt: skip
         hide = not self.settings.console_values
         searcher = PartitionSearcher(self.replicas, self.searches, hide, self.rest.registry)

@@ -180,8 +180,13 @@ class TextPublisher(LinePublisher):
 class JsonPublisher(LinePublisher):
     """Publishes lines of JSON. Records keep the time and the partition that their lines name."""
 
-    def __init__(self, client: NebulaClient, topic: str, partition: int | None, by_key: bool) -> None:
+    def __init__(
+        self, client: NebulaClient, topic: str, partition: int | None, by_key: bool, normalize: bool = False
+    ) -> None:
         super().__init__(client, topic, partition)
+        self._normalize = normalize
+        self.key_depends_on_spelling = False
+        """Whether a key would have been another one with `normalize`."""
         self._named = partition is None and not by_key
         """Whether the partitions named in the lines are used."""
         self._count = len(client.offsets(topic)) if self._named and topic in client.topics(internal=True) else 0
@@ -191,9 +196,10 @@ class JsonPublisher(LinePublisher):
         """Names in the lines that no record has. What stands there is not published."""
 
     def _row(self, line: bytes) -> RecordLine | None:
-        record = parsed(line, self.strange)
+        record = parsed(line, self.strange, self._normalize)
         if record is None:
             return None
+        self.key_depends_on_spelling = self.key_depends_on_spelling or record.key_depends_on_spelling()
         if not self._named:
             return record._replace(partition=self._partition)
         if record.partition is not None and record.partition >= self._count and not self._new:
@@ -242,7 +248,7 @@ class JsonPublisher(LinePublisher):
             self._count = partitions
 
 
-def parsed(line: bytes, unknown: set[str] | None = None) -> RecordLine | None:
+def parsed(line: bytes, unknown: set[str] | None = None, normalize: bool = False) -> RecordLine | None:
     """The record in a line of JSON, ready for the client; None for a blank line.
 
     :param unknown: receives the field names that are not part of a record.
@@ -251,7 +257,7 @@ def parsed(line: bytes, unknown: set[str] | None = None) -> RecordLine | None:
     from nebula.client.core.values import KeptTime
 
     try:
-        record = parse_line(line)
+        record = parse_line(line, normalize)
     except ValueError as error:
         shown = printable(line.rstrip()[:60])
         raise ValueError(f'{shown}: not a record like {{"key": "k", "value": "v"}}: {printable(error)}') from error

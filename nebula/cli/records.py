@@ -41,6 +41,11 @@ if TYPE_CHECKING:
     from nebula.model import TopicPartition
 
 ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\", "0": "\0"}
+as_declared_option = click.option(
+    "--as-declared/--no-as-declared", default=None,
+    help="Decode values to exactly the fields that their schema declares, as Nebula 0.2.0 did. By default, Protobuf's Struct, Value "
+    "and Any become plain JSON, and a record in an Avro union of records gets the field -type.",
+)  # fmt: skip
 
 
 def unescape(text: str) -> str:
@@ -95,6 +100,11 @@ class RecordsFile(click.File):
 @click.option(
     "--by-key", is_flag=True, help="With -J or --csv: partition by key, and ignore the partitions in the input."
 )
+@click.option(
+    "--normalize-json/--no-normalize-json", default=None,
+    help="With -J or --csv: store JSON keys, values and headers with spaces and ASCII escapes, as Nebula 0.2.0 did. "
+    "By default they are stored as written.",
+)  # fmt: skip
 @brokers_option
 def produce(
     topic: str,
@@ -110,6 +120,7 @@ def produce(
     compression: str | None,
     null: bool,
     by_key: bool,
+    normalize_json: bool | None,
     brokers: list[tuple[str, int]],
 ) -> None:
     """Publish each line of FILE (default: standard input) to TOPIC. Exits once a quorum has all records on disk.
@@ -122,6 +133,8 @@ def produce(
         raise click.UsageError("with -J, each line defines its whole record: omit -K, -k, -H and -Z")
     if whole_rows and not as_table:
         raise click.UsageError("--whole-rows applies to CSV files: add --csv")
+    if normalize_json and not (as_json or as_table):
+        raise click.UsageError("--normalize-json applies to JSON lines and CSV rows: add -J or --csv")
     pairs = [_header(text) for text in headers]
     delimiter = typed(unescape(key_delimiter)) if key_delimiter else None
     if messages:
@@ -134,7 +147,7 @@ def produce(
     with connect(brokers, compression=compression) as client, progress("publishing", size_of(file), "B") as done:
         topic, partition = place_of(client, topic, partition)
         if as_json or as_table:
-            publisher: LinePublisher = JsonPublisher(client, topic, partition, by_key)
+            publisher: LinePublisher = JsonPublisher(client, topic, partition, by_key, bool(normalize_json))
         else:
             publisher = TextPublisher(client, topic, partition, TextForm(delimiter, every, null, pairs))
         try:
@@ -147,7 +160,18 @@ def produce(
         except UnclearText as unclear:
             raise click.ClickException(f"{unclear}. {publisher.stored()}") from unclear
     click.echo(f"{counted(publisher.count, 'record')} published to {topic}", err=True)
-    if isinstance(publisher, JsonPublisher) and publisher.strange:
+    if isinstance(publisher, JsonPublisher):
+        _print_notices(publisher, chose_spelling=normalize_json is not None)
+
+
+def _print_notices(publisher: JsonPublisher, chose_spelling: bool) -> None:
+    if publisher.key_depends_on_spelling and not chose_spelling:
+        click.echo(
+            "JSON keys were stored as written. To replace or delete keys that Nebula 0.2.0 stored, add --normalize-json; "
+            "--no-normalize-json hides this notice",
+            err=True,
+        )
+    if publisher.strange:
         left_out = ", ".join(printable(name.encode("utf-8", "replace")) for name in sorted(publisher.strange))
         click.echo(f"ignored: {left_out}. A record's fields are key, value, headers, timestamp and partition", err=True)
 
@@ -196,6 +220,7 @@ def _header(text: str) -> tuple[str, bytes]:
               help="Decode keys and values that refer to a registered schema, and print them as JSON. "
               "This is the default, except with -J or -r. In a pipe, the default applies only to schemas that were "
               "registered in Nebula's registry.")  # fmt: skip
+@as_declared_option
 @brokers_option
 def consume(
     topics: tuple[str, ...],
@@ -213,6 +238,7 @@ def consume(
     as_json: bool,
     raw: bool,
     decode: bool | None,
+    as_declared: bool | None,
     brokers: list[tuple[str, int]],
 ) -> None:
     """Print the records of one or more TOPICs, then wait for new ones until Ctrl-C. Use -n or -e to stop earlier.
@@ -255,7 +281,7 @@ def consume(
                     records.seek(place.topic, place.partition, offset)
                 found = chain(before, records)
             if decode or (decode is None and not as_json and not raw):
-                found = _decoded(client, found, own_schemas_only=not decode and not sys.stdout.isatty())
+                found = _decoded(client, found, not decode and not sys.stdout.isatty(), as_declared)
             done = stack.enter_context(progress("consuming", min(goal, count or goal)))
             _print(limited(found, wanted, count), pieces, raw, done)
             if group:
@@ -268,7 +294,9 @@ class DecodedBytes(bytes):
     stored_size: int
 
 
-def _decoded(client: Any, records: Iterator[Message], own_schemas_only: bool) -> Iterator[Message]:
+def _decoded(
+    client: Any, records: Iterator[Message], own_schemas_only: bool, as_declared: bool | None
+) -> Iterator[Message]:
     """Records whose keys and values are decoded by their schemas, and remember their stored sizes."""
     from nebula.cli.schemas import decoded_records
 
@@ -280,7 +308,7 @@ def _decoded(client: Any, records: Iterator[Message], own_schemas_only: bool) ->
         return result
 
     originals, copies = tee(records)
-    for stored, record in zip(originals, decoded_records(client, copies, own_schemas_only), strict=True):
+    for stored, record in zip(originals, decoded_records(client, copies, own_schemas_only, as_declared), strict=True):
         if record is not stored:
             record = record._replace(key=sized(record.key, stored.key), value=sized(record.value, stored.value))
         yield record

@@ -26,7 +26,7 @@ from nebula.ports import Ports
 from nebula.schemas import RegistryRefusal, UndecodableValue
 from nebula.schemas.api import LEVELS, MAX_REQUEST_BYTES
 from nebula.schemas.store import SCHEMAS_TOPIC
-from nebula.schemas.values import UNSEEN, SchemaDecoder, decoded_json, framing
+from nebula.schemas.values import RESHAPED, UNSEEN, SchemaDecoder, declared_form, decoded_json, framing, is_reshaped
 from nebula.text_files import UnclearText, lines_as_utf8
 
 if TYPE_CHECKING:
@@ -257,11 +257,12 @@ def delete(ask: AskRegistry, subject: str, version: int | None, permanent: bool)
 
 
 def decoded_records(
-    client: NebulaClient, records: Iterable[Message], own_schemas_only: bool = False
+    client: NebulaClient, records: Iterable[Message], own_schemas_only: bool = False, as_declared: bool | None = None
 ) -> Iterator[Message]:
     """Records whose keys and values are JSON where they name a registered schema. Undecodable data is left as is, and reported once.
 
     :param own_schemas_only: ignore schemas without a GUID. Nebula's registry always writes one, so those come from another registry.
+    :param as_declared: see `declared_form`. With None, the option is named once if it would make a difference.
     """
     from nebula.errors import ClientError
 
@@ -283,7 +284,11 @@ def decoded_records(
         framed = framing(data, record.headers, part)
         subject = f"{record.topic}-{part}"
         try:
-            if framed is not None and (schema := decoder.schema(framed[0], subject)) is not None:
+            if framed is not None and (schema := decoder.schema_of(data, framed[0], subject)) is not None:
+                if as_declared is None and "reshaped" not in warned and is_reshaped(schema):
+                    warned.add("reshaped")
+                    click.echo(RESHAPED.format(option="--as-declared"), err=True)
+                schema = declared_form(schema) if as_declared else schema
                 return decoded_json(schema, framed[1]).encode("utf-8", "backslashreplace")
             if framed is not None and part == "value" and (why := decoder.why_foreign(framed[0], subject)):
                 raise UndecodableValue(why)

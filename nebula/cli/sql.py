@@ -15,7 +15,7 @@ import click
 from nebula.cli.bucket_access import bucket_at, bucket_options, is_url
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.output import cell, counted, printable
-from nebula.cli.records import parse_start
+from nebula.cli.records import as_declared_option, parse_start
 from nebula.errors.client import RecordSchemaMismatch
 from nebula.tables import FORMATS, need
 from nebula.text_files import UnclearText, decoded
@@ -75,6 +75,12 @@ ROWS = 100_000
     "--escape-formulas/--no-escape-formulas", default=True, show_default=True,
     help="In CSV, put ' before text that a spreadsheet would run as a formula. Turn it off for programs.",
 )  # fmt: skip
+@click.option(
+    "--round-fractions",
+    is_flag=True,
+    help="Round long JSON fractions to float64. By default they make their column text.",
+)
+@as_declared_option
 @click.option("--yes", is_flag=True, help="Overwrite an existing file.")
 @bucket_options
 @brokers_option
@@ -88,6 +94,8 @@ def sql(
     on_invalid: str,
     thorough: bool,
     escape_formulas: bool,
+    round_fractions: bool,
+    as_declared: bool | None,
     yes: bool,
     s3_keys_file: str | None,
     s3_role: bool,
@@ -113,7 +121,7 @@ def sql(
         raise click.UsageError("--type must be FIELD=TYPE, such as at=timestamp")
     how = {
         "since": parse_start(since), "until": parse_start(until, "--until"), "values": values, "on_invalid": on_invalid,
-        "types": dict(each.rsplit("=", 1) for each in types) or None,
+        "types": dict(each.rsplit("=", 1) for each in types) or None, "round_fractions": round_fractions, "as_declared": as_declared,
     }  # fmt: skip
     need("duckdb")
     text = _read_query() if query == "-" else query

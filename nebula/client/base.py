@@ -6,10 +6,11 @@ of waiting. `nebula.client.checked_calls` adapts each method to return a result,
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, wraps
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack
 
@@ -88,6 +89,19 @@ class Block:
 
     async def __aexit__(self, kind: object, value: BaseException | None, tb: object) -> bool:
         return await self._end(value)
+
+    def __call__(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """As a decorator, run each call of a function in this block."""
+
+        def blocking(*args: Any, **more: Any) -> Any:
+            with self:
+                return function(*args, **more)
+
+        async def awaiting(*args: Any, **more: Any) -> Any:
+            async with self:
+                return await function(*args, **more)
+
+        return wraps(function)(blocking if self._blocks else awaiting)
 
 
 class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, BlockT]):
@@ -281,9 +295,9 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
             if isinstance(verdict, float):
                 await self._host.sleep(verdict)
             elif verdict is not None:
-                await self._publish_traced(
-                    verdict["topic"], None, verdict["key"], verdict["value"], None, verdict["headers"]
-                )
+                published = checked(self).publish(**verdict)  # a subclass may override it
+                if not self._host.blocks:
+                    await published
             return verdict is not None
 
         return checked(Block(self._host, None, end))
@@ -329,11 +343,13 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         """Leave groups, wait for unacknowledged records, and close all connections. A closed client cannot be used again.
 
         Records that are not acknowledged in time fail with `ClientClosed`. Consumers close as with their own `close`: the record or batch
-        that was received last is not committed.
+        that was received last is committed only with `commit_on_close`.
         """
+        await _end_normally(self._host.live, self._host.live.core.group_members(), sys.exception())
         await self._host.shut(timeout)
 
     async def _exit(self, failed: BaseException | None) -> None:
+        await _end_normally(self._host.live, self._host.live.core.group_members(), failed)
         await self._host.shut(None if failed is None else ABORT_TIMEOUT_S)
 
     # Tables.
@@ -352,6 +368,8 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         on_invalid: str = "error",
         timeout: float | None = None,
         odd: str | None = None,
+        round_fractions: bool = False,
+        as_declared: bool | None = None,
     ) -> pyarrow.Table:
         """The committed records of a topic as an Arrow table, partition by partition. It needs the extra `tables`.
 
@@ -365,9 +383,12 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         :param on_invalid: a record that does not fit is an "error", or is left out ("skip"), or has `_value` and `_error` ("keep").
         :param timeout: applies to each request.
         :param odd: the former name of `on_invalid`.
+        :param round_fractions: round long JSON fractions to float64. By default they make their column text.
+        :param as_declared: decode values to exactly the fields that their schema declares, even Protobuf's `Struct` and Avro's unions.
         :raises nebula.errors.RecordSchemaMismatch: a record does not fit; the error names the first one.
         """
         shape = {"values": values, "types": types, "columns": columns, "on_invalid": _policy(on_invalid, odd)}
+        shape |= {"round_fractions": round_fractions, "as_declared": as_declared}
         return await (await self._table(topic, since, until, partitions, timeout, shape))._whole()
 
     @call
@@ -385,6 +406,8 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         thorough: bool = False,
         timeout: float | None = None,
         odd: str | None = None,
+        round_fractions: bool = False,
+        as_declared: bool | None = None,
     ) -> TableBatches:
         """Like `table`, but batch by batch, for data that is larger than memory.
 
@@ -392,6 +415,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
             invalid records are no error, this is always done, unless `columns` are stated: a valid record must not look invalid.
         """
         shape = {"values": values, "types": types, "columns": columns, "on_invalid": _policy(on_invalid, odd)}
+        shape |= {"round_fractions": round_fractions, "as_declared": as_declared}
         batches = await self._table(topic, since, until, partitions, timeout, shape)
         if thorough or (shape["on_invalid"] != "error" and columns is None):
             await batches._scan_all(keep=False)
@@ -656,11 +680,13 @@ class BaseRecords:
         """Stop reading. In a group, commit the processed records (with auto_commit), then leave the group.
 
         A record counts as processed once you ask for the next one. So the last record of a loop, or the last batch of `poll`, is delivered
-        again. If you have finished it, call `commit` first.
+        again. If you have finished it, call `commit` first, or pass `commit_on_close=True` to `consume`.
         """
-        await self._exit(None, timeout)
+        await self._exit(None, timeout, sys.exception())
 
-    async def _exit(self, failed: BaseException | None, timeout: float | None = None) -> None:
+    async def _exit(
+        self, failed: BaseException | None, timeout: float | None = None, handled: BaseException | None = None
+    ) -> None:
         if self._tracer is not None:
             if isinstance(failed, Exception):
                 self._tracer.failed(failed)
@@ -671,9 +697,17 @@ class BaseRecords:
         patience = self._host.core.settings.timeout if timeout is None else timeout
         with suppress(ClientClosed, MadeBeforeFork):
             if isinstance(consumer, GroupConsumer):
+                await _end_normally(self._host, [consumer], failed or handled)
                 await self._host.run(lambda _deadline: consumer.leave(patience), patience)
             else:
                 await self._host.do(consumer.close)
+
+
+async def _end_normally(host: ClientHost, members: list[GroupConsumer], failed: BaseException | None) -> None:
+    """Tell consumers that they are being closed without an exception, unless there is one."""
+    for member in members if failed is None else ():
+        with suppress(ClientError):
+            await host.do(member.end_normally)
 
 
 def _drop(consumer: Consumer | None) -> None:

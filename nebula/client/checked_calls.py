@@ -515,6 +515,7 @@ class ConsumeArguments(TypedDict, total=False):
     reset: Where | None
     protocol: GroupProtocol
     auto_commit: bool
+    commit_on_close: bool | None
     assignors: str | Sequence[str]
     instance: str | None
     give_up: Span | None

@@ -110,6 +110,8 @@ class IOThread:
         """
         if self._forked:
             raise MadeBeforeFork()
+        if self._stopping and not self._started:
+            return False
         self._calls.append((call, args))
         if not self._started:
             self._start()

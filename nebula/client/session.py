@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import Future
+from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -80,15 +80,18 @@ class FutureRecord:
         self._loop.soon(self._settle, None, error)
 
     def refused(self, error: ClientError) -> None:
-        self.future.set_exception(error)
+        self._settle(None, error)
 
     def _settle(self, result: Any, error: ClientError | None) -> None:
-        if not self.future.set_running_or_notify_cancel():
-            return
-        if error is None:
-            self.future.set_result(result)
-        else:
-            self.future.set_exception(error)
+        """The first outcome counts: a thread that is ending may still run a call that it has refused."""
+        try:
+            if error is None:
+                self.future.set_result(result)
+            else:
+                self.future.set_exception(error)
+        except InvalidStateError:
+            if self.future.cancelled():
+                self.future.set_running_or_notify_cancel()  # wakes `concurrent.futures.wait`
 
 
 class ClientSession(ClientHost):

@@ -121,10 +121,10 @@ class TableBatches:
             return None
         decoder = SchemaDecoder(lambda offset: () if offset else rows)
 
-        def registered(name: int | str | None, subject: str) -> Any:
+        def registered(name: int | str | None, subject: str, of_any_topic: bool) -> Any:
             if name is None:
                 return decoder.latest(subject)
-            found = decoder.schema(name, subject)
+            found = decoder.schema(name, subject) or (decoder.schema(name) if of_any_topic else None)
             if found is None and subject.endswith("-value"):
                 if self._trusts_ids:
                     return decoder.schema(name)

@@ -64,6 +64,19 @@ def dumps(value: Any, separators: tuple[str, str] = (",", ":"), convert: Callabl
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
+def normalized(text: str) -> str:
+    """JSON text as `json.dumps` spells it, with spaces and ASCII escapes, which is how 0.2.0 stored it. No number is rounded."""
+
+    def spelled(value: Any) -> str:
+        if isinstance(value, dict):
+            return "{" + ", ".join(f"{json.dumps(name)}: {spelled(each)}" for name, each in value.items()) + "}"
+        if isinstance(value, list):
+            return "[" + ", ".join(map(spelled, value)) + "]"
+        return value.text if isinstance(value, JsonNumber) and not fits_double(value.text) else json.dumps(value)
+
+    return spelled(loads(text))
+
+
 def members(text: str) -> Iterator[tuple[str, str]]:
     """The name and source text of each member of a JSON object or array, in order. The items of an array have empty names.
 

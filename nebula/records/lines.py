@@ -18,7 +18,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from nebula.model import Buffer
-from nebula.records.json_text import WHITESPACE, members
+from nebula.records.json_text import WHITESPACE, members, normalized
 from nebula.records.record import RECENT_SECONDS
 
 BASE64 = "base64:"
@@ -45,6 +45,14 @@ class RecordLine(NamedTuple):
     """None: the current time."""
     fields: frozenset[str] = frozenset()
     """The names in the line, including any that are not in FIELDS."""
+    has_json_key: bool = False
+    """Whether the key is neither null nor a string."""
+
+    def key_depends_on_spelling(self) -> bool:
+        """Whether normalized JSON, which 0.2.0 stored, would be another key."""
+        with suppress(ValueError, RecursionError):
+            return self.has_json_key and self.key is not None and normalized(self.key.decode()).encode() != self.key
+        return False
 
 
 def as_text(data: Buffer | None) -> str | None:
@@ -95,13 +103,27 @@ def format_line(
     return "{" + line.replace("\r", " ").replace("\n", " ").encode(errors="backslashreplace").decode() + "}"
 
 
-def parse_line(line: bytes) -> RecordLine | None:
-    """The record in a line, or None for a blank line. :raises ValueError: the line is not a record. The message gives the reason."""
+def describes_record(line: bytes) -> bool:
+    """Whether a line is meant as a record, valid or not: an object that has a value, and only the fields of records."""
+    with suppress(ValueError, RecursionError):
+        names = {name for name, _source in members(_decoded(line))}
+        return "value" in names and names <= FIELDS
+    return False
+
+
+def parse_line(line: bytes, normalize: bool = False) -> RecordLine | None:
+    """The record in a line, or None for a blank line.
+
+    :param normalize: store JSON as `json_text.normalized` spells it.
+    :raises ValueError: the line is not a record. The message gives the reason.
+    """
     if not line.strip():
         return None
     try:
         row = _fields(_decoded(line))
-        headers = list(islice(_headers(row.get("headers", "null")), MAX_HEADERS + 1))
+        headers = list(islice(_headers(row.get("headers", "null"), normalize), MAX_HEADERS + 1))
+        key_source = row.get("key", "null")
+        key, value = _bytes(key_source, normalize), _bytes(row["value"], normalize)
     except json.JSONDecodeError as error:
         if error.msg == "Extra data":
             raise ValueError("more text follows the record; end each record with a line feed") from None
@@ -112,9 +134,8 @@ def parse_line(line: bytes) -> RecordLine | None:
         raise ValueError(f"it has more than {MAX_HEADERS:,} headers")
     partition = _partition(row.get("partition", "null"))
     timestamp = _timestamp(row.get("timestamp", "null"), is_copy="offset" in row)
-    return RecordLine(
-        _bytes(row.get("key", "null")), _bytes(row["value"]), headers, partition, timestamp, frozenset(row)
-    )
+    has_json_key = key is not None and not key_source.startswith('"')
+    return RecordLine(key, value, headers, partition, timestamp, frozenset(row), has_json_key)
 
 
 def _decoded(line: bytes) -> str:
@@ -151,10 +172,12 @@ def _unquoted(source: str) -> str:
     return str(json.loads(source)) if source.startswith('"') else source
 
 
-def _bytes(source: str) -> bytes | None:
+def _bytes(source: str, normalize: bool) -> bytes | None:
     if source == "null":
         return None
-    return from_text(_unquoted(source)) if source.startswith('"') else source.encode()
+    if source.startswith('"'):
+        return from_text(_unquoted(source))
+    return (normalized(source) if normalize else source).encode()
 
 
 def _utf8(text: str) -> bytes:
@@ -164,7 +187,7 @@ def _utf8(text: str) -> bytes:
         raise ValueError(f"it has the unpaired surrogate {text[error.start]!a}, which UTF-8 cannot store") from None
 
 
-def _headers(source: str) -> Iterator[tuple[str, bytes | None]]:
+def _headers(source: str, normalize: bool) -> Iterator[tuple[str, bytes | None]]:
     """Headers from an object or an array of pairs. Either may be inside a string, as in a cell of a CSV file."""
     source = _unquoted(source).strip(WHITESPACE)
     if source in ("null", ""):
@@ -176,7 +199,7 @@ def _headers(source: str) -> Iterator[tuple[str, bytes | None]]:
             name, value = _header_pair(value)
         if len(_utf8(name)) > MAX_HEADER_NAME_BYTES:
             raise ValueError(f"a header name is longer than {MAX_HEADER_NAME_BYTES:,} bytes")
-        yield name, _bytes(value)
+        yield name, _bytes(value, normalize)
 
 
 def _header_pair(source: str) -> tuple[str, str]:

@@ -20,7 +20,7 @@ from hashlib import sha256
 from typing import Any
 
 from nebula.schemas import RegistryRefusal, SchemaText, UndecodableValue, parsed, refusing_invalid
-from nebula.schemas.values import decoded_json
+from nebula.schemas.values import declared_form, decoded_json, is_reshaped
 
 MEMORY, TASK_S = 512 << 20, 5.0
 """Bytes, and seconds of the processor for one task. Beyond them the process ends."""
@@ -38,9 +38,11 @@ def do(task: str, *arguments: Any) -> Any:
     found: Any = parsed(schema)
     if task == "compare":
         return _compare(found, parsed(rest[0]), any(rest[1:]))
+    if task == "is_reshaped":
+        return is_reshaped(found)
     if task == "decode":
         try:
-            text = decoded_json(found, base64.b64decode(arguments[1]))
+            text = decoded_json(declared_form(found) if any(rest[1:]) else found, base64.b64decode(arguments[1]))
         except (UndecodableValue, RecursionError):
             return None
         return text if len(text) <= MAX_DISPLAYED_BYTES else None

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Any, NamedTuple, Protocol, TypeVar
 
+from nebula.levels import CONTEXT_SETTINGS, NEWEST, Level
 from nebula.schemas import KINDS, RegistryRefusal, SchemaText, compact_json, read_json
 from nebula.schemas.contracts import (
     NORMAL_FORMS,
@@ -112,8 +113,15 @@ class RegistryCall:
     """One request. The store may change whenever it waits for `parse`: then its `records` must not be written."""
 
     def __init__(
-        self, store: SchemaStore, parse: Parse, permissions: TopicPermissions, request: RegistryRequest
+        self,
+        store: SchemaStore,
+        parse: Parse,
+        permissions: TopicPermissions,
+        request: RegistryRequest,
+        level: Level = NEWEST,
     ) -> None:
+        """:param level: the cluster's finalized level."""
+        self._level = level
         self._store = store
         self._parse = parse
         self._permissions = permissions
@@ -631,12 +639,14 @@ class RegistryCall:
     def _setting(self, kind: str, subject: str) -> dict[str, Any]:
         """The config or mode in effect: a subject's own over its context's, and that over the global one.
 
-        The scope without a name is the default context. Only its READONLY_OVERRIDE also applies to other contexts.
+        The scope without a name is the default context. Only its READONLY_OVERRIDE also applies to other contexts, except below
+        CONTEXT_SETTINGS.
         """
         found = dict(USUAL[kind])
         if self._store.settings.get((kind, ""), {}).get("mode") == "READONLY_OVERRIDE" and subject != GLOBAL:
             return {"mode": "READONLY_OVERRIDE"}
-        for scope in (GLOBAL, qualified(context_of(subject)[0], ""), subject):
+        outermost = (GLOBAL,) if self._level >= CONTEXT_SETTINGS else (GLOBAL, "")
+        for scope in (*outermost, qualified(context_of(subject)[0], ""), subject):
             if found.get("mode") != "READONLY_OVERRIDE":
                 found |= _plain(self._store.settings.get((kind, scope), {}))
         return found

@@ -99,6 +99,8 @@ class AvroType:
 
 class AvroSchema:
     kind = "AVRO"
+    as_declared = False
+    """Whether decoded records lack BRANCH_KEY; see `values.declared_form`."""
 
     def __init__(self, text: str, imports: Sequence[tuple[str, str]]) -> None:
         parser = AvroParser()
@@ -147,7 +149,23 @@ class AvroSchema:
         gone = written - self.field_names()
         renamed = {alias: each.name for each in added for alias in each.aliases if alias in gone}
         defaulted = (each for each in added if written.isdisjoint(each.aliases))
-        return renamed, {each.name: _default_value(each.default, each.type) for each in defaulted}
+        return renamed, {each.name: self._shaped(_default_value(each.default, each.type)) for each in defaulted}
+
+    @cached_property
+    def reshapes(self) -> bool:
+        """Whether the schema has a union of several records."""
+        kinds = [self._root, *(each.type for named in self._named.values() for each in named.fields)]
+        for kind in kinds:  # grows during the loop
+            kinds += kind.parts
+        return any(kind.kind == "union" and sum(each.is_record for each in kind.parts) > 1 for kind in kinds)
+
+    def _shaped(self, value: Any) -> Any:
+        if not self.as_declared or not isinstance(value, dict | list):
+            return value
+        if isinstance(value, list):
+            return [self._shaped(each) for each in value]
+        is_branch = isinstance(branch := value.get(BRANCH_KEY), str) and branch in self._named
+        return {name: self._shaped(each) for name, each in value.items() if not (is_branch and name == BRANCH_KEY)}
 
     @cached_property
     def definition(self) -> Any:
@@ -173,7 +191,7 @@ class AvroSchema:
         value = fastavro.schemaless_reader(source, self._for_decoding, None)
         if source.tell() != len(payload):
             raise ValueError(f"{len(payload) - source.tell()} bytes are left over")
-        return value
+        return self._shaped(value)
 
 
 parse = AvroSchema

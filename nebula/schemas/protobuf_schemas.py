@@ -39,7 +39,7 @@ from nebula.schemas.proto_descriptors import (
     symbols_of,
 )
 from nebula.schemas.proto_text import MAX_FIELD_NUMBER, ProtoFile, ProtoParser, printed
-from nebula.schemas.values import exact_time, is_repeated
+from nebula.schemas.values import FREE_FORM, exact_time, is_repeated
 
 NAME = "default"
 """The name of a schema's own file in Confluent's registry."""
@@ -72,6 +72,8 @@ EPOCH = datetime.fromtimestamp(0, UTC)
 
 class ProtobufSchema:
     kind = "PROTOBUF"
+    as_declared = False
+    """Whether the messages in FREE_FORM are decoded like any others; see `values.declared_form`."""
 
     def __init__(self, text: str, imports: Sequence[tuple[str, str]]) -> None:
         self._files = ProtoFiles()
@@ -164,6 +166,13 @@ class ProtobufSchema:
         loaded = FileDescriptorProto.FromString(self.descriptor.serialized_pb)
         return [self.descriptor.message_types_by_name[each.name] for each in loaded.message_type]
 
+    @cached_property
+    def reshapes(self) -> bool:
+        """Whether the schema, or a file that it imports, has a field whose type is in FREE_FORM."""
+        files = (each for name, each in self._files.by_name.items() if not name.startswith("google/protobuf/"))
+        messages = (each.proto for file in files for each in symbols_of(file) if each.kind == "message")
+        return any(field.type_name.removeprefix(".") in FREE_FORM for message in messages for field in message.field)
+
     def decode(self, payload: bytes) -> Any:
         kind, at = self.message_type(payload)
         return self._plain(parsed_fully(kind, payload[at:]))
@@ -192,6 +201,8 @@ class ProtobufSchema:
     def _well_known(self, message: Any) -> Any:
         """:raises KeyError: it is none that has a plainer form. :raises ValueError: this value has none."""
         name = message.DESCRIPTOR.full_name
+        if self.as_declared and name in FREE_FORM:
+            raise KeyError(name)
         if message.DESCRIPTOR.file.name == WRAPPERS:
             return message.value
         if name == "google.protobuf.Timestamp":

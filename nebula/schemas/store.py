@@ -200,6 +200,17 @@ class SchemaStore:
         spelt = self._keys.get((kind, subject, version)) or compact_json(key).encode()
         return spelt, None if value is None else compact_json(value).encode()
 
+    def globalizing_records(self) -> list[SchemaRecord]:
+        """The records that apply the default context's config and mode to all contexts, as they did before CONTEXT_SETTINGS."""
+        records = []
+        for kind in ("CONFIG", "MODE"):
+            default, present = (self.settings.get((kind, scope), {}) for scope in ("", GLOBAL))
+            wanted = present | default | {"subject": GLOBAL}
+            # READONLY_OVERRIDE applies to all contexts anyway, and a copy would outlast its removal.
+            if default and default.get("mode") != "READONLY_OVERRIDE" and wanted != present:
+                records.append(self.record(kind, GLOBAL, wanted))
+        return records
+
     # ── questions ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def versions(self, subject: str, deleted: bool = False) -> list[SchemaVersion]:

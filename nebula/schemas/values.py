@@ -3,8 +3,8 @@
 Confluent's serializers name a schema in one of two ways. The bytes begin with a 0 and the id in four bytes; or the record has a header
 `__value_schema_id` or `__key_schema_id`, with a 1 and the guid in sixteen. A message of Protobuf has its place in the file behind that.
 
-Other data can look like an id: a long of Java's LongSerializer does from 2**24 on. So an id is believed only if one of its subjects can
-belong to the topic (`may_describe`), and the schema consumes all bytes.
+Other data can look like an id: a long of Java's LongSerializer does from 2**24 on. So an id is believed only if the schema consumes all
+bytes. In data of a long's size, one of the id's subjects must also be able to belong to the topic (`may_describe`).
 """
 
 from __future__ import annotations
@@ -14,12 +14,15 @@ import json
 import math
 import re
 from collections.abc import Callable, Iterable, Sequence
+from copy import copy
 from datetime import date, datetime, time
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any, SupportsIndex
 from uuid import UUID
 
 from nebula.records import json_text
+from nebula.records.branches import BRANCH_KEY
 from nebula.schemas import ParsedSchema, UndecodableValue, parsed
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore, context_of
 
@@ -30,6 +33,13 @@ UNSEEN = (
 """Why a user's value that seems to name a schema is not decoded. A cluster does not say whether it has a topic that it hides."""
 MAX_REQUESTED_IDS = 1000
 """Ids for which the topic is read. Values of other kinds may begin with a 0 too, and each seems to name another."""
+FREE_FORM = {f"google.protobuf.{name}" for name in ("Any", "Struct", "Value", "ListValue")}
+"""Messages that hold values of any type. They are decoded to plain JSON."""
+RESHAPED = (
+    f"Protobuf's Struct, Value and Any are decoded to plain JSON, and records in Avro unions get the field {BRANCH_KEY}; "
+    "{option} gives exactly the schema's fields"
+)
+LONG_BYTES = 8
 MAX_PLAIN_EXPONENT = 1000
 """A decimal with a larger exponent is shown with it, and not with that many zeros."""
 
@@ -95,6 +105,26 @@ def may_describe(subject: str, topic: str, part: str) -> bool:
     return owner == topic or topic.endswith(f".{owner}") or bool(re.match(rf"{re.escape(owner)}[._-]", topic))
 
 
+def may_be_long(data: bytes | None) -> bool:
+    """Whether a key or value may be a number that only looks as if it began with a schema id."""
+    return len(data or b"") == LONG_BYTES
+
+
+def is_reshaped(schema: ParsedSchema) -> bool:
+    """Whether a schema's decoded values can have other fields than it declares; see RESHAPED."""
+    return bool(getattr(schema, "reshapes", False))
+
+
+@lru_cache(maxsize=64)
+def declared_form(schema: Any) -> ParsedSchema:
+    """The same schema, which decodes values to exactly the fields that it declares."""
+    if not is_reshaped(schema):
+        return schema
+    twin: Any = copy(schema)
+    twin.as_declared = True
+    return twin
+
+
 class SchemaDecoder:
     """Decodes in a client, which reads the topic `_schemas` for that."""
 
@@ -129,6 +159,11 @@ class SchemaDecoder:
             self._known[key] = schema
         return schema
 
+    def schema_of(self, data: bytes | None, name: int | str, subject: str) -> ParsedSchema | None:
+        """Like `schema`, for a key or value. Unless that may be a number, a schema of another topic is accepted too."""
+        found = self.schema(name, subject)
+        return self.schema(name) if found is None and not may_be_long(data) and self._store.named(name) else found
+
     def latest(self, subject: str) -> ParsedSchema | None:
         """The newest schema of a subject; None if it has none. :raises RegistryRefusal: see `schema`."""
         self._read_on()
@@ -148,7 +183,7 @@ class SchemaDecoder:
         :raises UndecodableValue: it names no schema that is known, or does not fit it. :raises RegistryRefusal: see `schema`.
         """
         framed = framing(data, headers, part)
-        schema = self.schema(framed[0], f"{topic}-{part}") if framed is not None else None
+        schema = self.schema_of(data, framed[0], f"{topic}-{part}") if framed is not None else None
         if framed is None:
             raise UndecodableValue(f"the {part} does not refer to a schema")
         if schema is None:

@@ -6,6 +6,7 @@ it returns the same rows, made by Arrow's parser without Python code per record,
 
 from __future__ import annotations
 
+import math
 from collections.abc import Container, Iterator
 from typing import Any
 
@@ -13,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.json
 
-from nebula.records.json_text import fits_double, loads
+from nebula.records.json_text import JsonNumber, fits_double, loads
 from nebula.tables.batches import json_lines
 from nebula.tables.conversion import MAX_EXACT_INT
 
@@ -38,6 +39,16 @@ def read_object(value: bytes) -> dict[str, Any]:
     if not isinstance(found, dict):
         raise ValueError(f"its value {value[:40]!r} is not a JSON object")
     return found
+
+
+def with_rounded_fractions(value: Any) -> Any:
+    """A JSON value in which each number with a fraction or an exponent is the nearest double. Integers keep their digits."""
+    if isinstance(value, dict):
+        return {name: with_rounded_fractions(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [with_rounded_fractions(each) for each in value]
+    rounds = isinstance(value, JsonNumber) and math.isfinite(value) and not fits_double(value.text)
+    return JsonNumber(repr(value)) if rounds else value
 
 
 def read_batch(

@@ -23,13 +23,23 @@ from nebula.errors.client import InvalidArgument, RecordSchemaMismatch
 from nebula.records.branches import BRANCH_KEY
 from nebula.records.json_text import JsonNumber, fits_double
 from nebula.schemas import ParsedSchema, RegistryRefusal, UndecodableValue
-from nebula.schemas.values import NanosecondTime, decoded, framing, is_repeated
+from nebula.schemas.values import (
+    FREE_FORM,
+    RESHAPED,
+    NanosecondTime,
+    declared_form,
+    decoded,
+    framing,
+    is_repeated,
+    is_reshaped,
+    may_be_long,
+)
 from nebula.tables.conversion import MAX_COLUMNS, MAX_EXACT_INT, TimeCount, as_cell_text, nanoseconds, row_converter
-from nebula.tables.json_reading import leaves, read_batch, read_object, read_value
+from nebula.tables.json_reading import leaves, read_batch, read_object, read_value, with_rounded_fractions
 from nebula.tables.writing import NANOSECONDS
 
-Registered = Callable[[int | str | None, str], ParsedSchema | None]
-"""Finds the schema of an id or guid, or without one the newest. It also gets the subject."""
+Registered = Callable[[int | str | None, str, bool], ParsedSchema | None]
+"""Finds the schema of an id or guid, or without one the newest. It also gets the subject, and whether another topic's schema will do."""
 VALUES, INVALID_POLICIES = ("auto", "json", "schema", "text", "bytes"), ("error", "skip", "keep")
 TEXT, BYTES, WHOLE, REAL, TRUTH, TIME = (
     pa.string(),
@@ -64,8 +74,6 @@ PROTOBUF = {
     13: pa.uint32(), 15: pa.int32(), 16: WHOLE, 17: pa.int32(), 18: WHOLE,
 }  # fmt: skip
 """The Arrow type for each number of `FieldDescriptorProto.Type`. Others become text."""
-FREE_FORM = {f"google.protobuf.{name}" for name in ("Any", "Struct", "Value", "ListValue")}
-"""Messages that hold values of any type. Their columns are text, with JSON."""
 NANOSECOND_YEARS = range(1678, 2262)
 """The years that a timestamp in nanoseconds can hold."""
 FEW, PARTS = 128, 16
@@ -92,6 +100,8 @@ class Shape:
         types: Mapping[str, Any] | None = None,
         columns: Mapping[str, Any] | pa.Schema | None = None,
         on_invalid: str = "error",
+        round_fractions: bool = False,
+        as_declared: bool | None = None,
         registered: Registered | None = None,
         threads: bool = True,
     ) -> None:
@@ -117,6 +127,9 @@ class Shape:
             raise InvalidArgument(f"with values={values!r} there are no fields: omit their types")
         self._topic, self._on_invalid, self.registered, self._threads = topic, on_invalid, registered, threads
         self._asked, self._values = values, values
+        self._round_fractions = round_fractions
+        self._as_declared = as_declared
+        self._met_reshaped = False
         self._finds = columns is None
         self._found: dict[str, Any] = {}
         """The fields that were seen: None, a type, a list with the kind of its items, a map's pair of kinds, or a dict like this one."""
@@ -157,7 +170,7 @@ class Shape:
             )
             fielded = self._stated or 2 * (kinds["json"] + kinds["schema"]) >= max(1, kinds.total())
             self._values = "text" if not fielded else "schema" if kinds["schema"] else "json"
-        if self.registered and self._needs_latest(every) and (latest := self.registered(None, f"{self._topic}-value")):
+        if self.registered and self._needs_latest(every) and (latest := self._schema(None, f"{self._topic}-value")):
             self._values = "schema"
             with suppress(*UNREADABLE):  # a file of Protobuf may have no message
                 self._declare(latest, b"\0")
@@ -186,7 +199,7 @@ class Shape:
         framed = framing(data, headers, part)
         if framed is None or self.registered is None:
             raise ValueError(f"its {part} {data[:20]!r} is not JSON, and does not refer to a known schema")
-        schema = self.registered(framed[0], f"{self._topic}-{part}")
+        schema = self._schema(framed[0], f"{self._topic}-{part}", not may_be_long(data))
         if schema is None:
             raise ValueError(f"schema {framed[0]} is unknown")
         if schema.kind == "JSON":
@@ -204,10 +217,17 @@ class Shape:
             found = {renamed.get(name, name): each for name, each in found.items()} | defaults
         return found, self._declare(schema, framed[1]) if widen else ()
 
+    def _schema(self, name: int | str | None, subject: str, of_any_topic: bool = False) -> ParsedSchema | None:
+        schema = self.registered(name, subject, of_any_topic) if self.registered else None
+        if schema is None or not is_reshaped(schema):
+            return schema
+        self._met_reshaped = True
+        return declared_form(schema) if self._as_declared else schema
+
     def _avro_times(self, schema: Any) -> dict[str, Any]:
         """The kinds of an Avro schema's fields that contain timestamps."""
         if schema not in self._time_fields:
-            kinds = DeclaredKinds().fields(schema.definition, None)
+            kinds = DeclaredKinds(self._as_declared).fields(schema.definition, None)
             self._time_fields[schema] = {name: kind for name, kind in kinds.items() if _has_times(kind)}
         return self._time_fields[schema]
 
@@ -215,7 +235,7 @@ class Shape:
     def _newest(self) -> Any:
         """The newest schema of the topic's values, if it has one that can be parsed."""
         with suppress(RegistryRefusal):
-            return self.registered and self.registered(None, f"{self._topic}-value")
+            return self._schema(None, f"{self._topic}-value")
         return None
 
     def _evolution(self, schema: Any) -> tuple[dict[str, str], dict[str, Any]]:
@@ -229,10 +249,12 @@ class Shape:
         """Note the types that a schema states, once, and return their fields. JSON Schema leaves too much open to state any."""
         message = schema.message_type(payload)[0] if hasattr(schema, "message_type") else None
         if (message or schema) not in self._declared:
-            kinds = DeclaredKinds().fields(schema.definition if schema.kind == "AVRO" else None, message)
+            kinds = DeclaredKinds(self._as_declared).fields(
+                schema.definition if schema.kind == "AVRO" else None, message
+            )
             renamed, defaults = self._evolution(schema)
             if renamed or defaults:
-                newest = DeclaredKinds().fields(self._newest.definition, None)
+                newest = DeclaredKinds(self._as_declared).fields(self._newest.definition, None)
                 kinds = {renamed.get(name, name): each for name, each in kinds.items()}
                 kinds |= {name: newest[name] for name in defaults}
             self._check_column_count(kinds)
@@ -283,6 +305,8 @@ class Shape:
         notices = [
             f"no record has the field {name!r}; did you mean {near!r}?" for name, near in self.miscased().items()
         ]
+        if self._met_reshaped and self._as_declared is None:
+            notices.append(RESHAPED.format(option="the option as_declared (--as-declared)"))
         for (name, kind), column in zip(self._found.items(), self.schema.names[5:], strict=False):
             if name != column:
                 notices.append(f"the field {name!r} is the column {column!r}, because its name is reserved")
@@ -290,6 +314,11 @@ class Shape:
                 notices.append(
                     f"numbers in the field {name!r} are text, because int64 and float64 would lose digits; to calculate with them, "
                     "specify a type such as decimal(38,18) or float"
+                    + (
+                        ""
+                        if self._round_fractions
+                        else ". The option round_fractions (--round-fractions) rounds all long fractions"
+                    )
                 )
         return notices
 
@@ -385,6 +414,10 @@ class Shape:
         else:
             found = read_object(value)
         fields = found if isinstance(found, dict) else {"value": found}
+        if self._round_fractions:
+            fields = {
+                name: each if name in self._stated else with_rounded_fractions(each) for name, each in fields.items()
+            }
         if widen:
             for name in self._protobuf_times & fields.keys():
                 self._found[name] = self._with_times(self._found.get(name), fields[name], name)
@@ -668,7 +701,8 @@ def _decimal(digits: Any, scale: Any) -> pa.DataType:
 class DeclaredKinds:
     """The kinds that one schema states. A type within itself is text there."""
 
-    def __init__(self) -> None:
+    def __init__(self, as_declared: bool | None = None) -> None:
+        self._as_declared = as_declared
         self._left = MAX_DECLARED_TYPES
         self._named: dict[str, Any] = {}
         self._decimals = 0
@@ -686,7 +720,7 @@ class DeclaredKinds:
     def _avro(self, said: Any, within: tuple[str, ...]) -> Any:
         if isinstance(said, list):
             kinds = [self._avro(each, within) for each in said]
-            names_branch = sum(isinstance(each, dict) for each in kinds) > 1
+            names_branch = not self._as_declared and sum(isinstance(each, dict) for each in kinds) > 1
             return reduce(_wider, kinds, {BRANCH_KEY: TEXT} if names_branch else None)
         if said is None or said == "null":
             return None
@@ -716,7 +750,7 @@ class DeclaredKinds:
             return None
         if message.file.name == "google/protobuf/wrappers.proto":
             return PROTOBUF.get(message.fields[0].type, TEXT)
-        if self._beyond(message.full_name, within) or message.full_name in FREE_FORM:
+        if self._beyond(message.full_name, within) or (message.full_name in FREE_FORM and not self._as_declared):
             return TEXT
         found: dict[str, Any] = {}
         extensions = message.file.pool.FindAllExtensions(message) if message.extension_ranges else ()

@@ -223,6 +223,64 @@ class Contract:
         self.assertEqual((seen, self.stored("out-dead")), ([1, 3], ["no JSON"]))
 
     @program
+    async def test_dead_letters_hooks(self: Any) -> None:
+        """If this failed, a subclass's `publish` would not see dead letters, or `dead_letters` could not decorate a handler."""
+        self.other.publish("out", "k", "no JSON")
+        [record] = self.other.consume("out", until_end=True)
+        topics = []
+
+        async def handle() -> None:
+            record.json()
+
+        async with self.client() as client:
+            publish = client.publish
+            self.patch(client, "publish", lambda topic, **more: topics.append(topic) or publish(topic, **more))
+            await got(client.dead_letters(record)(record.json if isinstance(client, NebulaClient) else handle)())
+        self.assertEqual((topics, self.stored("out-dead")), (["out-dead"], ["no JSON"]))
+
+    @program
+    async def test_commit_on_close(self: Any) -> None:
+        """If this failed, a program that closes after its batch would never advance and not be told, or a failed batch be committed."""
+        self.other.publish("out", "k", "v")
+        warnings: list[str] = []
+
+        async def run(group: str, ending: str, **option: bool) -> list[int]:
+            with contextlib.suppress(ZeroDivisionError):
+                async with self.client() as client:
+                    self.patch(client._core.cluster.environment, "warn", warnings.append)
+                    records = await got(client.consume("out", group=group, **option))
+                    async with self.block(records) if ending == "block" else contextlib.nullcontext():
+                        try:
+                            self.assertEqual(len(await got(records.poll(timeout=PATIENCE))), 1)
+                            1 / (not group.startswith("failing"))
+                        finally:
+                            if ending == "close":
+                                await got(records.close())
+            return [offset for offset in self.other.group_offsets(group).values() if offset]
+
+        for ending in ("block", "close", "client"):
+            self.assertEqual(await run(f"finished-{ending}", ending, commit_on_close=True), [1], ending)
+            self.assertEqual(await run(f"failing-{ending}", ending, commit_on_close=True), [], ending)
+        self.assertEqual([await run("quiet", "block", commit_on_close=False), await run("failing", "block")], [[], []])
+        self.assertEqual(warnings, [])
+        self.assertEqual(await run("default", "block"), [])
+        self.assertEqual(["commit_on_close=True" in each for each in warnings], [True])
+        async with self.client() as client:  # the client cannot tell how this loop has ended
+            records = await got(client.consume("out", group="dropped", commit_on_close=True))
+            await got(records.poll(timeout=PATIENCE))
+            del records
+        self.assertFalse(any(self.other.group_offsets("dropped").values()))
+
+    @program
+    async def test_publish_later_after_close(self: Any) -> None:
+        """If this failed, a client that was closed before its first call would raise an error of `concurrent.futures`."""
+        for _ in range(20):
+            async with self.client() as client:
+                pass
+            with self.assertRaises(ClientClosed):
+                await got(await self.later(client, "v"))
+
+    @program
     async def test_what_it_says_of_itself(self: Any) -> None:
         """If this failed, a notebook would show an address in memory, and the wrong kind of block would get Python's own words."""
         async with self.client() as client:

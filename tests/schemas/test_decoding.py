@@ -16,7 +16,15 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.schemas import UndecodableValue
 from nebula.schemas.store import SchemaStore, guid_of
-from nebula.schemas.values import SchemaDecoder, decoded, decoded_json, jsonable, may_describe
+from nebula.schemas.values import (
+    SchemaDecoder,
+    declared_form,
+    decoded,
+    decoded_json,
+    is_reshaped,
+    jsonable,
+    may_describe,
+)
 from tests.schemas.for_fastavro import for_fastavro
 from tests.schemas.test_kinds import ID, message, proto, record, schema
 
@@ -82,10 +90,14 @@ class DecoderTests(SynchronousTestCase):
 
     def test_schema_of_another_topic(self) -> None:
         """If this failed, keys of Java's LongSerializer would be decoded by whichever schema has the id that they seem to name."""
-        data = b"\0\0\0\0\1\2\2"
+        data = b"\0\0\0\0\1\2\xd0\x0f"
         self.assertEqual(self.decode(data, "a")["id"], 1)
         self.assertRaises(UndecodableValue, self.decode, data, "a", "key")
         self.assertIn("under the subject b-value", str(self.assertRaises(UndecodableValue, self.decode, data, "b")))
+
+    def test_copy_in_another_topic(self) -> None:
+        """If this failed, a retry topic or a staging copy would come out as bytes."""
+        self.assertEqual(self.decode(b"\0\0\0\0\1\2\2", "retry-a")["id"], 1)
 
     def test_subjects_of_a_topic(self) -> None:
         """If this failed, records of a naming strategy, a mirror or a dead letter topic would not be decoded, or foreign ones would."""
@@ -125,6 +137,8 @@ class ExactValueTests(SynchronousTestCase):
         value = decoded(found, b"\2\2\2\4")
         self.assertEqual(value, {"event": {"-type": "shop.Deleted", "id": 1}, "first": {"id": 2}})
         self.assertEqual(avro_bytes(for_fastavro(found), value), b"\2\2\2\4")
+        self.assertEqual(decoded(declared_form(found), b"\2\2\2\4"), {"event": {"id": 1}, "first": {"id": 2}})
+        self.assertEqual((is_reshaped(found), is_reshaped(schema("AVRO", events[0]))), (True, False))
 
     def test_avro_names_that_java_refuses(self) -> None:
         """If this failed, records of a schema that an older registry has stored would stay undecoded."""
@@ -162,6 +176,10 @@ class ExactValueTests(SynchronousTestCase):
                 "a": [{"@type": "t/shop.A.B", "b": True}, {"type_url": "t/unknown", "value": b"\x08\1"}],
             },
         )
+        declared = decoded(declared_form(found), b"\0" + nested(1, struct) + packed[0])
+        self.assertEqual(declared["s"]["fields"]["k"]["list_value"]["values"][1]["string_value"], "x")
+        self.assertEqual(declared["a"], [{"type_url": "t/shop.A.B", "value": b"\x08\1"}])
+        self.assertFalse(is_reshaped(schema("PROTOBUF", message("google.protobuf.Timestamp t = 1;"))))
 
     def test_extensions(self) -> None:
         """If this failed, a field that extends a message would be left out."""

@@ -5,6 +5,7 @@ Only connected nodes are known. An unreachable node could run any release, so no
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import TypedDict
 
 from twisted.internet.defer import Deferred, fail
@@ -15,7 +16,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.cluster.commands import FinalizeLevel
 from nebula.cluster.results import Result
 from nebula.levels import NEWEST, Level, level_of
-from nebula.model import NodeName
+from nebula.model import NebulaError, NodeName
 
 
 class LevelsReport(TypedDict):
@@ -33,7 +34,9 @@ class LevelsReport(TypedDict):
 class ClusterLevel:
     """The level of the cluster that this node belongs to."""
 
-    def __init__(self, view: ClusterView, links: Links) -> None:
+    def __init__(self, view: ClusterView, links: Links, prepare: Callable[[Level], Awaitable[None]]) -> None:
+        """:param prepare: converts the schema registry's stored settings for a level, before that is finalized."""
+        self._prepare = prepare
         self._view = view
         self._links = links
 
@@ -78,4 +81,13 @@ class ClusterLevel:
                     f"{', '.join(away)} cannot be reached, and may run an older release: start them, or remove them"
                 )
             )
-        return self._view.submit(FinalizeLevel(level)).addCallback(result_or_raise)
+        return Deferred.fromCoroutine(self._prepare_and_submit(level))
+
+    async def _prepare_and_submit(self, level: Level) -> Result:
+        try:
+            await self._prepare(level)
+        except NebulaError as error:
+            raise ClusterChangeRefused(
+                f"the schema registry's settings cannot be converted: {error}. Try again"
+            ) from error
+        return result_or_raise(await self._view.submit(FinalizeLevel(level)))

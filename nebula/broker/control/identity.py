@@ -54,6 +54,8 @@ class Identity:
         """The highest level that was finalized while the node was there."""
         self.founded = 0
         """The level at which the node and others founded their cluster; 0 if it joined one."""
+        self.keeps_http_data = False
+        """Whether the node served a schema registry under 0.2.0 because of --insecure, which later releases do not infer."""
 
     @classmethod
     def load(cls, disk: Disk, directory: str, node: NodeName, rng: random.Random) -> Identity:
@@ -92,6 +94,7 @@ class Identity:
         identity.auth_required = bool(stored.get("guarded", identity.secured))
         identity.founded = int(stored.get("founded", 0))
         identity.level = int(stored.get("level", FIRST))
+        identity.keeps_http_data = bool(stored.get("keeps_http_data", False))
         return identity
 
     @property
@@ -110,7 +113,7 @@ class Identity:
             "token": self.token,
             "founded": self.founded,
             "level": self.level,
-        }
+        } | ({"keeps_http_data": True} if self.keeps_http_data else {})
         self._disk.replace_file(self._path, json.dumps({**stored, "crc": _checksum(stored)}, indent=1).encode())
 
     @property
@@ -129,6 +132,11 @@ class Identity:
         if not self.auth_required:
             self.auth_required = True
             self.save()
+
+    def keep_http_data(self) -> None:
+        """Remember `keeps_http_data` beyond the upgrade."""
+        self.keeps_http_data = True
+        self.save()
 
     def reach(self, level: Level) -> None:
         """Record that `level` is finalized, so that releases which do not support it refuse this data directory."""

@@ -21,11 +21,11 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.admission import NAMED, RecordsRefused
 from nebula.cluster.topics import Topic
-from nebula.levels import FOURTH
+from nebula.levels import CONTEXT_SETTINGS, FOURTH, Level
 from nebula.model import InvalidBatch, NebulaError, NodeName, NotLeading, Offset, TopicPartition
 from nebula.raft import Overloaded
 from nebula.records.batch import walk
-from nebula.records.record import read_records
+from nebula.records.record import build_batch, read_records
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore, context_of
 from nebula.schemas.values import framing
 from nebula.storage import CorruptLog, NotLocal
@@ -38,6 +38,7 @@ ANNOUNCE_TIMEOUT_S = 0.25
 """How long a change waits for the other nodes to have it."""
 STALE_S = 600.0
 """Seconds without catching up after which the registry reloads the topic, because compaction may have removed unseen tombstones."""
+WRITE_TIMEOUT_S = 4.0
 MISSED_S, MAX_MISSED = 30.0, 1000
 
 
@@ -60,6 +61,7 @@ class SchemaTopic:
         """Schemas that producers have named and the store lacked, and when."""
         serve("schemas_read", lambda *said: Deferred.fromCoroutine(self._read_here(*said)), (str, range(1 << 62), bool))
         serve("schemas_changed", lambda: self.catch_up(False), None)
+        serve("schemas_globalize", lambda: Deferred.fromCoroutine(self._globalize_here()), None)
 
     @property
     def topic(self) -> Topic | None:
@@ -100,6 +102,31 @@ class SchemaTopic:
             within(self._clock, ANNOUNCE_TIMEOUT_S, self._peers.call(name, "schemas_changed", None)) for name in others
         ]
         return DeferredList([self.catch_up(False), *announced], consumeErrors=True).addCallback(lambda _outcomes: None)
+
+    async def prepare_level(self, level: Level) -> None:
+        """Before `level` is finalized, store what keeps the registry's behavior the same. :raises NebulaError: that has failed."""
+        if self.topic is None or self._cluster.finalized(CONTEXT_SETTINGS) or level < CONTEXT_SETTINGS:
+            return
+        leader = self.leader if await self.catch_up() else None
+        if leader is None:
+            raise NotLeading(f"{SCHEMAS_TOPIC} has no leader")
+        if self.store.globalizing_records():
+            here = leader == self._cluster.me.node
+            await (self._globalize_here() if here else self._peers.call(leader, "schemas_globalize", None))
+
+    async def _globalize_here(self) -> None:
+        is_current = await self.catch_up()
+        replica = self.led_here()
+        if not is_current or replica.end.offset != self.offset or self.topic is None:
+            raise NotLeading(f"{SCHEMAS_TOPIC} is being changed")
+        if records := self.store.globalizing_records():
+            batch = memoryview(build_batch((key, value, (), self._clock.wall_ms()) for key, value in records))
+            written = replica.append(batch, replica.admit(self.topic.configs).check(replica.name, batch))
+            try:
+                await within(self._clock, WRITE_TIMEOUT_S, written)
+            except TimeoutError:
+                raise NotLeading(f"no quorum of {SCHEMAS_TOPIC} has stored the change") from None
+            await self.announce_write()
 
     async def _follow(self) -> None:
         self._following = True

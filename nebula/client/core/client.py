@@ -88,6 +88,9 @@ class Consume:
     has an end."""
     listener: RebalanceListener | None = None
     """Called in the client's own thread with the (assigned, revoked) partitions; it must not block."""
+    commit_on_close: bool | None = None
+    """With auto_commit: whether closing the consumer or its client without an exception also commits the record or batch that the program
+    received last. None: no, and a warning is logged if there is one."""
 
     def __post_init__(self) -> None:
         if self.until_end and self.end is None:
@@ -99,6 +102,8 @@ class Consume:
             raise InvalidArgument(
                 "a group assigns its own partitions: omit partition, until and until_end, or omit group"
             )
+        if self.commit_on_close and not self.auto_commit:
+            raise refused("commit_on_close", True, "omitted with auto_commit=False")
         if partition_offsets(self.reset):
             raise refused("reset", self.reset, "one position for all partitions")
         if self.group is not None and partition_offsets(self.start):
@@ -199,6 +204,10 @@ class Core:
         for leaving in filter(None, [each.leave_if_dropped() for each in members]):
             await leaving
 
+    def group_members(self) -> list[GroupConsumer]:
+        """The open consumers that are in a group. May be called in any thread."""
+        return [each for each in self._open if isinstance(each, GroupConsumer) and each.closed is None]
+
     def reader_of(self, record: Message) -> ReadPosition | None:
         """The position whose iterator has given this record to the program, and waits. May be called in any thread."""
         place = TopicPartition(record.topic, record.partition)
@@ -211,12 +220,19 @@ class Core:
             more: dict[str, Any] = {
                 "instance": given.instance, "start": given.start, "reset": given.reset, "auto_commit": given.auto_commit,
                 "listener": given.listener, "end_earlier": transactions and transactions.end_earlier,
+                "commit_on_close": given.commit_on_close,
             }  # fmt: skip
             if given.protocol == "classic":
                 return ClassicGroupConsumer(self.cluster, name, given.group, topics, assignors=given.assignors, **more)
             if given.protocol == "share":
                 return ShareGroupConsumer(
-                    self.cluster, name, given.group, topics, start=given.start, listener=given.listener
+                    self.cluster,
+                    name,
+                    given.group,
+                    topics,
+                    start=given.start,
+                    listener=given.listener,
+                    commit_on_close=given.commit_on_close,
                 )
             assignor = None if given.assignors == DEFAULT_ASSIGNORS else given.assignors[0]
             return CoordinatedGroupConsumer(self.cluster, name, given.group, topics, assignor=assignor, **more)

@@ -83,6 +83,7 @@ class GroupConsumer(Consumer):
         start: Start = "earliest",
         reset: Start | None = None,
         auto_commit: bool = True,
+        commit_on_close: bool | None = None,
         listener: RebalanceListener | None = None,
         end_earlier: Callable[[float], Awaitable[None]] | None = None,
     ) -> None:
@@ -96,6 +97,7 @@ class GroupConsumer(Consumer):
         self._start = start
         self._reset = reset
         self._auto_commit = auto_commit
+        self._commit_on_close = commit_on_close
         self._listener = listener
         self._end_earlier = end_earlier
         """Ends the open transaction of this client's predecessor, which may hold the group's offsets back."""
@@ -402,6 +404,21 @@ class GroupConsumer(Consumer):
         """Resume at the group's committed offsets, because it is unknown whether the last commit succeeded."""
         self._take_over([], {})
         self._taken_away = self._stable = False
+
+    def end_normally(self) -> None:
+        """The program closes this consumer without an exception. Apply `commit_on_close` to the records that it received last."""
+        last = [each for each in self.positions.values() if each.handed > each.done and not each.again]
+        if not last or not self._auto_commit or self.closed is not None:
+            return
+        # A loop that has let go of its consumer may have ended with an exception, which the program has caught since.
+        if self._commit_on_close and not self.dropped:
+            for each in last:
+                each.done = each.handed
+        elif self._commit_on_close is not False:
+            self._cluster.environment.warn(
+                f"{self._name} will receive the last record or batch again, because it was not committed before closing. If it is "
+                "finished, call commit() first, or use `with client.consume(…, commit_on_close=True)`. False hides this warning"
+            )
 
     async def leave(self, timeout: float) -> None:
         """Commit the processed records (with auto_commit), leave the group, and close.

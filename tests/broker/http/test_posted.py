@@ -6,16 +6,21 @@ import gzip
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.rest.posted import MAX_RECORDS, PostedRecord, posted_records
+from nebula.broker.http.rest.posted import MAX_RECORDS, PostedBody, PostedRecord, posted_records
 from nebula.broker.http.source import MAX_BODY_BYTES, HttpCall, RecordRequestRefused, parse_query
 from nebula.broker.settings import allowed_origins
 from nebula.model import StartRefused
 
 LINES = ("content-type", b"application/jsonl; charset=utf-8")
+NDJSON = ("content-type", b"application/x-ndjson")
 GZIP = ("content-encoding", b"GZip")
 
 
 def posted(body: bytes, query: str = "", *headers: tuple[str, bytes]) -> list[PostedRecord]:
+    return posted_body(body, query, *headers).records
+
+
+def posted_body(body: bytes, query: str = "", *headers: tuple[str, bytes]) -> PostedBody:
     by_name = {name: value.decode("latin-1") for name, value in headers}
     parameters = parse_query(f"/?{query}".encode(), "surrogateescape")
     return posted_records(HttpCall("POST", [], parameters, by_name, body, ("", ""), headers), 5)
@@ -38,6 +43,45 @@ class PostedTests(SynchronousTestCase):
             posted(body, "key=k&header=h=1&partition=2", LINES),
             [(b"k", b"1", [("h", b"1")], 5, 2), (None, b"2", [], 5, 0)],
         )
+
+    def test_lines_that_are_no_records(self) -> None:
+        """If this failed, a log shipper's body would be refused or cut down to one field, or a mistake in records be stored as a value."""
+        logs, reading = b'{"level": "info"}\n{"level": "warn", "value": 2}\n', b'{"value": 1}\n'
+        for body, query, notice in (
+            (logs, "", "lines=true"),
+            (b"\xff\n[1]", "", "lines=true"),
+            (reading, "lines=false", ""),
+        ):
+            (record,), has_lines, notices = posted_body(body, query, LINES)
+            self.assertEqual((record.value, has_lines, len(notices)), (body, False, len(notice) and 1))
+            self.assertIn(notice, "".join(notices))
+        self.assertIn("lines=false", posted_body(reading, "", LINES).notices[0])
+        self.assertEqual(posted(reading, "lines=true")[0].value, b"1")
+        refused = [
+            (logs, "", NDJSON),
+            (logs, "lines", LINES),
+            (logs + reading, "", LINES),
+            (b'{"value": 1, "partition": "x"}', "", LINES),
+        ]
+        self.assertEqual([self.status(*each) for each in refused], [400] * 4)
+
+    def test_normalized_json(self) -> None:
+        """If this failed, a tombstone would miss the key that 0.2.0 stored, without a word, or normalizing would round a number."""
+        body = '{"key":{"id":1e3,"in":"é"},"value":[0.12345678901234567890123],"headers":{"h":[1,2]}}'.encode()
+        (record,), _, notices = posted_body(body, "normalize_json=true", NDJSON)
+        self.assertEqual(
+            record[:3], (b'{"id": 1000.0, "in": "\\u00e9"}', b"[0.12345678901234567890123]", [("h", b"[1, 2]")])
+        )
+        self.assertEqual(notices, [])
+        (record,), _, (notice,) = posted_body(body, "", NDJSON)
+        self.assertEqual(record.key, '{"id":1e3,"in":"é"}'.encode())
+        self.assertIn("normalize_json=true", notice)
+        for quiet, query in (
+            (body, "normalize_json=false"),
+            (b'{"key":7,"value":{"a":1}}', ""),
+            (b'{"key":"{\\"a\\":1}","value":1}', ""),
+        ):
+            self.assertEqual(posted_body(quiet, query, NDJSON).notices, [])
 
     def test_copied_headers(self) -> None:
         """If this failed, a webhook's event type would be lost, or its password be stored in the topic."""

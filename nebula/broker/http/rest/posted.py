@@ -6,14 +6,17 @@ import base64
 import io
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import NamedTuple
 
 from nebula.broker.http.source import HttpCall, RecordRequestRefused
+from nebula.broker.settings import WORDS
 from nebula.cluster.configs import effective
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.records.batch import HEADER_SIZE
-from nebula.records.lines import BASE64, FIELDS, MAX_HEADERS, RecordLine, parse_line
+from nebula.records.lines import BASE64, FIELDS, MAX_HEADERS, RecordLine, describes_record, parse_line
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, build_batch
 from nebula.text_files import UnclearText, lines_as_utf8
@@ -25,6 +28,13 @@ LINE_TYPES = frozenset(
     f"application/{prefix}{name}" for prefix in ("", "x-") for name in ("ndjson", "jsonl", "jsonlines")
 )
 """Media types of a body in which each line is a record."""
+NDJSON = "application/x-ndjson"
+"""The only one of them with that meaning in 0.2.0. With the others, a body that has no record line is still one value."""
+STORED_WHOLE = "No line of the body is a record, so the body was stored as one value. lines=true refuses such a body"
+STORED_AS_LINES = "Each line was stored as a record. lines=false stores the body as one value"
+KEYS_AS_WRITTEN = (
+    "JSON keys were stored as written. To replace or delete keys that Nebula 0.2.0 stored, add normalize_json=true"
+)
 CREDENTIALS = ("authorization", "proxy-authorization", "cookie")
 """Request headers that are never copied into records."""
 
@@ -39,6 +49,14 @@ class PostedRecord(NamedTuple):
     partition: int | None
 
 
+class PostedBody(NamedTuple):
+    """The records of a request."""
+
+    records: list[PostedRecord]
+    has_lines: bool
+    notices: Sequence[str] = ()
+
+
 @dataclass
 class PooledProducer:
     """An idempotent producer, which serves one request at a time."""
@@ -48,9 +66,32 @@ class PooledProducer:
     """The next sequence number, by topic id and partition."""
 
 
-def has_lines(call: HttpCall) -> bool:
-    """Whether each line of the body is a record."""
-    return call.headers.get("content-type", "").partition(";")[0].strip().lower() in LINE_TYPES
+def flag(call: HttpCall, name: str) -> bool | None:
+    """A boolean parameter, or None if it is absent. :raises RecordRequestRefused: it has another value."""
+    if name not in call.query:
+        return None
+    word = call.query[name][-1].lower() or "true"
+    if word not in WORDS:
+        raise RecordRequestRefused(400, f"{name} is {word[:50]!r}, which is neither true nor false.")
+    return WORDS[word]
+
+
+def may_have_lines(call: HttpCall) -> bool:
+    """Whether the request's parameters or media type say that each line of the body is a record."""
+    chosen = flag(call, "lines")
+    return _media_type(call) in LINE_TYPES if chosen is None else chosen
+
+
+def _media_type(call: HttpCall) -> str:
+    return call.headers.get("content-type", "").partition(";")[0].strip().lower()
+
+
+def _lacks_record_lines(body: bytes) -> bool:
+    """Whether a body has lines, none of which is meant as a record. Only as many lines as a request may have are examined."""
+    with suppress(UnclearText):
+        lines = islice(lines_as_utf8(io.BytesIO(body)), MAX_RECORDS)
+        return bool(body.strip()) and not any(map(describes_record, lines))
+    return False
 
 
 def whole_number(name: str, text: str) -> int:
@@ -69,7 +110,7 @@ def checked_partition(index: int, topic: Topic) -> int:
     return index
 
 
-def posted_records(call: HttpCall, now_ms: int) -> list[PostedRecord]:
+def posted_records(call: HttpCall, now_ms: int) -> PostedBody:
     """The body as one value, or as record lines. The URL's parameters apply to lines that lack the corresponding field.
 
     :raises RecordRequestRefused: the request is not valid.
@@ -82,10 +123,19 @@ def posted_records(call: HttpCall, now_ms: int) -> list[PostedRecord]:
     default_headers = headers + copied
     if len(default_headers) > MAX_HEADERS:
         raise RecordRequestRefused(400, f"A record may have at most {MAX_HEADERS:,} headers.")
-    if not has_lines(call):
-        return [PostedRecord(key, body, default_headers, now_ms, partition)]
+    whole = [PostedRecord(key, body, default_headers, now_ms, partition)]
+    normalize = flag(call, "normalize_json")
+    if not may_have_lines(call):
+        return PostedBody(whole, False)
+    notices = []
+    if flag(call, "lines") is None and _media_type(call) != NDJSON:
+        if _lacks_record_lines(body):
+            return PostedBody(whole, False, [STORED_WHOLE])
+        notices.append(STORED_AS_LINES)
     records: list[PostedRecord] = []
-    for line in _lines(body):
+    for line in _lines(body, bool(normalize)):
+        if normalize is None and KEYS_AS_WRITTEN not in notices and line.key_depends_on_spelling():
+            notices.append(KEYS_AS_WRITTEN)
         if len(records) >= MAX_RECORDS:
             raise RecordRequestRefused(413, f"One request may have at most {MAX_RECORDS:,} records.")
         record = PostedRecord(
@@ -96,15 +146,15 @@ def posted_records(call: HttpCall, now_ms: int) -> list[PostedRecord]:
             line.partition if "partition" in line.fields else partition,
         )
         records.append(record)
-    return records
+    return PostedBody(records, True, notices)
 
 
-def _lines(body: bytes) -> Iterator[RecordLine]:
+def _lines(body: bytes, normalize: bool) -> Iterator[RecordLine]:
     number = 0
     try:
         for text in lines_as_utf8(io.BytesIO(body)):
             number += 1
-            line = parse_line(text)
+            line = parse_line(text, normalize)
             if line is None:
                 continue
             if unknown := line.fields - FIELDS:  # the CLI prints a warning, for which a response has no place

@@ -25,10 +25,11 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.http.rest.posted import (
     PooledProducer,
-    PostedRecord,
+    PostedBody,
     batches_of,
     checked_partition,
-    has_lines,
+    flag,
+    may_have_lines,
     posted_records,
     whole_number,
 )
@@ -39,7 +40,6 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import DatedClock, pause, within
 from nebula.broker.replicas.environment import ServeCall
-from nebula.broker.settings import WORDS
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import BadTopicName, Topic, validate_name
 from nebula.errors.client import InvalidArgument
@@ -50,6 +50,7 @@ from nebula.records.batch import walk
 from nebula.records.lines import format_line
 from nebula.records.record import Record, read_records
 from nebula.schemas import RegistryRefusal
+from nebula.schemas.values import RESHAPED
 from nebula.tables import FORMATS
 from nebula.wire import errors
 
@@ -72,15 +73,16 @@ EXACT = 32
 """Partitions up to which each event of a stream has its place. With more only the last of a piece has: it is long."""
 SAMPLED_RECORDS = 200
 SAMPLED_PARTITIONS = 16
-MAX_NOTICE_LENGTH = 500
+MAX_NOTICE_LENGTH = 1000
 LINES = "application/x-ndjson"
 RESET_EVENT = (
     'event: reset\ndata: {"reason": "The topic was deleted and created again. The stream restarts at its beginning."}\n'
 )
 NO_RECONNECT = b"retry: 2147483647\n\n"
-PUBLISH_PARAMETERS = ("key", "partition", "header", "copy_header", "ignore_unknown")
+PUBLISH_PARAMETERS = ("key", "partition", "header", "copy_header", "ignore_unknown", "lines", "normalize_json")
 READ_PARAMETERS = (
     "from", "until", "partition", "limit", "format", "decode", "values", "type", "on_invalid", "odd", "escape_formulas",
+    "round_fractions", "as_declared", "topic_tag",
 )  # fmt: skip
 STATUS = {
     errors.TOPIC_AUTHORIZATION_FAILED: 403, errors.CLUSTER_AUTHORIZATION_FAILED: 403, errors.OFFSET_OUT_OF_RANGE: 416,
@@ -106,6 +108,7 @@ class HttpReading:
     """None: nothing is decoded."""
     tag: str = ""
     """The suffix of event ids."""
+    as_declared: bool = False
 
     def records(self, index: int, row: dict[str, Any]) -> Iterator[Record]:
         """The requested records of a fetch response. Only one batch at a time is decoded."""
@@ -145,7 +148,8 @@ class HttpReading:
     def _line(self, index: int, record: Record) -> str:
         decoded = {}
         for part in ("key", "value"):
-            found = self.schemas and self.schemas.decoded(self.topic.name, part, getattr(record, part), record.headers)
+            data = getattr(record, part)
+            found = self.schemas and self.schemas.decoded(self.topic.name, part, data, record.headers, self.as_declared)
             if found:
                 decoded[part] = found[1]
         return format_line(self.topic.name, index, *record, decoded)
@@ -367,10 +371,10 @@ class HttpRecords:
     # ── publishing ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _publish(self, call: HttpCall, name: str, caller: Caller) -> HttpReply:
-        many = has_lines(call)
         reading = partial(posted_records, call, self._clock.wall_ms())
-        is_slow = many or "content-encoding" in call.headers
-        records: list[PostedRecord] = await self._in_thread(reading) if is_slow else reading()
+        is_slow = may_have_lines(call) or "content-encoding" in call.headers
+        posted: PostedBody = await self._in_thread(reading) if is_slow else reading()
+        records, many, notices = posted
         topic = await self._topic(name, self._may_create(name, caller))
         if self._producers:
             producer = self._producers.pop()
@@ -401,7 +405,8 @@ class HttpRecords:
                 return RecordRequestRefused.reply(outcome.value, **({"records": places} if many else {}))
         if len(producer.sequences) < 1000 and max(producer.sequences.values(), default=0) < 1 << 30:
             self._producers.append(producer)
-        return json_reply(200, {"records": places} if many else places[0])
+        reply = json_reply(200, {"records": places} if many else places[0])
+        return reply._replace(headers=_notice_header("; ".join(notices)))
 
     # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -418,7 +423,7 @@ class HttpRecords:
             raise RecordRequestRefused(400, f"format must be one of lines, events, {', '.join(FORMATS)}.")
         follows = form == "events"
         limit = whole_number("limit", asked["limit"]) if "limit" in asked else math.inf
-        schemas = self._schemas if _flag(asked, "decode", False) else None
+        schemas = self._schemas if flag(call, "decode") else None
         last_event = call.headers.get("last-event-id") if follows else None
         topic = await self._topic_to_read(name, resumes=bool(last_event) and call.accepts_events)
         chosen = {checked_partition(whole_number("partition", each), topic) for each in call.query.get("partition", ())}
@@ -438,17 +443,20 @@ class HttpRecords:
             preamble = RESET_EVENT
         ends = None if follows else await position("until", asked.get("until", "latest"))
         # Nodes of earlier releases would refuse an event id with a tag.
-        tag = f"@{topic_tag(topic)}" if self._cluster.finalized(FIFTH) else ""
-        reading = HttpReading(topic, caller, places, ends, limit, not chosen, schemas, tag)
+        tag = f"@{topic_tag(topic)}" if flag(call, "topic_tag") is not False and self._cluster.finalized(FIFTH) else ""
+        as_declared = flag(call, "as_declared")
+        reading = HttpReading(topic, caller, places, ends, limit, not chosen, schemas, tag, bool(as_declared))
         if schemas is not None or form in FORMATS:
             await self._schemas.catch_up()
         if form in FORMATS:
             pieces = self._table(reading, form, _table_options(call, asked), still)
             notices = await anext(pieces)  # until here a refusal can have a status
-            return HttpReply(200, FORMATS[form], pieces, {"nebula-notice": notices.decode()} if notices else {})
+            return HttpReply(200, FORMATS[form], pieces, _notice_header(notices.decode()))
+        reshaped = schemas is not None and as_declared is None and await schemas.reshapes(name)
         if self._readers >= MAX_READERS:
             raise RecordRequestRefused(503, f"This node already has {MAX_READERS} readers. Retry, or use another node.")
-        return HttpReply(200, EVENTS if follows else LINES, self._pieces(reading, preamble, still))
+        headers = _notice_header(RESHAPED.format(option="as_declared=true") if reshaped else "")
+        return HttpReply(200, EVENTS if follows else LINES, self._pieces(reading, preamble, still), headers)
 
     async def _topic_to_read(self, name: str, resumes: bool) -> Topic:
         """:param resumes: an `EventSource` has read this topic before. It should keep trying, because the topic may be created again."""
@@ -619,8 +627,14 @@ def _table_options(call: HttpCall, asked: Mapping[str, str]) -> dict[str, Any]:
         "values": asked.get("values", "auto"),
         "on_invalid": asked.get("on_invalid", asked.get("odd", "error")),
         "types": dict(each.rpartition("=")[::2] for each in call.query.get("type", ())) or None,
-        "escape_formulas": _flag(asked, "escape_formulas", True),
+        "escape_formulas": flag(call, "escape_formulas"),
+        "round_fractions": bool(flag(call, "round_fractions")),
+        "as_declared": flag(call, "as_declared"),
     }
+
+
+def _notice_header(text: str) -> dict[str, str]:
+    return {"nebula-notice": text} if text else {}
 
 
 async def _some_at_once(tasks: Sequence[Callable[[], Any]]) -> list[tuple[bool, Any]]:
@@ -650,19 +664,11 @@ def topic_tag(topic: Topic) -> str:
     return sha256(topic.topic_id.encode()).hexdigest()[:8]
 
 
-def _flag(asked: Mapping[str, str], name: str, default: bool) -> bool:
-    word = asked.get(name, str(default)).lower() or "true"
-    if word not in WORDS:
-        raise RecordRequestRefused(400, f"{name} is {word[:50]!r}, which is neither true nor false.")
-    return WORDS[word]
-
-
 def _check_parameters(call: HttpCall) -> None:
     """:raises RecordRequestRefused: a parameter is unknown, or one that names something is not UTF-8."""
     known = PUBLISH_PARAMETERS if call.method == "POST" else READ_PARAMETERS
-    asked = {name: values[-1] for name, values in call.query.items()}
-    unknown = asked.keys() - known
-    if unknown and not (call.method == "POST" and _flag(asked, "ignore_unknown", False)):
+    unknown = call.query.keys() - known
+    if unknown and not (call.method == "POST" and flag(call, "ignore_unknown")):
         raise RecordRequestRefused(
             400, f"There is no parameter {min(unknown)[:50]!r}. Valid parameters: {', '.join(known)}."
         )

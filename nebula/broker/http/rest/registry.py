@@ -39,8 +39,8 @@ from nebula.records.batch import RefusedBatch
 from nebula.records.record import HeaderPair, build_batch
 from nebula.schemas import RegistryRefusal, SchemaText
 from nebula.schemas.api import RegistryCall, RegistryRequest
-from nebula.schemas.store import SCHEMAS_TOPIC, context_of
-from nebula.schemas.values import framing, may_describe
+from nebula.schemas.store import DEFAULT, SCHEMAS_TOPIC, context_of
+from nebula.schemas.values import framing, may_be_long, may_describe
 
 CHANGE_S, LEADER_CHECK_INTERVAL_S = 8.0, 0.2
 """The time allowed for finding a leader for a change, and the interval between checks that it still leads."""
@@ -199,7 +199,13 @@ class SchemaRegistry:
         if topic is not None and len(topic.partitions) > 1:
             text = f"The topic {SCHEMAS_TOPIC} has {len(topic.partitions)} partitions, but the registry requires exactly one"
             raise RegistryRefusal(50001, text)
-        return RegistryCall(self._schemas.store, self._parse, CallerPermissions(self._authorizer, caller), request)
+        return RegistryCall(
+            self._schemas.store,
+            self._parse,
+            CallerPermissions(self._authorizer, caller),
+            request,
+            self._cluster.state.level,
+        )
 
     def _parse(self, *task: Any) -> Awaitable[Any]:
         return self._in_thread(partial(self._parser.do, *task))
@@ -343,10 +349,18 @@ class SchemaRegistry:
         """Whether the topic has a subject for its keys or its values."""
         return any(f"{topic}-{part}" in self._schemas.store.subjects for part in ("key", "value"))
 
+    async def reshapes(self, topic: str) -> bool:
+        """Whether the newest schema of the topic's values decodes them to other fields than it declares."""
+        store = self._schemas.store
+        with suppress(RegistryRefusal):
+            for newest in store.versions(f"{topic}-value")[-1:]:
+                return bool(await self._parse("is_reshaped", store.text(newest.subject, newest.content)))
+        return False
+
     def texts(self, topic: str) -> dict[str, SchemaText]:
         """The schemas that `decoded` would use for a topic, its own first. Not for the reactor's thread.
 
-        The keys are GUIDs, "key ID", "value ID" and "latest".
+        The keys are GUIDs, "key ID", "value ID" and "latest". " ID" also finds the schemas of other topics.
         """
         store, found, size = self._schemas.store, dict[str, SchemaText](), 0
         for subject in sorted(store.subjects.copy(), key=lambda each: (not _belongs(each, topic), context_of(each)[0])):
@@ -356,13 +370,15 @@ class SchemaRegistry:
                         text = found[each.guid] = store.text(subject, each.content)
                         for part in (part for part in ("key", "value") if may_describe(subject, topic, part)):
                             found.setdefault(f"{part} {each.id}", text)
+                        if context_of(subject)[0] == DEFAULT:
+                            found.setdefault(f" {each.id}", text)
                         if subject == f"{topic}-value" and not each.deleted:
                             found["latest"] = text
                         size += 2 * (len(text.text) + sum(len(said) for _name, said in text.imports))
         return found
 
     def decoded(
-        self, topic: str, part: str, data: bytes | None, headers: Sequence[HeaderPair]
+        self, topic: str, part: str, data: bytes | None, headers: Sequence[HeaderPair], as_declared: bool = False
     ) -> tuple[str, str] | None:
         """Return the schema type of a key or value and its content as JSON; None if unknown. Do not call this on the
         reactor thread.
@@ -375,12 +391,16 @@ class SchemaRegistry:
             return None
         found = store.named(framed[0], f"{topic}-{part}")
         found = [each for each in found if not self._authorizer.enabled or _belongs(each.subject, topic)]
-        found = [each for each in found if isinstance(framed[0], str) or may_describe(each.subject, topic, part)]
+        if isinstance(framed[0], int) and may_be_long(data):
+            found = [each for each in found if may_describe(each.subject, topic, part)]
         if not found:
             return None
         try:
             text = self._decoder.do(
-                "decode", store.text(found[0].subject, found[0].content), base64.b64encode(framed[1]).decode()
+                "decode",
+                store.text(found[0].subject, found[0].content),
+                base64.b64encode(framed[1]).decode(),
+                as_declared,
             )
         except RegistryRefusal as refused:
             if refused.number == 42209:

@@ -9,9 +9,11 @@ from functools import partial
 from typing import Any
 
 from twisted.internet.defer import Deferred
+from twisted.logger import Logger
 
 from nebula import __version__
 from nebula.broker.control.creation import TopicCreation
+from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.http.rest.records import HttpRecords, RecordRequestRefused
@@ -25,15 +27,18 @@ from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.environment import ServeCall
 from nebula.broker.settings import NodeSettings
-from nebula.levels import FOURTH
+from nebula.levels import FIFTH, FOURTH
 from nebula.model import NebulaError
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.api import MAX_REQUEST_BYTES, RegistryRequest
+from nebula.schemas.store import SCHEMAS_TOPIC
 
 REGISTRY_JSON = "application/vnd.schemaregistry.v1+json"
 
 
 class RestService:
+    log = Logger()
+
     def __init__(
         self,
         cluster: ClusterView,
@@ -48,14 +53,15 @@ class RestService:
         jobs: Callable[[], JobRunner],
         reader: Callable[[str, str], Caller],
         caller: Callable[[str, str], Caller],
-        cluster_id: Callable[[], str | None],
+        identity: Identity,
     ) -> None:
         """:param reader: authenticates an `Authorization` header from an address.
 
         :param caller: creates a `Caller` from a principal and an address.
         """
         self._cluster, self._authorizer, self._settings, self._reader = cluster, authorizer, settings, reader
-        self._cluster_id = cluster_id
+        self._identity = identity
+        self._examined_insecure = False
         self.registry = SchemaRegistry(
             schemas, cluster, topics, authorizer, peers, clock, serve, caller, partial(_run_in_thread, jobs(), False)
         )  # fmt: skip
@@ -88,7 +94,7 @@ class RestService:
 
     def _about(self, request: RegistryRequest) -> Any:
         """The cluster's id or the server's version, with which tools for Confluent's registry test their connection; or None."""
-        clusters = {"kafka-cluster": self._cluster_id(), "schema-registry-cluster": "schema-registry"}
+        clusters = {"kafka-cluster": self._identity.cluster, "schema-registry-cluster": "schema-registry"}
         responses: dict[tuple[str, ...], Any] = {
             ("GET", "v1", "metadata", "id"): {"scope": {"path": [], "clusters": clusters}, "id": ""},
             ("GET", "v1", "metadata", "version"): {"version": __version__, "commitId": "nebula"},
@@ -97,7 +103,7 @@ class RestService:
 
     def _admitted(self, call: HttpCall) -> Caller:
         """:raises NebulaError: with a `status`."""
-        s, cluster = self._settings, self._cluster
+        cluster = self._cluster
         if call.foreign:
             raise RecordRequestRefused(
                 403, "This request comes from a page on another site. To allow it, add its origin to http_origins."
@@ -107,9 +113,9 @@ class RestService:
         ):  # users may be unknown yet, and 401 would end an EventSource permanently
             raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
         caller = self._reader(*call.who)
-        # An open node may expose its HTTP port more widely than its client port, for metrics or a read-only console.
-        as_clients = self._authorizer.enabled or (not s.listen_http and s.console != "off" and s.console_values)
-        if s.http_data == "off" or (s.http_data == "auto" and not as_clients):
+        self._examine_insecure()
+        undecided = self._depends_on_history() and not cluster.caught_up
+        if not self._serves_data() and not undecided:
             raise RecordRequestRefused(
                 403, "This node does not serve records or schemas over HTTP. Start it with --http-data on."
             )
@@ -122,8 +128,46 @@ class RestService:
             )
         return caller
 
+    def _serves_like_client_port(self) -> bool:
+        """An open node may expose its HTTP port more widely than its client port, for metrics or a read-only console."""
+        s = self._settings
+        return self._authorizer.enabled or (not s.listen_http and s.console != "off" and s.console_values)
+
+    def _depends_on_history(self) -> bool:
+        """Whether the settings are those with which 0.2.0 served records and schemas, and later releases do not."""
+        return self._settings.http_data == "auto" and self._settings.insecure and not self._serves_like_client_port()
+
+    def _serves_data(self) -> bool:
+        if self._depends_on_history():
+            return self._identity.keeps_http_data
+        return self._settings.http_data == "on" or (
+            self._settings.http_data == "auto" and self._serves_like_client_port()
+        )
+
+    def _examine_insecure(self) -> None:
+        """Once the cluster's state is known, keep serving a registry that was used under 0.2.0, and log the decision."""
+        if self._examined_insecure or not self._cluster.caught_up or not self._depends_on_history():
+            return
+        if not self._cluster.finalized(FIFTH) and self._cluster.topic(SCHEMAS_TOPIC) is not None:
+            try:
+                self._identity.keep_http_data()
+            except OSError:  # the disk is full, so the next call tries again
+                return
+        self._examined_insecure = True
+        if self._identity.keeps_http_data:
+            self.log.warn(
+                "the HTTP port serves records and schemas without authentication, as it did under Nebula 0.2.0. "
+                "Confirm that with --http-data on, or end it with --http-data off"
+            )
+        else:
+            self.log.warn(
+                "the HTTP port serves neither records nor schemas, although it did with these settings under Nebula 0.2.0. "
+                "Turn them on with --http-data on, or confirm that with --http-data off"
+            )
+
     def tick(self) -> None:
         """Called about once a second."""
+        self._examine_insecure()
         for worker in self.registry.workers:
             worker.tick()
 

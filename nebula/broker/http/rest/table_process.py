@@ -22,6 +22,7 @@ from nebula.tables import need
 
 KEPT, SAMPLED = 16 << 20, 200
 """Bytes of records that need not be read twice, and how many of each piece say what kind the values are."""
+ESCAPED = "text that a spreadsheet would run as a formula gets a leading '; escape_formulas=false keeps the text"
 STATUS: dict[type, int] = {InvalidArgument: 400, RecordSchemaMismatch: 422, TablesMissing: 501}
 
 
@@ -54,8 +55,10 @@ class TableResponse:
         self._escape_formulas = shape.pop("escape_formulas")
         self._shape = Shape(topic, **shape, registered=self._schema if schemas else None, threads=False)
 
-    def _schema(self, name: int | str | None, subject: str) -> ParsedSchema | None:
+    def _schema(self, name: int | str | None, subject: str, of_any_topic: bool) -> ParsedSchema | None:
         key = f"{subject.rpartition('-')[2]} {name}" if isinstance(name, int) else name or "latest"
+        if of_any_topic and key not in self._schemas:
+            key = f" {name}"
         if key not in self._parsed and (said := self._schemas.get(key)):
             self._parsed[key] = parsed(SchemaText(said[0], said[1], tuple(map(tuple, said[2]))))
         return self._parsed.get(key)
@@ -107,9 +110,12 @@ class TableResponse:
 
         if self._kept is not None:
             self._find(self._kept)
-        self._writer = TableWriter(self._form, self._shape.schema, escape_formulas=self._escape_formulas)
+        self._writer = TableWriter(self._form, self._shape.schema, escape_formulas=self._escape_formulas is not False)
         self._left = self._limit
-        return self._written(self._kept or ()), self._kept is None, self._shape.notices()
+        first, again = self._written(self._kept or ()), self._kept is None
+        # The notices are sent before the records of a large range are written.
+        may_escape = self._form == "csv" and self._escape_formulas is None and (again or self._writer.escaped)
+        return first, again, [*([ESCAPED] if may_escape else []), *self._shape.notices()]
 
     def write(self, *piece: Any) -> tuple[str, float]:
         """Like `look`, with the next bytes."""
