@@ -1,4 +1,6 @@
-"""Prints as JSON all that is public in the Nebula that Python finds: facts, the modules of result types, and pickles.
+"""Prints as JSON all that is declared as public in the Nebula that Python finds: facts, the modules of result types, and pickles.
+
+The package `values` compares what a running node and its clients do.
 
 `test_surface` runs this file with each release and with today's code, so it may import only what all of them have.
 """
@@ -10,29 +12,22 @@ import contextlib
 import dataclasses
 import importlib
 import inspect
-import io
 import json
 import pickle
 import re
-import shlex
 import sys
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
 from typing import Any
-from unittest import mock
 
 import click
-from prometheus_client.parser import text_string_to_metric_families
 
 from nebula import tap
 from nebula.broker.settings import NodeSettings
-from nebula.cli import main, running
+from nebula.cli import main
 from nebula.client import NebulaClient, Records, Settings
 from nebula.client.core.client import Consume
 from nebula.cluster.configs import DEFINITIONS
 from nebula.errors import REGISTRY, ClientError
-from nebula.testing.processes import ProcessCluster, eventually
 
 Facts = Iterator[tuple[str, Any]]
 MODULES = {
@@ -51,21 +46,6 @@ ARCHITECTURE = "NebulaNode RaftNode RaftServer NodeServer TopicManager NebulaLog
 """The classes that the architecture is named after."""
 METRIC_MODULES = "nebula.broker.monitoring.metrics", "nebula.http.metrics"
 PROTOCOLS = "__enter__", "__aenter__", "__iter__", "__aiter__", "__next__", "__anext__"
-ROUTES = """
-/ /healthz /readyz /metrics /api/cluster /api/me /api/nodes /api/stop?node=n1 /api/topics /api/topics/orders /api/groups
-/api/groups/mailers /api/raft /api/raft?topic=orders&partition=0 /api/map /api/rights /api/users /api/may?user=a&name=orders
-/api/history?at=-5 /api/records?topic=orders /api/topics/nothing /api/nothing
-""".split()  # noqa: SIM905
-TYPED = """
-topic list -o json; topic describe orders -o json; config topic -o json; topic consume orders -e -J; group list -o json
-group describe mailers -o json; group lag mailers -o json; members -o json; leader -o json; raft -o json; doctor -o json
-explain orders-0; errors NEB-1107 -o json; config node -o json; quota list -o json; txn list -o json; upgrade
-topic create more -p 2; topic create more; topic alter more -c retention.ms=1000000; topic alter more -c nothing=1
-topic produce more -m hello; topic describe nothing; group describe nobody; topic delete more --yes; topic nothing; topic list --nothing
-""".strip().replace("\n", "; ").split("; ")  # fmt: skip
-"""Commands whose exit codes and keys are facts."""
-UNKNOWN = "null or empty"
-"""What stands for a part of an answer that shows nothing of its keys."""
 
 
 def signature(key: str, function: Any) -> Facts:
@@ -218,88 +198,7 @@ def tables() -> Facts:
     yield from ((f"metric {name}", "there") for name in metrics)
 
 
-def keys(key: str, answer: Any) -> Facts:
-    """The keys of JSON, and the kinds of their values."""
-    if answer is None or answer in ([], {}):
-        yield key, UNKNOWN
-        return
-    yield key, "number" if type(answer) in (int, float) else type(answer).__name__
-    if isinstance(answer, dict | list):
-        for name, each in answer.items() if isinstance(answer, dict) else (("*", each) for each in answer):
-            yield from keys(f"{key} > {name}", each)
-
-
-def said(key: str, text: str) -> Facts:
-    """The keys of a text that is JSON, or whose lines are."""
-    try:
-        answers = [json.loads(text)]
-    except ValueError:
-        answers = [json.loads(line) for line in text.splitlines() if line.startswith('{"')]
-    for answer in answers:
-        yield from keys(f"{key}: JSON", answer)
-
-
-def get(cluster: Any, route: str) -> tuple[int, str]:
-    try:
-        answer = urllib.request.urlopen(f"http://127.0.0.1:{cluster.port('n1') + 3000}{route}", timeout=60)
-    except urllib.error.HTTPError as refused:
-        answer = refused
-    with answer:
-        return answer.status, answer.read().decode()
-
-
-def typed(line: str) -> Facts:
-    out = io.TextIOWrapper(io.BytesIO(), write_through=True)
-    with (
-        contextlib.redirect_stdout(out),
-        contextlib.redirect_stderr(io.StringIO()),
-        mock.patch("sys.stdin", io.TextIOWrapper(io.BytesIO())),
-    ):
-        code = running.run(main.root, shlex.split(line))
-    if code == 2 and "nothing" not in line:  # this release does not have it yet
-        return
-    yield f"$ nebula {line}: exit code", code
-    yield from said(f"$ nebula {line}", out.buffer.getvalue().decode())
-
-
-def live(base: int) -> Facts:
-    """What a node answers that has a topic, and a group with a member.
-
-    The caller reserves the ports from `base` on: the first release would take those of another test that is just starting.
-    """
-    with (
-        ProcessCluster(1, base, settings={"GROUP_INITIAL_DELAY": "0"}) as cluster,
-        NebulaClient.at(cluster.bootstrap) as client,
-    ):
-        client.create_topic("orders", 1)
-        yield from keys("publish", client.publish("orders", "k", '{"n":1}', headers={"h": "v"}))
-        records = client.consume("orders", group="mailers")
-        next(records)
-        records.commit()
-        client.publish("orders", "k", '{"n":2}')
-        if hasattr(client, "alter_quota"):
-            client.alter_quota({"client-id": "a"}, {"producer_byte_rate": 1e6})
-        if get(cluster, "/api/groups")[0] != 404:
-            eventually("a known lag", lambda: '"lag":1' in get(cluster, "/api/groups")[1].replace(" ", ""))
-        for route in ROUTES:
-            status, text = get(cluster, route)
-            if status == 404 and "nothing" not in route:  # this release does not have it yet
-                continue
-            yield f"GET {route}: status", status
-            yield from said(f"GET {route}", text) if route != "/metrics" else ()
-        for family in text_string_to_metric_families(get(cluster, "/metrics")[1]):
-            for sample in family.samples:
-                yield f"served metric {sample.name}", [family.type, *sorted(sample.labels)]
-        with mock.patch.dict("os.environ", NEBULA_BROKERS=cluster.bootstrap):
-            for line in TYPED:
-                yield from typed(line)
-    yield from typed("topic list -b 127.0.0.1:1")
-
-
 if __name__ == "__main__":
-    facts: dict[str, Any] = {}
-    for name, fact in (*python(), *commands("nebula", main.root), *tables(), *live(int(sys.argv[1]))):
-        if facts.get(name, UNKNOWN) == UNKNOWN:
-            facts[name] = fact
+    facts = dict([*python(), *commands("nebula", main.root), *tables()])
     homes = {name: cls.__module__ for name, cls in result_types().items()}
     json.dump({"facts": facts, "homes": homes, "pickles": list(pickles())}, sys.stdout)

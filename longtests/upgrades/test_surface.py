@@ -17,15 +17,13 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from longtests.docs.manual import Block, Terminal, blocks
+from longtests.docs.manual import Terminal, blocks
 from longtests.upgrades import surface
 from longtests.upgrades.releases import RELEASES, ROOT, Release, run
+from longtests.upgrades.values.steps import STARTS_A_BROKER
 from nebula import client
 from nebula.testing import Broker
-from nebula.testing.processes import free_base
 
-ONE_PARTITION = Block("console", "$ nebula topic create readings -p 1")
-"""One program publishes without keys, which chooses a partition at random in every release, and then waits for a record in the first."""
 CONSTRUCTOR = "only the node calls this constructor, with its internal parts; the upgrade notes say so"
 CHANGED = {
     "*Client(brokers): default": "None stands for the same address",
@@ -65,17 +63,16 @@ CHANGED_EARLY = {
     "nebula * --brokers: default": "without it the context counts, and then the same address",
     "nebula leader argument 2: default": "without it, partition 0 is still meant",
     "NEB-3015*": "commands no longer use a node's HTTP port, so the error cannot occur",
-    "$ nebula raft -o json: JSON > ? > elections": "nodes report it only as a metric; see the upgrade notes",
 }
 """The same for facts that only the first two releases had: they were gone before the third."""
 
 
-def surface_of(release: Release | None, base: int) -> dict[str, Any]:
+def surface_of(release: Release | None) -> dict[str, Any]:
     """None is today's."""
     environ = {**os.environ, "PYTHONPATH": release.path if release else str(ROOT)}
     environ["XDG_CONFIG_HOME"] = environ["XDG_CACHE_HOME"] = os.devnull
     done = subprocess.run(
-        [sys.executable, "-P", surface.__file__, str(base)], env=environ, capture_output=True, text=True, timeout=600
+        [sys.executable, "-P", surface.__file__], env=environ, capture_output=True, text=True, timeout=600
     )
     assert done.returncode == 0, done.stderr[-3000:]
     return json.loads(done.stdout)
@@ -85,21 +82,17 @@ def surface_of(release: Release | None, base: int) -> dict[str, Any]:
 def surfaces() -> list[dict[str, Any]]:
     """Today's surface, then that of each release."""
     with ThreadPoolExecutor(3) as pool:
-        return list(pool.map(surface_of, (None, *RELEASES), [free_base(1) for _ in (None, *RELEASES)]))
+        return list(pool.map(surface_of, (None, *RELEASES)))
 
 
 def differences(old: dict[str, Any], new: dict[str, Any]) -> dict[str, str]:
     """What is missing, means something else, or is needed now."""
 
-    def unseen(key: str) -> bool:
-        parts = key.split(" > ")
-        return any(new.get(" > ".join(parts[:end])) == surface.UNKNOWN for end in range(1, len(parts) + 1))
-
     found = {}
     for key, fact in old.items():
-        if key not in new and not key.endswith(" is needed") and not unseen(key):
+        if key not in new and not key.endswith(" is needed"):
             found[key] = "is missing"
-        elif new.get(key, fact) != fact and surface.UNKNOWN not in (fact, new[key]):
+        elif new.get(key, fact) != fact:
             found[key] = f"was {fact!r}, and is {new[key]!r}"
     for key in new.keys() - old.keys():
         if key.endswith(" is needed") and key.split("(")[0].split(" argument")[0].split(" -")[0] in old:
@@ -124,10 +117,6 @@ class SurfaceTests(SynchronousTestCase):
         self.assertEqual(
             [each for each in CHANGED | CHANGED_EARLY if not any(fnmatchcase(key, each) for key in found)], []
         )
-        asked = [f"GET {each}: status" for each in surface.ROUTES] + [
-            f"$ nebula {each}: exit code" for each in surface.TYPED
-        ]
-        self.assertEqual([key for key in asked if key not in released[-1]], [])
         self.assertGreater(min(map(len, released[1:])), 3000)
         for facts in released:
             self.assertEqual(set(surface.ARCHITECTURE) - {key.rpartition(".")[2] for key in facts}, set())
@@ -163,47 +152,23 @@ class SurfaceTests(SynchronousTestCase):
 
     def test_what_counts_as_a_difference(self) -> None:
         """If this failed, the comparison would let a break pass, or refuse an addition."""
-        old = {
-            "f": "there",
-            "f(a)": "there",
-            "f(a): default": 1,
-            "f(b) is needed": True,
-            "GET > x": "list",
-            "GET > x > *": "str",
-        }
-        new = {
-            "f": "there",
-            "f(a): default": 2,
-            "f(c) is needed": True,
-            "g(d) is needed": True,
-            "GET > x": surface.UNKNOWN,
-        }
+        old = {"f": "there", "f(a)": "there", "f(a): default": 1, "f(b) is needed": True}
+        new = {"f": "there", "f(a): default": 2, "f(c) is needed": True, "g(d) is needed": True}
         self.assertEqual(
             differences(old, new),
             {"f(a)": "is missing", "f(a): default": "was 1, and is 2", "f(c) is needed": "is new"},
         )
 
-    def test_the_programs_of_their_manuals(self) -> None:
-        """If this failed, a program that somebody has copied from an earlier manual would not run any more."""
-
-        def play(release: Release, folder: str) -> int:
-            terminal, source = Terminal(Path(folder)), Path(release.path)
-            (terminal.folder / "examples").unlink()
-            (terminal.folder / "examples").symlink_to(source / "examples")
-            programs = [
-                block
-                for page in (source / "README.md", *sorted(source.glob("docs/**/*.md")))
-                for block in blocks(page.read_text())
-                if block.kind == "python" or ("python examples/" in block.text and "failover" not in block.text)
-            ]
-            try:
-                terminal.play(Block("sh", "nebula dev"))
-                terminal.play(ONE_PARTITION)
-                for block in dict.fromkeys(programs):
-                    terminal.play(block)
-            finally:
-                terminal.close()
-            return len(programs)
-
-        with ThreadPoolExecutor(len(RELEASES)) as pool:
-            self.assertGreater(min(pool.map(play, RELEASES, [self.mktemp() for _ in RELEASES])), 5)
+    def test_programs_that_start_brokers(self) -> None:
+        """If this failed, a test that somebody has copied from an earlier manual would not run any more. `test_values` runs the others."""
+        pages = (page for release in RELEASES for page in sorted(Path(release.path).glob("docs/**/*.md")))
+        programs = dict.fromkeys(
+            block
+            for page in pages
+            for block in blocks(page.read_text())
+            if block.kind == "python" and STARTS_A_BROKER.search(block.text)
+        )
+        self.assertGreater(len(programs), 3)
+        terminal = Terminal(Path(self.mktemp()))
+        for block in programs:
+            terminal.play(block)

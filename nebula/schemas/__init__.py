@@ -20,7 +20,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import lru_cache
 from importlib import import_module
@@ -62,7 +62,7 @@ class SchemaText(NamedTuple):
     """The names and texts of the referenced schemas, each after its own dependencies."""
 
 
-class ParsedSchema(Protocol):
+class ParsedSchema(Hashable, Protocol):
     """A parsed schema of any kind."""
 
     kind: str

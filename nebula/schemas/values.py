@@ -116,7 +116,7 @@ def is_reshaped(schema: ParsedSchema) -> bool:
 
 
 @lru_cache(maxsize=64)
-def declared_form(schema: Any) -> ParsedSchema:
+def declared_form(schema: ParsedSchema) -> ParsedSchema:
     """The same schema, which decodes values to exactly the fields that it declares."""
     if not is_reshaped(schema):
         return schema

@@ -127,6 +127,7 @@ class ShareGroupTests(SynchronousTestCase):
         with self.client.consume("mails", group="g", protocol="share", offset="latest") as jobs:
             while not (batch := jobs.poll(0.1)):
                 self.client.publish("mails", None, "new")
+            jobs.commit()
         self.assertEqual((batch[0].text(), self.log), ("new", []))
 
     def test_from_earliest(self) -> None:

@@ -1,0 +1,351 @@
+"""The commands, requests and programs that the gate runs, with the ports of the manual.
+
+A step is compared with each release under which it ends with its `status`. Some release must support it, so set `since` to NEWEST for a
+new feature. Give a step that writes its own topic, so that other steps do not depend on its support.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from longtests.docs.manual import blocks, commands
+from longtests.upgrades.releases import Release
+from nebula.levels import FIRST, FOURTH, SECOND, Level
+
+
+class Step(NamedTuple):
+    """A line for a shell, or a Python program."""
+
+    text: str
+    name: str = ""
+    """The name of a Python program. A shell line is its own name."""
+    status: int = 0
+    """The exit status or, for a refused request, the HTTP status."""
+    older: str = ""
+    """The text to append for the behavior of 0.2.0, where 0.3.0 has another default."""
+    older_consume: dict[str, Any] | None = None
+    """The arguments of `consume` with the same purpose."""
+    since: Level = FIRST
+    """The level of the first release that supports the step, if an earlier one would end with the same status."""
+
+    @property
+    def title(self) -> str:
+        return self.name or self.text
+
+
+def lines(text: str, **more: Any) -> list[Step]:
+    """A step for each line."""
+    return [Step(line, **more) for line in text.strip().splitlines()]
+
+
+def program(name: str, text: str, **more: Any) -> Step:
+    """A program that has a `client`."""
+    body = "".join(f"    {line}\n" for line in text.strip().splitlines())
+    return Step(
+        f"from nebula.client import NebulaClient\nwith NebulaClient.at('127.0.0.1:7001') as client:\n{body}",
+        name,
+        **more,
+    )
+
+
+def get(path: str, **more: Any) -> Step:
+    return Step(f"curl -s 127.0.0.1:8001{path.replace('&', chr(92) + '&')}", **more)
+
+
+def send(method: str, path: str, body: Any, media_type: str = "application/json", **more: Any) -> Step:
+    text = body if isinstance(body, str) else json.dumps(body)
+    options = f"-X {method} -H content-type:{media_type} --data-binary {shlex.quote(text)}"
+    return get(path, **more)._replace(text=get(path).text.replace("-s", f"-s {options}", 1))
+
+
+def register(subject: str, schema: Any, kind: str = "AVRO") -> Step:
+    text = schema if isinstance(schema, str) else json.dumps(schema)
+    return send("POST", f"/subjects/{subject}/versions", {"schema": text, "schemaType": kind})
+
+
+def record(name: str, **fields: Any) -> dict[str, Any]:
+    """An Avro record."""
+    return {"type": "record", "name": name, "fields": [{"name": key, "type": kind} for key, kind in fields.items()]}
+
+
+PAYMENT = record(
+    "Payment", cents="long", note=["null", "string"], at={"type": "long", "logicalType": "timestamp-millis"},
+    sum={"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}, tags={"type": "array", "items": "string"},
+)  # fmt: skip
+PET = record("Pet", animal=[record("Cat", lives="int"), record("Dog", tricks="int")])
+EVENT = """syntax = "proto3"; import "google/protobuf/struct.proto"; import "google/protobuf/timestamp.proto";
+message Event { int64 id = 1; google.protobuf.Struct s = 2; google.protobuf.Timestamp at = 3; }"""
+POINT = 'syntax = "proto3"; message Point { int32 x = 1; string name = 2; repeated double path = 3; }'
+USER = {"type": "object", "properties": {"name": {"type": "string"}}}
+COMMITS = {"commit_on_close": True}
+
+FILLING = [
+    program("fill the topics", r"""
+def fill(topic, values, partitions=1):
+    client.create_topic(topic, partitions)
+    for number, value in enumerate(values):
+        headers = {"trace": b"\xff\x00", "by": "é"} if number == 1 else {}
+        client.publish(topic, f"k{number}", value, headers=headers, timestamp_ms=1700000000000 + 1000 * number)
+fill("orders", ['{"id": 1, "sum": 1.5, "to": {"city": "Köln"}, "tags": ["a"]}', '{"id":2,"sum":2}', '{"id": 3, "paid": true}', None])
+fill("bills", [f"bill {number}" for number in range(12)], 3)
+fill("mixed", ["text", b"\xff\xfe", "", None, "base64:AA==", "two\nlines"])
+fill("phones", ['{"phone": "+49 30 1234", "change": "-5%", "n": -5}', '{"phone": "@ada", "change": "=1+1", "n": 1}'])
+fill("shares", ['{"share": 0.3333333333333333333333333333}', '{"share": 1}'])
+fill("ids", ['{"id": 12345678901234567891}', '{"id": 1}'])
+payment = b"\0\0\0\0\1\x54\x02\x02x\x80\xa0\xab\xfe\xf9\x62\x04\x07\xc6\x02\x02a\x00"
+for topic in ("payments-in", "retry-payments-in", "staging_payments"):
+    fill(topic, [payment])
+fill("pets", [b"\0\0\0\0\2\x00\x12", b"\0\0\0\0\2\x02\x06"])
+fill("events", [b"\0\0\0\0\3\0\x08\x07\x12\x10\x0a\x0e\x0a\x01a\x12\x09\x11\0\0\0\0\0\0\xf8\x3f\x1a\x02\x08\x01"])
+fill("points", [b"\0\0\0\0\4\0\x08\x07\x12\x01p"])
+fill("users", [b'\0\0\0\0\5{"name": "Ada"}'])
+fill("longs", [(1 << 25 | 0x12).to_bytes(8)])
+client.create_topic("state", 2, configs={"cleanup.policy": "compact", "retention.ms": "-1"})
+with client.consume("orders", group="auditors") as records:
+    next(records)
+    records.commit()
+"""),
+    program("set a quota", 'client.alter_quota({"client-id": "a"}, {"producer_byte_rate": 1e6})'),
+    program("finish a job", """
+with client.consume("orders", group="workers", protocol="share", timeout=60) as jobs:
+    next(jobs)
+    jobs.commit()
+"""),
+    register("payments-in-value", PAYMENT),
+    register("pets-value", PET),
+    register("events-value", EVENT, "PROTOBUF"),
+    register("points-value", POINT, "PROTOBUF"),
+    register("users-value", USER, "JSON"),
+    register(":.dc1:pets-value", PET),
+    send("PUT", "/config", {"compatibility": "FULL"}),
+    send("PUT", "/config/users-value", {"compatibility": "NONE"}),
+]  # fmt: skip
+
+READING_COMMANDS = [
+    *lines(r"""
+nebula topic list -o json
+nebula topic describe bills -o json
+nebula topic describe state -o json
+nebula group list -o json
+nebula group describe auditors -o json
+nebula group lag auditors -o json
+nebula members -o json
+nebula leader -o json
+nebula raft -o json
+nebula doctor -o json
+nebula explain orders-0
+nebula quota list -o json
+nebula txn list -o json
+nebula errors -o json
+nebula errors NEB-1107 -o json
+nebula config topic -o json
+nebula config topic retention.ms -o json
+nebula config node -o json
+nebula config node port -o json
+nebula upgrade
+nebula topic consume mixed -e
+nebula topic consume mixed -e -J
+nebula topic consume bills -p 0 -e -f '%t %p %o %T %k %K %s %S\n'
+nebula topic consume orders -e -s 1 -n 2 -f '%h %s\n'
+nebula topic consume orders -e -s -2 -J
+nebula topic consume orders -s @1700000001000 -u @1700000003000
+nebula topic consume orders -e --grep paid --key k2
+nebula topic consume payments-in -e
+nebula topic consume payments-in -e -J --decode
+nebula topic consume payments-in -e --no-decode
+nebula topic consume retry-payments-in -e
+nebula topic consume staging_payments -e
+nebula topic consume points -e
+nebula topic consume users -e
+nebula topic consume longs -e
+nebula schema list -o json
+nebula schema show pets-value
+nebula sql 'select * from orders' -o json
+nebula sql 'select * from orders' -o csv
+nebula sql 'select * from mixed' -o ndjson
+nebula sql 'select _partition, count(*) as n from bills group by 1 order by 1' -o json
+nebula sql 'select sum(id) as total from orders' -o ndjson
+nebula sql 'select id from ids' -o json
+nebula sql 'select * from "payments-in"' -o json
+nebula sql 'select cents from staging_payments' -o json
+nebula sql 'select * from points' -o json
+"""),
+    *lines("""
+nebula topic consume pets -e
+nebula topic consume events -e
+nebula sql 'select animal from pets' -o json
+nebula sql 'select s from events' -o json
+""", older=" --as-declared"),
+    Step("nebula sql 'select phone, change, n from phones' -o csv", older=" --no-escape-formulas"),
+    Step("nebula sql 'select share from shares' -o json", older=" --round-fractions"),
+    *lines("""
+nebula topic create orders
+nebula topic alter orders -c nothing=1
+nebula topic describe nothing
+nebula group describe nobody
+""", status=1),
+    *lines("nebula topic nothing\nnebula topic list --nothing", status=2),
+    Step("nebula topic list -b 127.0.0.1:1", status=3),
+]  # fmt: skip
+
+READING_REQUESTS = [
+    *map(get, """
+/ /healthz /readyz /metrics /api/cluster /api/me /api/nodes /api/stop?node=n1 /api/topics /api/topics/orders /api/groups
+/api/groups/auditors /api/raft /api/raft?topic=orders&partition=0 /api/map /api/rights /api/users /api/may?user=a&name=orders
+/api/history?at=-5 /api/records?topic=orders
+/topics/mixed/records /topics/bills/records?partition=1&from=1&limit=2 /topics/orders/records?from=-2
+/topics/payments-in/records?decode=true /topics/staging_payments/records?decode=true /topics/orders/records?format=ndjson
+/subjects /subjects/pets-value/versions /subjects/payments-in-value/versions/1 /subjects/points-value/versions/latest
+/schemas/ids/5 /schemas/ids/1/versions /schemas/types /contexts /config /config/users-value /mode
+/config/pets-value?defaultToGlobal=true /config/:.dc1:pets-value?defaultToGlobal=true
+""".split()),  # noqa: SIM905
+    get("/topics/pets/records?decode=true", older=r"\&as_declared=true"),
+    get("/topics/phones/records?format=csv", older=r"\&escape_formulas=false"),
+    get("/topics/orders/records?format=events&from=earliest&limit=2", older=r"\&topic_tag=false"),
+    send("POST", "/subjects/pets-value", {"schema": json.dumps(PET)}),
+    send("POST", "/compatibility/subjects/pets-value/versions/latest", {"schema": '"int"'}),
+    send("POST", "/subjects/pets-value/versions", {"schema": '"int"'}, status=409),
+    send("POST", "/subjects/other-value/versions", {"schema": "{"}, status=422),
+    *(get(path, status=404, since=SECOND) for path in ("/api/topics/nothing", "/api/nothing")),
+    *(get(path, status=404, since=FOURTH) for path in ("/topics/nothing/records", "/subjects/nothing/versions")),
+    get("/topics/orders/records?limit=x", status=400),
+]  # fmt: skip
+
+JSON_LINES = (
+    '{"key":{"id":1,"region":"é"},"value":{"n":[1,2.50]},"headers":{"h":{"a":1}}}\n{"key":{"id":1e3},"value":null}\n'
+)
+LOG_LINES = '{"level": "info", "text": "a"}\n{"level": "warn", "text": "b"}\n'
+
+WRITING = [
+    *lines(r"""
+nebula topic create more -p 2
+nebula topic alter more -c retention.ms=1000000
+nebula topic describe more -o json
+nebula topic delete more --yes
+nebula topic create keyed -p 7
+printf 'a=1\nb=2\nünï=3\nlonger key=4\n=5\n' | nebula topic produce keyed -K =
+printf 'a=\n' | nebula topic produce state -K = -Z
+nebula topic produce plain -m hello -k k -H a=b
+printf 'one\r\n\n\xff\n' | nebula topic produce plain -z gzip
+nebula topic consume mixed -e -J | nebula topic produce copy -J
+printf 'key,value\nk,"a,b"\nl,\n' | nebula topic produce cells --csv
+nebula topic create json-keys -p 7
+nebula topic create posted-keys -p 7
+nebula topic consume orders -g printer -n 2
+nebula topic consume orders -g printer -n 1
+nebula group reset printer -t orders --to 1 --yes
+echo '{"type": "string"}' | nebula schema register names-value -
+"""),
+    Step(r"printf 'city,n\nKöln,1\n' | nebula topic produce rows --csv", older=" --normalize-json"),
+    Step(f"printf %s {shlex.quote(JSON_LINES)} | nebula topic produce json-keys -J", older=" --normalize-json"),
+    send("POST", "/topics/posted-keys/records?header=by=curl", JSON_LINES, "application/x-ndjson", older=r"\&normalize_json=true"),
+    send("POST", "/topics/posted/records?key=a%20b&header=h=v", '{"n":1}'),
+    send("POST", "/topics/posted/records", '{"key": "k", "value": "base64:/w==", "timestamp": 1700000000000}', "application/x-ndjson"),
+    send("POST", "/topics/logs/records", LOG_LINES, "application/jsonl"),
+    send("POST", "/topics/readings-in/records?key=k", '{"value": 21}\n', "application/jsonl", older=r"\&lines=false"),
+    send("POST", "/topics/refused/records", LOG_LINES, "application/x-ndjson", status=400),
+    register("more-value", record("More", n="int")),
+    send("DELETE", "/subjects/more-value", ""),
+    program("publish text and bytes", """
+client.create_topic("scalars", 5)
+for key, value in enumerate(["é", b"\\xff", None]):
+    print(client.publish("scalars", f"key {key}", value, headers={"h": "v"}))
+"""),
+    program("publish a dict", 'client.publish("dicts", "k", {"a": [1, 2.5, "é"]})'),
+    program("publish a dataclass", """
+import dataclasses, datetime, decimal
+Order = dataclasses.make_dataclass("Order", ["sum", "due"])
+client.publish("classes", "k", Order(decimal.Decimal("1.10"), datetime.date(2026, 1, 2)))
+"""),
+    program("publish many", """
+client.create_topic("many", 5)
+print(client.publish_many("many", [(f"k{number}", "v") for number in range(20)]))
+print(client.offsets("many"))
+"""),
+    program("read a record", """
+for each in client.consume("mixed", until_end=True):
+    print(each.topic, each.partition, each.offset, each.timestamp, each.key, each.value, list(each.headers))
+"""),
+    program("poll and close", """
+for _ in range(2):
+    with client.consume("mixed", group="batches") as records:
+        print([each.offset for each in records.poll(timeout=60, max_records=2)])
+""", older_consume=COMMITS),
+    program("leave a loop", """
+with client.consume("mixed", group="leavers") as records:
+    for each in records:
+        if each.offset == 2:
+            break
+""", older_consume=COMMITS),
+    program("fail in a loop", """
+try:
+    with client.consume("mixed", group="failing") as records:
+        for each in records:
+            1 / (each.offset - 2)
+except ZeroDivisionError:
+    pass
+""", older_consume=COMMITS),
+    program("send a dead letter", """
+class Counting(NebulaClient):
+    def publish(self, topic, *record, **more):
+        print(topic)
+        return super().publish(topic, *record, **more)
+[first, *_] = client.consume("mixed", until_end=True)
+with Counting.at("127.0.0.1:7001") as counting, counting.dead_letters(first):
+    first.json()
+"""),
+    program("abort a transaction", """
+with NebulaClient("127.0.0.1:7001", transactional_id="t") as writer:
+    for value in ("aborted", "committed"):
+        try:
+            with writer.transaction():
+                writer.publish("exactly", "k", value)
+                assert value == "committed"
+        except AssertionError:
+            pass
+print(next(client.consume("exactly")).value)
+"""),
+    program("read a table", """
+table = client.table("orders")
+print(table.schema.names, table.schema.types, table.to_pylist())
+"""),
+    program("name errors", """
+from nebula.errors import ClientError
+for call in (lambda: client.create_topic("orders", 1), lambda: client.offsets("nothing"), lambda: client.publish("a b", "k", "v")):
+    try:
+        call()
+    except ClientError as error:
+        print(error.code, error.retriable)
+"""),
+    Step("python examples/consume.py --topic mixed --group once -n 1", older_consume=COMMITS),
+]  # fmt: skip
+
+OBSERVING = [*READING_COMMANDS, *READING_REQUESTS, *WRITING]
+
+ON_ONE_NODE = re.compile(
+    r"(.* \| )?(nebula (topic|group|schema|sql|quota|explain|backup (create|list) kept)"
+    r"|python examples/(publish|consume|leader|bench_publish)|curl .*:8001/topics)"
+    r"|(echo|printf) [^|]* > \S+$"
+)
+"""The lines of a manual that need only one running node."""
+STARTS_A_BROKER = re.compile(r"nebula\.testing|def test_")
+
+
+def of_manual(release: Release) -> Iterator[Step]:
+    """The programs and commands of a release's manual that need only one running node, in the order of its pages."""
+    source = Path(release.path)
+    for page in (source / "README.md", *sorted(source.glob("docs/**/*.md"))):
+        for number, block in enumerate(blocks(page.read_text()), 1):
+            if block.kind == "python" and not STARTS_A_BROKER.search(block.text):
+                yield Step(block.text, f"block {number} of {page.relative_to(source)}", older_consume=COMMITS)
+            elif block.kind in ("console", "sh"):
+                typed = (
+                    [line for line, _output in commands(block)] if block.kind == "console" else block.text.splitlines()
+                )
+                for line in filter(ON_ONE_NODE.match, typed):
+                    yield Step(line, older_consume=COMMITS if "python" in line else None)
