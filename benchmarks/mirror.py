@@ -5,6 +5,8 @@
 First the mirror copies a backlog of `--mb`. Then a producer writes `--rate` MB/s to the source. Lag is the time from the source's
 acknowledgement of a batch until a consumer of the mirror could read it. CPU time is that of the mirror's process, with one replica.
 It includes the responses to the polls for its offsets, which matter with hundreds of partitions.
+
+The goals are 12 ms of CPU per MB with the defaults, and 25 ms with `--partitions 1000 --batch 1000`.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ def copy_backlog(source: NebulaClient, target: NebulaClient, mirror: WatchedClus
     copied = count * RECORD_BYTES / 1e6
     used_ms = (cpu_seconds(mirror) - cpu) * 1000
     print(
-        f"backlog of {copied:.0f} MB: {copied / (time.monotonic() - began):.0f} MB/s, {used_ms / copied:.1f} ms of CPU per MB (goal: 12)"
+        f"backlog of {copied:.0f} MB: {copied / (time.monotonic() - began):.0f} MB/s, {used_ms / copied:.1f} ms of CPU per MB"
     )
 
 

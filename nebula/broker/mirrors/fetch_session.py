@@ -101,7 +101,7 @@ class FetchSession:
         size = sum(len(row["records"] or b"") for row in rows.values()) if rows else 0
         is_throttled = bool(body.get("throttle_time_ms")) and not rows
         self.throttled = self.throttled + 1 if is_throttled else 0
-        if is_throttled or loop.now - began > SLOW_S:  # Kafka before 2.7 never sends a response that exceeds the quota
+        if is_throttled or loop.now - began > SLOW_S:  # an older Kafka never sends a response that exceeds the quota
             self._resize(1 / 2)
         elif loop.now - began < QUICK_S and size >= self.max_bytes // 2:
             self._resize(2)

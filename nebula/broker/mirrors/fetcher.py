@@ -42,7 +42,8 @@ GATHER_S, GATHER_PER_PARTITION_S, MAX_GATHER_S = 0.05, 0.0003, 0.5
 """The pause after a response that was not full. Fewer, larger fetches take less CPU time, and each costs some for every partition."""
 COMMIT_WAIT_S = 0.5
 """How long a loop waits for commits. A partition that takes longer is left out of the next fetch."""
-ASSIGN_S = 0.2
+ASSIGN_S, ASSIGN_PER_PARTITION_S, MAX_ASSIGN_S = 0.2, 0.0005, 1.0
+"""The interval at which changes of leaders are looked for. Each look takes some CPU time for every partition."""
 METADATA_S, URGENT_METADATA_S = 5.0, 0.5
 FIRST_RETRY_S, MAX_RETRY_S = 0.1, 5.0
 DELETED = "the source no longer has the topic"
@@ -147,7 +148,7 @@ class MirrorFetcher:
         for broker in {each.broker for each in current.values()} - self._brokers - {-1}:
             self._brokers.add(broker)
             self._client.repeat(partial(self._fetch_from, broker, FetchSession(self._client, broker)))
-        return ASSIGN_S
+        return max(ASSIGN_S, min(MAX_ASSIGN_S, ASSIGN_PER_PARTITION_S * len(current)))
 
     async def _claim(self) -> float:
         """Get the source's epochs of the partitions that this node has begun to lead. Its own copy of the state may be behind."""

@@ -72,6 +72,8 @@ def next_offset(
         follows = old.source_offset != copy.source_offset and not has_passed
     if old is not None and not follows:
         kept = old._replace(source_offset=copy.source_offset)
+        if old.offset == copy.source_offset:
+            return kept._replace(writer=OffsetWriter.CLIENT), "equal"
         if old.source_offset < 0 or old.writer == OffsetWriter.UNKNOWN:
             return kept._replace(writer=OffsetWriter.UNKNOWN), "unknown"
         return kept, "moved" if old.offset >= copy.source_offset else "capped"

@@ -96,7 +96,11 @@ class FollowingTests(SynchronousTestCase):
                     lambda: "members at the source: billing" in pair.new.mirror("status", "old"),
                 )
         eventually("nothing is in the way", lambda: "ready for promotion" in pair.new.mirror("status", "old"))
-        self.assertIn("3 topics open", pair.new.mirror("promote", "old"))
+        count = sum(len(records(old, topic)) for topic in ("orders", "_schemas"))
+        self.assertIn(f"compared: {count} records", pair.new.mirror("verify", "old", "--records"))
+        self.assertIn("is not KIND or KIND:NAME", pair.new.run("mirror", "promote", "old", "--accept", "all").err)
+        self.assertRegex(pair.new.mirror("promote", "old"), r"(?s)compared: 1 offset of 1 group\n.*3 topics open")
+        self.assertIn("is promoted", pair.new.run("mirror", "verify", "old").err)
         self.assertIn("already", pair.new.mirror("promote", "old"))
         pair.wait_for_copy("orders")
         self.assertEqual(new.group_offsets("billing"), old.group_offsets("billing"))
@@ -300,12 +304,14 @@ class DivergenceTests(SynchronousTestCase):
         self.assertIn(
             "created again at the source: recreated", pair.new.run("mirror", "promote", "old", "--wait", "0").err
         )
+        verified = pair.new.run("mirror", "verify", "old", "--running")
+        self.assertEqual((verified.code, "at the source: deleted [topics]" in verified.out), (1, True), verified)
         pair.new.client.delete_topic("recreated")
         eventually("the new topic is copied", lambda: pair.new.partition("old", "recreated")["end"] == 10)
         pair.wait_for_copy("recreated")
 
         pair.old.stop()
-        self.assertIn("last known lag", pair.new.mirror("promote", "old", "--now"))
+        self.assertRegex(pair.new.mirror("promote", "old", "--now"), r"(?s)expired-0 \(7 offsets\).*last known lag")
         self.assertEqual(pair.new.client.publish("shorter", "k", "v")["offset"], 10)
         pair.old.start()
 
@@ -341,7 +347,8 @@ class AccessTests(SynchronousTestCase):
 
         new.add_acls([Acl("User:carol", "all", "topic", "*"), Acl("User:carol", "describe-configs", "cluster")])
         carol = pair.new.broker.client(user="carol", password=PASSWORD)
-        self.assertIn("not authorized", carol.report("mirrors")["error"]["text"])
+        for path in ("mirrors", 'mirror/verify/{"name": "old"}'):
+            self.assertIn("not authorized", carol.report(path)["error"]["text"])
         new.add_acls([Acl("User:carol", "alter-configs", "cluster")])
         for order in ("create", "promote", "delete"):
             with self.assertRaisesRegex(ClientError, "not authorized"):
