@@ -66,14 +66,20 @@ def restore_plan(
     )
     if not asked or not set(asked) <= {*names, *catalog.topics}:
         _add_topics(plan, TierListing(place, catalog.cluster), asked)
+    if not (catalog.made or plan.catalog.topics or plan.left_out):
+        raise _nothing_in(place)
     return plan
+
+
+def _nothing_in(place: Place) -> BackupFailed:
+    return BackupFailed(
+        f"{place.path} contains no complete backup, and no tiered topic. Check the name, or create one with `nebula backup create`"
+    )
 
 
 def _chosen_cluster(place: Place, clusters: list[str], wanted: str) -> str:
     if not clusters:
-        raise BackupFailed(
-            f"{place.path} contains no complete backup, and no tiered topic. Check the name, or create one with `nebula backup create`"
-        )
+        raise _nothing_in(place)
     if wanted in clusters or (not wanted and len(clusters) == 1):
         return wanted or clusters[0]
     what = f"no objects of the cluster {wanted}" if wanted else "the objects of several clusters"

@@ -220,11 +220,15 @@ class ReferenceTests(SynchronousTestCase):
 
     def test_several_clusters(self) -> None:
         """If this failed, a restore without a backup would guess which cluster's records the user wants."""
-        self.store.put("tiers/other/x/0/y", b"1")
+        self.store.put("metadata/other/store-1", b"1")
         self.assertIn("--cluster=other", restore_plan(self.place, None).notes[0])
         self.assertIn("cluster, other", str(self.assertRaises(BackupFailed, restore_plan, self.place, None, True)))
         self.assertRaises(BackupFailed, restore_plan, self.place, None, cluster="third")
-        self.assertEqual(restore_plan(self.place, None, cluster="other").catalog, Catalog("", "other"))
+        self.assertIn(
+            "no tiered topic", str(self.assertRaises(BackupFailed, restore_plan, self.place, None, True, "other"))
+        )
+        self.store.put(f"{partition_prefix('other', TOPIC_ID, 0)}/{self.first.rpartition('/')[2]}", b"1")
+        self.assertIn(f"tiers/other/{TOPIC_ID}", restore_plan(self.place, None, cluster="other").left_out[0])
 
     def test_catalogs_of_earlier_releases(self) -> None:
         """If this failed, a restore would not say that such a backup repeats finished jobs, or 0.3.0 could not read a new one."""

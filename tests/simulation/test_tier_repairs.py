@@ -6,6 +6,7 @@ import json
 import random
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
 from unittest import mock
 
 from nebula.broker.replicas.replica import Replica
@@ -15,6 +16,7 @@ from nebula.broker.tiers.store import TierStore
 from nebula.cluster.state import ClusterState
 from nebula.records.tier_metadata import PartitionDescription
 from nebula.records.tier_objects import ObjectName, ObjectWriter
+from nebula.storage import NotLocal
 from tests.simulation.test_tiers import NOW_MS, TierCase
 from tests.simulator.cluster.bucket import URL, SimulatedBucket
 
@@ -200,6 +202,9 @@ class Losses(RepairCase):
         self.assertIn("t-0 could not be checked", self.check())
         self.scene.run_for(8)
         self.assertIn("denies access. Consumers of t-0 wait there", self.advice())
+        for _ in range(2):  # the first read begins another download
+            self.assertRaises(NotLocal, self.replica.read, 0, 1000)
+            self.scene.run_for(1.1)
         self.bucket.forbidden.clear()
         self.wait("the problem has ended", lambda: not self.advice())
 
@@ -212,6 +217,21 @@ class Losses(RepairCase):
         self.scene.run_for(9)
         self.do(self.leader.node.tiers._context.store.request("put", lambda bucket: bucket.put("other", b"")))
         self.assertIn("t-0 cannot upload", self.advice())
+
+    def test_fewer_uploads_on_a_slow_link(self):
+        """Uploads that share a slow link would all time out together, and none would ever finish."""
+        now, running = [0.0], []
+        store = TierStore(self.bucket, lambda *_: SimpleNamespace(give=running.append), lambda: now[0])
+        for _ in range(20):
+            store.request("put", lambda _bucket: None)
+
+        def finish_all(seconds):
+            now[0] += seconds
+            for _ in range(len(running)):
+                store._finished(running.pop(0))
+            return len(running)
+
+        self.assertEqual([len(running), finish_all(100), finish_all(1), finish_all(1)], [4, 1, 2, 4])
 
     def test_recent_lookups_need_no_store(self):
         """With the store down, a new leader could not find a time whose records are on its disk."""

@@ -111,8 +111,6 @@ class TieredPartition(ColdReader):
         self._wrong_since: float | None = None
         """Since when the listings have had a gap or a foreign object."""
         self._delete_at = -math.inf
-        self.failures: dict[StoreOperation, StoreFailure] = {}
-        """The operations of this partition whose latest request has failed, and that are still needed."""
         self._retried = WaitList[None]()
         self._failed_at = -math.inf
         self._pause_s = 0.0

@@ -12,7 +12,7 @@ from nebula.broker.process.clock import DatedClock
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_state import Batches
 from nebula.broker.tiers.cache import ObjectCache
-from nebula.broker.tiers.store import FAILING_S, StoreFailure
+from nebula.broker.tiers.store import FAILING_S, StoreFailure, StoreOperation
 from nebula.buckets import ObjectMissing, StoreError
 from nebula.cluster.tiering import ListedObject, ObjectList
 from nebula.model import DecodeError, Offset
@@ -46,6 +46,8 @@ class ColdReader(ABC):
         """Objects whose latest download was invalid, and why."""
         self.unreadable: dict[ObjectName, StoreFailure] = {}
         """Objects that are listed, and whose latest download has failed."""
+        self.failures: dict[StoreOperation, StoreFailure] = {}
+        """The other operations of this partition whose latest request has failed, and that are still needed."""
         self._failed: dict[ObjectName, tuple[float, str]] = {}
         """Objects whose download has just failed: when it may be retried, and the error."""
         self._last_lookup = (-1, (-1, -1))
@@ -135,13 +137,20 @@ class ColdReader(ABC):
     # ── by offset ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def read(self, offset: Offset, max_bytes: int, below: Offset) -> Batches:
-        """Read from the cache. If the object is not there, request it and return nothing: the replica's watchers are woken later."""
+        """Read from the cache. If the object is not there, request it and return nothing: the replica's watchers are woken later.
+
+        After a failure, reads fail until a retry has succeeded. Empty responses in between would hide the outage from clients.
+        """
         nothing = Batches([], offset, self.replica.producers.state.transactions.aborted)
         if self.objects is None:
             self.list_soon()
+            if "list" in self.failures:
+                raise self._unreadable(self.failures["list"].error)
             return nothing
         listed = self._find(self.objects, offset)
         entry = self._cache.get(self, listed)
+        if entry.content is None and listed.name in self.unreadable:
+            raise self._unreadable(self.unreadable[listed.name].error)
         found = self._read(entry.content, offset, max_bytes, below) if entry.content is not None else nothing
         if found.end >= listed.name.end:
             self._cache.finish(entry)
