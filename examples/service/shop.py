@@ -21,13 +21,12 @@ from uuid import UUID, uuid4
 from fastapi import FastAPI, HTTPException, Request
 from pydantic import BaseModel, Field
 
-from nebula.client import Message
-from nebula.client.aio import Client, Records
-from nebula.errors import ClientError, CommitFailed, TopicExists
+from nebula.client.aio import Client
+from nebula.errors import ClientError, TopicExists
 
 log = logging.getLogger("shop")
 ORDER_SCHEMA = Path(__file__).with_name("order.avsc").read_text()
-MAX_DELIVERIES = 3
+MAIL_TRIES = 3
 
 
 class Order(BaseModel):
@@ -63,84 +62,47 @@ class Config:
     retry_s: float = 1.0
     """The first pause before a retry. It doubles each time."""
     grace_s: float = 5.0
-    """How long a stop waits for a running handler."""
-
-
-class Worker:
-    """Runs a handler for each record, in a task of its own."""
-
-    def __init__(self, records: Records, handle: Callable[[Records, Message], Awaitable[None]]) -> None:
-        self._records = records
-        self._handle = handle
-        self._busy = False
-        self._stopping = False
-        self.task = asyncio.create_task(self._run())
-
-    async def _run(self) -> None:
-        try:
-            async with self._records as records:
-                async for record in records:
-                    self._busy = True
-                    await self._handle(records, record)
-                    if self._stopping:
-                        await records.commit()  # closing alone would have this record delivered again
-                        return
-                    self._busy = False
-        except Exception:
-            log.exception("a worker has failed, so /healthz fails from now on")
-
-    async def stop(self, grace_s: float) -> None:
-        """Let a running handler finish. If it takes too long it is cancelled, and its record goes to another instance."""
-        self._stopping = True
-        if self._busy:
-            await asyncio.wait([self.task], timeout=grace_s)
-        self.task.cancel()
-        await asyncio.wait([self.task])
+    """How long a stop waits for running handlers."""
 
 
 class Shop:
-    """The handlers of the two consumers."""
+    """The two workers."""
 
     def __init__(self, client: Client, config: Config) -> None:
         self._client = client
         self._config = config
 
     async def set_up(self) -> None:
-        """Create the topics, and configure the queue. In production, a deployment step would do this."""
-        for topic, configs in (
-            ("orders", {}),
-            ("receipts", {}),
-            ("dlq.receipts", {"errors.deadletterqueue.group.enable": True}),
-        ):
+        """Create the topics. In production, a deployment step would do this."""
+        for topic in ("orders", "orders-dead", "receipts", "receipts-dead"):
             with suppress(TopicExists):
-                await self._client.create_topic(topic, configs=configs)
-        await self._client.alter_group_configs(
-            "mailers",
-            {
-                "share.delivery.count.limit": MAX_DELIVERIES,
-                "errors.deadletterqueue.topic.name": "dlq.receipts",
-                "errors.deadletterqueue.copy.record.enable": True,
-            },
-        )
+                await self._client.create_topic(topic)
 
-    async def bill(self, _orders: Records, record: Message) -> None:
-        """A customer's orders are billed in order, so a failing one is retried in place. Then it goes to `orders-dead`."""
-        async with self._client.dead_letters(record, pause=self._config.retry_s):
-            order: Order = await self._client.decode(record, Order)
-            await self._config.charge(order)
-            await self._client.publish("receipts", None, Receipt(order.id, order.email, order.total))
+    async def bill(self, order: Order) -> None:
+        await self._config.charge(order)
+        await self._client.publish("receipts", None, Receipt(order.id, order.email, order.total))
 
-    async def mail(self, jobs: Records, job: Message) -> None:
-        """Mails are independent, so a failing one waits in the broker while others go out. Then it goes to `dlq.receipts`."""
-        with suppress(CommitFailed):  # the job has gone to another worker meanwhile
-            try:
-                await self._config.send_mail(job.json(Receipt))
-            except ValueError:
-                log.exception("a receipt is invalid")
-                await jobs.reject(job)
-            except OSError as error:
-                log.warning("a mail was not sent: %s", error)
-                await jobs.release(job, delay=self._config.retry_s * 2 ** ((job.deliveries or 1) - 1))
+    def start_workers(self) -> list[asyncio.Task[None]]:
+        """A customer's orders are billed one after the other, so a failing one holds back that customer's later ones, until it goes to
+        `orders-dead`. Mails are independent, so a failing one waits in the broker, until it goes to `receipts-dead`."""
+        client, config = self._client, self._config
+        billing = client.run(
+            self.bill, "orders", group="billing", protocol="consumer", into=Order, concurrency=32,
+            pause=config.retry_s, stop_timeout=config.grace_s,
+        )  # fmt: skip
+        mailing = client.run(
+            config.send_mail, "receipts", group="mailers", protocol="share", into=Receipt, concurrency=8,
+            tries=MAIL_TRIES, pause=config.retry_s, stop_timeout=config.grace_s,
+        )  # fmt: skip
+        workers = [asyncio.create_task(billing), asyncio.create_task(mailing)]
+        for worker in workers:
+            worker.add_done_callback(log_failure)
+        return workers
+
+
+def log_failure(worker: asyncio.Task[None]) -> None:
+    if not worker.cancelled() and (error := worker.exception()) is not None:
+        log.error("a worker has failed, so /healthz fails from now on", exc_info=error)
 
 
 def create_app(config: Config | None = None) -> FastAPI:
@@ -153,14 +115,8 @@ def create_app(config: Config | None = None) -> FastAPI:
             await shop.set_up()
             app.state.client = client
             app.state.encode = await client.serializer("orders-value", ORDER_SCHEMA)
-            app.state.workers = workers = [
-                Worker(client.consume("orders", group="billing", protocol="consumer"), shop.bill),
-                Worker(client.consume("receipts", group="mailers", protocol="share"), shop.mail),
-            ]
-            try:
-                yield  # until uvicorn gets SIGTERM, and has finished its requests
-            finally:
-                await asyncio.gather(*(worker.stop(config.grace_s) for worker in workers))
+            app.state.workers = shop.start_workers()
+            yield  # until uvicorn gets SIGTERM, and has finished its requests. Closing the client then stops the workers
 
     app = FastAPI(lifespan=lifespan)
 
@@ -177,7 +133,7 @@ def create_app(config: Config | None = None) -> FastAPI:
 
     @app.get("/healthz")
     async def health(request: Request) -> str:
-        if any(worker.task.done() for worker in request.app.state.workers):
+        if any(worker.done() for worker in request.app.state.workers):
             raise HTTPException(503, "A worker has failed.")
         return "ok"
 

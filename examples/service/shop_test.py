@@ -10,7 +10,7 @@ from threading import Event
 from typing import Any
 
 from fastapi.testclient import TestClient
-from shop import MAX_DELIVERIES, Config, Order, Receipt, create_app
+from shop import MAIL_TRIES, Config, Order, Receipt, create_app
 
 from nebula.client import Message
 from nebula.testing import Broker
@@ -59,7 +59,7 @@ def test_a_charge_is_retried_and_then_set_aside(nebula: Broker) -> None:
         place(http, "later@example.com")
         assert first_record(nebula, "receipts").json(Receipt).email == "later@example.com"
         letter = first_record(nebula, "orders-dead")
-    assert str(nebula.client(registry_url=nebula.registry_url).decode(letter, Order).id) == failed
+    assert str(nebula.client().decode(letter, Order).id) == failed
     assert tries == {"never@example.com": 6, "later@example.com": 2}
 
 
@@ -72,7 +72,7 @@ def test_a_mail_is_retried_and_then_given_up(nebula: Broker) -> None:
 
     with service(nebula, send_mail=send_mail) as http:
         place(http)
-        assert tries == [first_record(nebula, "dlq.receipts").json(Receipt)] * MAX_DELIVERIES
+        assert tries == [first_record(nebula, "receipts-dead").json(Receipt)] * MAIL_TRIES
 
 
 def test_a_stop_lets_a_handler_finish(nebula: Broker) -> None:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
+import threading
 from typing import Any
 
 import confluent_kafka
-from opentelemetry import trace
+from opentelemetry import propagate, trace
 from opentelemetry.instrumentation.confluent_kafka import ConfluentKafkaInstrumentor
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -67,6 +68,7 @@ class Traced:
         common = {
             "messaging.system": "kafka", "messaging.client.id": "nebula-client", "messaging.destination.name": "out",
             "messaging.destination.partition.id": "0", "messaging.kafka.offset": 1,
+            "server.address": "127.0.0.1", "server.port": int(self.broker.bootstrap.rpartition(":")[2]),
         }  # fmt: skip
         send = {"messaging.operation.name": "send", "messaging.operation.type": "send"}
         process = {
@@ -100,14 +102,66 @@ class Traced:
                 await got(await self.later(client, "x" * (5 << 20)))
             await got(client.publish("out", None, "no JSON"))
             async for record in self.each(await got(client.consume("out", until_end=True))):
-                async with self.block(client.dead_letters(record)):
-                    record.json()
+                with self.tracer.start_as_current_span("own") as own:
+                    async with self.block(client.dead_letters(record)):
+                        record.json()
         sends = sorted(self.spans("send out"), key=lambda span: span.start_time)
         self.assertEqual(
             [each.attributes.get("error.type") for each in sends], ["InvalidRecord", "RecordTooLarge", None]
         )
         (process,), (letter,) = self.spans("process out"), self.spans("send out-dead")
-        self.assertEqual((process.status.status_code, letter.parent), (StatusCode.ERROR, process.context))
+        self.assertEqual((process.status.status_code, letter.parent), (StatusCode.ERROR, own.get_span_context()))
+
+    @program
+    async def test_a_context_that_the_program_passes(self: Any) -> None:
+        """If this failed, an outbox relay would cut each record off from the request that wrote it."""
+        headers: dict[str, str] = {}
+        with self.tracer.start_as_current_span("request") as request:
+            propagate.inject(headers)
+        async with self.client() as client:
+            await got(client.publish("out", "k", "1", headers=headers))
+            await got(client.publish_many("out", [("k", "2", headers)] * 2))
+        stored = [each.headers for each in self.other.consume("out", until_end=True)]
+        self.assertEqual(stored, [(("traceparent", headers["traceparent"].encode()),)] * 3)
+        links = [[link.context.span_id for link in each.links] for each in self.spans("send out")]
+        self.assertEqual(links, [[request.get_span_context().span_id]] * 2)
+
+    @program
+    async def test_a_rejected_job(self: Any) -> None:
+        """If this failed, a rejected job would look successful, or its trace would lack the acknowledgements."""
+        self.other.publish("out", "k", None)
+        async with (
+            self.client() as client,
+            self.block(await got(client.consume("out", group="q", protocol="share"))) as jobs,
+        ):
+            async for job in self.each(jobs):
+                await got(jobs.reject(job))
+                await got(jobs.commit())
+                break
+        (process,), (reject,), (commit,) = (self.spans(name) for name in ("process out", "reject out", "commit"))
+        self.assertEqual(
+            (process.status.status_code, process.attributes["messaging.kafka.message.tombstone"]),
+            (StatusCode.ERROR, True),
+        )
+        self.assertEqual([each.attributes["messaging.operation.type"] for each in (reject, commit)], ["settle"] * 2)
+
+    @program
+    async def test_a_worker(self: Any) -> None:
+        """If this failed, a worker's attempts would be missing from the record's trace, or a failed one would look successful."""
+        stop, seen = threading.Event(), []
+
+        def handle(_record: Any) -> None:
+            seen.append(trace.get_current_span().get_span_context())
+            if len(seen) == 1:
+                raise OSError("away")
+            stop.set()
+
+        async with self.client() as client:
+            await got(client.publish("out", "k", "v"))
+            await got(client.run(handle, "out", group="g", pause=0.01, stop=stop))
+        (send,), attempts = self.spans("send out"), self.spans("process out")
+        found = [(each.context, each.parent.span_id, each.status.is_ok) for each in attempts]
+        self.assertEqual(found, [(seen[0], send.context.span_id, False), (seen[1], send.context.span_id, True)])
 
 
 class ThreadTests(Traced, contract.Contract, TestCase):

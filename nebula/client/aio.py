@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
@@ -107,6 +107,9 @@ class AsyncioSession(ClientSession):
 
     async def work(self, job: Callable[[], T]) -> T:
         return await asyncio.to_thread(job)
+
+    def start(self, task: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        return asyncio.create_task(task, name="nebula-worker").cancel
 
     async def shut(self, timeout: float | None) -> None:
         await asyncio.get_running_loop().run_in_executor(None, self.live.close, timeout)

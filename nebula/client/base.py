@@ -9,13 +9,22 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import cached_property, wraps
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack
 
 from nebula.client.administering import Administration
-from nebula.client.checked_calls import at_once, call, checked, checked_call, checks_itself, reading, required, rules
+from nebula.client.checked_calls import (
+    at_once,
+    call,
+    checked,
+    checked_call,
+    checks_itself,
+    reading,
+    required,
+    rules,
+)
 from nebula.client.core.arguments import REQUIRED, no_such_method
 from nebula.client.core.batches import Published
 from nebula.client.core.building import Message, RecordValue
@@ -26,7 +35,7 @@ from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.transactions import ABORT_S
 from nebula.client.core.values import MAX_TIMEOUT_S, refused, seconds
 from nebula.client.host import ClientHost, CoreCall
-from nebula.client.serialization.methods import SchemaMethods
+from nebula.client.worker import WorkerMethods
 from nebula.errors.client import (
     ClientClosed,
     ClientError,
@@ -104,7 +113,7 @@ class Block:
         return wraps(function)(blocking if self._blocks else awaiting)
 
 
-class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, BlockT]):
+class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, BlockT]):
     """The methods of all three clients."""
 
     _host: ClientHost
@@ -124,7 +133,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
 
     @cached_property
     def _tracer(self) -> ClientTracer | None:
-        return _tracer_of(self._host)
+        return self._host.tracer()
 
     def _ask(self, begin: CoreCall[T], timeout: float | None) -> Awaitable[T]:
         return self._host.live.run(begin, timeout)
@@ -283,10 +292,11 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
         record the origin and the error, and `resend_dead_letters` sends the record back.
 
         :param errors: the exceptions to handle. Others are raised.
-        :param tries: the number of attempts, whatever the error.
+        :param tries: the number of attempts, whatever the error. More than one is refused for a record from `poll`.
         :param pause: seconds before the second attempt; doubled before each further one.
         """
         given = rules(topic, errors, tries, pause)
+        given.check(self._core, record)
 
         async def end(error: BaseException | None) -> bool:
             if self._tracer is not None and isinstance(error, Exception):
@@ -295,12 +305,15 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
             if isinstance(verdict, float):
                 await self._host.sleep(verdict)
             elif verdict is not None:
-                published = checked(self).publish(**verdict)  # a subclass may override it
-                if not self._host.blocks:
-                    await published
+                await self._publish_letter(verdict)
             return verdict is not None
 
         return checked(Block(self._host, None, end))
+
+    async def _publish_letter(self, letter: dict[str, Any]) -> None:
+        published = checked(self).publish(**letter)  # a subclass may override it
+        if not self._host.blocks:
+            await published
 
     @call
     async def consume(
@@ -340,7 +353,7 @@ class BaseClient(Administration, SchemaMethods, Generic[RecordsT, FutureT, Block
 
     @call
     async def close(self, timeout: float | None = None) -> None:
-        """Leave groups, wait for unacknowledged records, and close all connections. A closed client cannot be used again.
+        """Stop workers, leave groups, wait for unacknowledged records, and close all connections. A closed client cannot be used again.
 
         Records that are not acknowledged in time fail with `ClientClosed`. Consumers close as with their own `close`: the record or batch
         that was received last is committed only with `commit_on_close`.
@@ -441,14 +454,6 @@ def _policy(on_invalid: str, odd: str | None) -> str:
 
 def _patience(timeout: Any) -> float | None:
     return None if timeout is None else seconds("timeout", timeout)
-
-
-def _tracer_of(host: ClientHost, group: str | None = None) -> ClientTracer | None:
-    if host.core.settings.tracing is False:
-        return None
-    from nebula.client.tracing import ClientTracer
-
-    return ClientTracer(host.core.settings, group)
 
 
 def _publish_rows(
@@ -553,8 +558,8 @@ class BaseRecords:
             if self._closed:
                 raise ClientClosed("the consumer was closed")
             self._consumer = consumer = await self._host.run(self._begin, timeout, _drop)
-            self._tracer = _tracer_of(
-                self._host, consumer.coordinator.group if isinstance(consumer, GroupConsumer) else None
+            self._tracer = self._host.tracer(
+                consumer.coordinator.group if isinstance(consumer, GroupConsumer) else None
             )
         return self._consumer
 
@@ -645,7 +650,11 @@ class BaseRecords:
         consumer = await self._opened()
         if not isinstance(consumer, GroupConsumer):
             raise CommitFailed("this consumer is not in a group")
-        await self._host.run(lambda deadline: consumer.commit(deadline, checked(offsets)), timeout)
+        with self._settling("commit"):
+            await self._host.run(lambda deadline: consumer.commit(deadline, checked(offsets)), timeout)
+
+    def _settling(self, operation: str, record: Message | None = None) -> AbstractContextManager[None]:
+        return nullcontext() if self._tracer is None else self._tracer.settling(operation, record)
 
     @call
     async def release(self, record: Message, delay: float = 0.0) -> None:
@@ -654,7 +663,8 @@ class BaseRecords:
         :raises nebula.errors.CommitFailed: this member no longer holds the record.
         """
         queue = await self._queue(record)
-        await self._host.run(lambda _deadline: queue.release(record, delay), None)
+        with self._settling("release", record):
+            await self._host.run(lambda _deadline: queue.release(record, delay), None)
 
     @call
     async def reject(self, record: Message) -> None:
@@ -663,7 +673,8 @@ class BaseRecords:
         :raises nebula.errors.CommitFailed: this member no longer holds the record.
         """
         queue = await self._queue(record)
-        await self._host.run(lambda _deadline: queue.reject(record), None)
+        with self._settling("reject", record):
+            await self._host.run(lambda _deadline: queue.reject(record), None)
 
     async def _queue(self, record: Message) -> ShareGroupConsumer:
         consumer = await self._opened()

@@ -68,6 +68,8 @@ Check = Callable[[str, Any], Any]
 """Takes an argument's name and value, and returns the value in the form that the core uses."""
 SchemaKind = str
 """avro, json or protobuf."""
+WorkerOrder = str
+"""auto, key or partition."""
 _WAITING: set[object] = set()
 """The methods that `call` has marked."""
 SHORTEST_S = 0.001
@@ -183,7 +185,7 @@ CHECKS: dict[str, Check] = {
     "GroupProtocol": _one_of("classic", "consumer", "share"), "Isolation": _one_of("read_committed", "read_uncommitted"),
     "Mechanism": _one_of("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"),
     "SchemaKind": _one_of("avro", "json", "protobuf"), "RegistryUrls": _urls, "SSLContext": _ssl_context, "Tracing": _tracing,
-    "Serializer": _serializer,
+    "Serializer": _serializer, "WorkerOrder": _one_of("auto", "key", "partition"),
 }  # fmt: skip
 """The check for each annotation. Floats are seconds."""
 

@@ -8,14 +8,14 @@ import socket
 import threading
 import time
 import warnings
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack
 from weakref import WeakSet
 
 from twisted.internet.base import ReactorBase
-from twisted.internet.defer import Deferred, fail
+from twisted.internet.defer import CancelledError, Deferred, fail
 from twisted.internet.endpoints import HostnameEndpoint, wrapClientTLS
 from twisted.internet.error import DNSLookupError, TimeoutError
 from twisted.internet.interfaces import IDelayedCall, IOpenSSLClientConnectionCreator, ITCPTransport
@@ -266,6 +266,9 @@ class ReactorHost(ClientHost):
     def work(self, job: Callable[[], T]) -> Deferred[T]:
         return deferToThreadPool(self.reactor, self.reactor.getThreadPool(), job)
 
+    def start(self, task: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        return Deferred.fromCoroutine(task).addErrback(lambda failure: failure.trap(CancelledError)).cancel
+
     def ends_loop(self, consumer: Consumer) -> bool:
         return self._ending and consumer.endless
 
@@ -278,7 +281,7 @@ class ReactorHost(ClientHost):
 
     def _reactor_stops(self) -> Deferred[None]:
         async def end() -> None:
-            await self.shut(STOPPED_S)
+            await self.shut(STOPPED_S + max((each.options.stop_timeout for each in self.core.feeds), default=0.0))
             for _turn in range(
                 2
             ):  # lets the reactor send what callbacks have just written, such as a web server's last responses

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from nebula.client.core.batches import Target
 from nebula.client.core.client import Core
@@ -12,6 +12,9 @@ from nebula.client.core.consumer import Consumer
 from nebula.client.core.loop import Promise
 from nebula.client.core.values import MAX_TIMEOUT_S
 from nebula.errors.client import ClientError
+
+if TYPE_CHECKING:
+    from nebula.client.tracing import ClientTracer
 
 T = TypeVar("T")
 CoreCall = Callable[[float], Coroutine[Any, Any, T]]
@@ -77,6 +80,10 @@ class ClientHost(ABC):
     def work(self, job: Callable[[], T]) -> Awaitable[T]:
         """Run a long computation without blocking other work."""
 
+    @abstractmethod
+    def start(self, task: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        """Run a coroutine beside the caller, as a thread or task. Returns a function that cancels it, where that is possible."""
+
     def run(self, begin: CoreCall[T], timeout: float | None, unwanted: Callable[[T], object] = nothing) -> Awaitable[T]:
         """Run a coroutine in the core, and wait for its result."""
         core = self.core
@@ -94,6 +101,14 @@ class ClientHost(ABC):
     def published(self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> Awaitable[T]:
         """Wait for published records to be acknowledged. `begin` receives the core's timeout in seconds."""
         return self.ask(lambda: begin(timeout), MAX_TIMEOUT_S, nothing)
+
+    def tracer(self, group: str | None = None) -> ClientTracer | None:
+        """The maker of spans for a client, or for its member of a group. None if tracing is off."""
+        if self.core.settings.tracing is False:
+            return None
+        from nebula.client.tracing import ClientTracer
+
+        return ClientTracer(self.core.cluster, group)
 
     def ends_loop(self, consumer: Consumer) -> bool:
         """Whether a loop over this closed consumer ends normally, instead of raising an error."""

@@ -10,11 +10,13 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
+from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from nebula.client.checked_calls import at_once
 from nebula.client.core.batches import Published
 from nebula.client.core.client import Core
 from nebula.client.core.loop import Loop, Promise
@@ -151,6 +153,10 @@ class ClientSession(ClientHost):
     async def work(self, job: Callable[[], T]) -> T:
         return job()
 
+    def start(self, task: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        threading.Thread(target=copy_context().run, args=(at_once, task), name="nebula-worker", daemon=True).start()
+        return int
+
     async def shut(self, timeout: float | None) -> None:
         self.live.close(timeout)
 
@@ -232,6 +238,9 @@ class ClientSession(ClientHost):
 # On SIGTERM, a process would by default die immediately, and its groups would wait for the session timeout. So its
 # members leave first, and it then exits as it would have. A program that handles the signal must close its clients
 # itself.
+#
+# Workers need the program's threads or event loop to finish their handlers. So the first signal only stops them, and `run`
+# returns. If the program does not end by itself soon after that, the signal is sent again.
 
 SIGNALS = ("SIGTERM", "SIGHUP")
 """The signals that terminate a process unless it handles them."""
@@ -239,6 +248,8 @@ PAUSED_S = 1.0
 """How long a fork waits for the I/O thread to finish its loop iteration, which is short unless a user callback blocks it."""
 STOPPED_S = 5.0
 """The maximum shutdown time after a terminating signal. `docker stop` kills after ten seconds."""
+WORKER_POLL_S = 0.1
+"""Seconds between checks of whether stopped workers are over."""
 NOTICE_S = 2.0
 """Seconds of waiting at exit after which the reason is logged."""
 _open: dict[ClientSession, None] = {}
@@ -248,6 +259,10 @@ _paused: list[ClientSession] = []
 
 _handlers_installed = False
 """Whether this process was asked to finish when it is stopped."""
+
+
+_signalled_process = 0
+"""The id of the process whose workers a signal has stopped."""
 
 
 def opened(session: ClientSession) -> None:
@@ -349,7 +364,29 @@ def finish_when_stopped() -> None:
                 signal.signal(number, _stopped)
 
 
+def _stop_workers(number: int) -> bool:
+    """Stop the workers, unless an earlier signal has. Returns whether there are any."""
+    global _signalled_process
+    feeds = [(session, feed) for session in list(_open) for feed in session.core.feeds]
+    if not feeds or _signalled_process == os.getpid():
+        return False
+    _signalled_process = os.getpid()
+    for session, feed in feeds:
+        session.thread.submit(feed.stop)
+
+    def signal_again() -> None:
+        while not all(feed.over for _session, feed in feeds):
+            time.sleep(WORKER_POLL_S)
+        time.sleep(STOPPED_S)
+        os.kill(os.getpid(), number)
+
+    threading.Thread(target=signal_again, name="nebula-client-stop", daemon=True).start()
+    return True
+
+
 def _stopped(number: int, _frame: Any) -> None:
+    if _stop_workers(number):
+        return
     try:
         _close(STOPPED_S)
     finally:

@@ -6,8 +6,10 @@ The trace context travels in record headers, in the format of the global propaga
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future
+from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 from opentelemetry import context, propagate, trace
@@ -16,18 +18,24 @@ from opentelemetry.trace import Link, Span, SpanKind, StatusCode
 
 from nebula import __version__
 from nebula.client.core.building import Message, headers_of, size_of
-from nebula.client.core.settings import Settings
+from nebula.client.core.cluster import Cluster
 from nebula.errors.client import ClientError
+from nebula.model import TopicPartition
 from nebula.records.record import HeaderPair
+
+PROCESS_SPAN = context.create_key("nebula-process-span")
+"""The key of a record's `process` span in the context, where it stays while the handler opens spans of its own."""
+OPERATION_TYPES = {"poll": "receive", "commit": "settle", "release": "settle", "reject": "settle"}
+"""The conventions' type of each operation that is not named as its type."""
 
 
 def context_of(record: Message) -> Context:
     """The trace context in a record's headers, to be the parent of your own span: ``tracer.start_span(name, context_of(record))``."""
-    return propagate.extract(_carrier(record))
+    return propagate.extract(_carrier(record.headers))
 
 
-def _carrier(record: Message) -> dict[str, str]:
-    return {name: value.decode("latin-1") for name, value in record.headers if value is not None}
+def _carrier(headers: Sequence[HeaderPair]) -> dict[str, str]:
+    return {name: value.decode("latin-1") for name, value in headers if value is not None}
 
 
 def _links(records: Sequence[Message]) -> list[Link]:
@@ -55,13 +63,16 @@ class TracedHeaders:
 class SendSpan:
     """The span of one publish call. It ends with the acknowledgement or the failure."""
 
-    def __init__(self, span: Span) -> None:
+    def __init__(self, span: Span, server: Callable[[int], dict[str, Any]]) -> None:
+        """`server` returns the attributes of a partition's leader."""
         self._span = span
+        self._server = server
+        self._linked: set[int] = set()
         carrier: dict[str, str] = {}
         propagate.inject(carrier, trace.set_span_in_context(span))
         self._context = tuple((name, value.encode()) for name, value in carrier.items())
         self._replaced = {*carrier, "tracestate"} if "traceparent" in carrier else set(carrier)
-        """Headers that a copied record must not keep from its earlier trace."""
+        """Headers that a record must not keep if they hold no valid context."""
 
     def __enter__(self) -> SendSpan:
         return self
@@ -72,6 +83,14 @@ class SendSpan:
             self._end(error)
 
     def with_context(self, headers: Sequence[HeaderPair]) -> Sequence[HeaderPair]:
+        """The headers with this span's context. A context that they already have stays, and the span links to it."""
+        if any(name in self._replaced for name, _value in headers):
+            given = trace.get_current_span(propagate.extract(_carrier(headers))).get_span_context()
+            if given.is_valid:
+                if given.span_id not in self._linked:
+                    self._linked.add(given.span_id)
+                    self._span.add_link(given)
+                return headers
         return (*(each for each in headers if each[0] not in self._replaced), *self._context)
 
     def headers(self, headers: Any) -> TracedHeaders:
@@ -125,6 +144,7 @@ class SendSpan:
             _fail(self._span, outcome)
         elif isinstance(outcome, dict):
             self._span.set_attribute("messaging.destination.partition.id", str(outcome["partition"]))
+            self._span.set_attributes(self._server(outcome["partition"]))
             if outcome["offset"] >= 0:
                 self._span.set_attribute("messaging.kafka.offset", outcome["offset"])
         self._span.end()
@@ -134,18 +154,36 @@ class SendSpan:
 class ClientTracer:
     """Makes the spans of one client, or of one of its consumers."""
 
-    def __init__(self, settings: Settings, group: str | None = None) -> None:
+    def __init__(self, cluster: Cluster, group: str | None = None) -> None:
+        self._cluster, settings = cluster, cluster.settings
         provider = None if settings.tracing is True else settings.tracing
         self._tracer = trace.get_tracer("nebula.client", __version__, provider)
         self._common = {"messaging.system": "kafka", "messaging.client.id": settings.client_id}
         if group is not None:
             self._common["messaging.consumer.group.name"] = group
         self._processing: Span | None = None
+        self._record: Message | None = None
+        """The record of a loop that `_processing` is the span of."""
+
+    def _server(self, topic: str | None, partition: int) -> dict[str, Any]:
+        """The address of a partition's leader or, if that is unknown, the client's first bootstrap address."""
+        known = self._cluster.metadata
+        leader = -1 if topic is None or partition < 0 else known.leader(TopicPartition(topic, partition))
+        host, port = known.nodes.get(leader) or self._cluster.seeds[0]
+        return {"server.address": host, "server.port": port}
+
+    def _of_record(self, record: Message) -> dict[str, Any]:
+        attributes = {
+            "messaging.destination.partition.id": str(record.partition),
+            "messaging.kafka.offset": record.offset,
+        }
+        tombstone = {"messaging.kafka.message.tombstone": True} if record.value is None else {}
+        return attributes | tombstone | self._server(record.topic, record.partition)
 
     def _start(self, name: str, kind: SpanKind, topic: str | None, attributes: dict[str, Any], **more: Any) -> Span:
-        attributes |= self._common
+        attributes = self._server(topic, -1) | attributes | self._common
         attributes["messaging.operation.name"] = name
-        attributes["messaging.operation.type"] = "receive" if name == "poll" else name
+        attributes["messaging.operation.type"] = OPERATION_TYPES.get(name, name)
         if topic is not None:
             attributes["messaging.destination.name"] = topic
         return self._tracer.start_span(
@@ -156,7 +194,7 @@ class ClientTracer:
         """Start the span of a publish call."""
         name = str.__str__(topic) if isinstance(topic, str) else None  # a member of an Enum may stand for a name
         attributes = {"messaging.kafka.message.tombstone": True} if tombstone else {}
-        return SendSpan(self._start("send", SpanKind.PRODUCER, name, attributes))
+        return SendSpan(self._start("send", SpanKind.PRODUCER, name, attributes), partial(self._server, name))
 
     def polled(self, records: Sequence[Message], start_ns: int) -> None:
         """Record a poll that has returned records, with links to the spans that sent them."""
@@ -165,28 +203,48 @@ class ClientTracer:
         topic = topics.pop() if len(topics) == 1 else None
         self._start("poll", SpanKind.CLIENT, topic, attributes, links=_links(records), start_time=start_ns).end()
 
+    @contextmanager
+    def processing(self, record: Message) -> Iterator[Span]:
+        """Give a record a span, which is current within the block."""
+        before = context.get_current()
+        parent = propagate.extract(_carrier(record.headers), before)
+        span = self._start(
+            "process", SpanKind.CONSUMER, record.topic, self._of_record(record), context=parent, links=_links([record])
+        )
+        context.attach(context.set_value(PROCESS_SPAN, span, trace.set_span_in_context(span, parent)))
+        try:
+            yield span
+        finally:
+            span.end()
+            # Not `detach`: it fails in another thread or task, which may be the one that closes the consumer.
+            if trace.get_current_span() is span:
+                context.attach(before)
+
     def processed(self, records: Iterator[Message]) -> Iterator[Message]:
         """Give each record a span, which is current until the loop asks for the next one or the iterator is dropped."""
         for record in records:
-            before = context.get_current()
-            parent = propagate.extract(_carrier(record), before)
-            attributes = {
-                "messaging.destination.partition.id": str(record.partition),
-                "messaging.kafka.offset": record.offset,
-            }
-            span = self._start(
-                "process", SpanKind.CONSUMER, record.topic, attributes, context=parent, links=_links([record])
-            )
-            self._processing = span
-            context.attach(trace.set_span_in_context(span, parent))
-            try:
-                yield record
-            finally:
-                self._processing = None
-                span.end()
-                # Not `detach`: it fails in another thread or task, which may be the one that closes the consumer.
-                if trace.get_current_span() is span:
-                    context.attach(before)
+            with self.processing(record) as self._processing:
+                self._record = record
+                try:
+                    yield record
+                finally:
+                    self._processing = self._record = None
+
+    @contextmanager
+    def settling(self, operation: str, record: Message | None) -> Iterator[None]:
+        """Give a commit, release or reject a span. A job that is rejected in its loop has failed."""
+        if operation == "reject" and record is self._record and self._processing is not None:
+            self._processing.set_attribute("error.type", "rejected")
+            self._processing.set_status(StatusCode.ERROR, "the job was rejected")
+        topic, attributes = (None, {}) if record is None else (record.topic, self._of_record(record))
+        span = self._start(operation, SpanKind.CLIENT, topic, attributes)
+        try:
+            yield
+        except BaseException as error:
+            _fail(span, error)
+            raise
+        finally:
+            span.end()
 
     def failed(self, error: BaseException) -> None:
         """Mark the span of the record that is being processed, if there is one."""
@@ -195,5 +253,7 @@ class ClientTracer:
 
     @staticmethod
     def handler_failed(error: BaseException) -> None:
-        """Mark the current span: a block of `dead_letters` has caught an error."""
-        _fail(trace.get_current_span(), error)
+        """Mark the record's `process` span, and the current span: a worker or a block of `dead_letters` has caught an error."""
+        for span in {context.get_value(PROCESS_SPAN), trace.get_current_span()}:
+            if isinstance(span, Span) and span.is_recording():
+                _fail(span, error)

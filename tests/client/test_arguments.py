@@ -26,7 +26,7 @@ NOBODY = "127.0.0.1:1"
 NOW = 1_797_811_200_000
 FREE = {
     "Any", "Value", "RecordValue", "str | bytes | None", "Message", "Iterable[Any]", "Wanted", "AclFilter", "Iterable[Acl]",
-    "OpenTransaction",
+    "OpenTransaction", "Callable[..., Any]",
     "type[Exception] | tuple[type[Exception], ...]", "Unpack[ConsumeArguments]", "Unpack[SettingArguments]",
 }  # fmt: skip
 """Annotations whose arguments have a check of their own, or may be anything."""

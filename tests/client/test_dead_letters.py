@@ -112,6 +112,18 @@ class LetterTests(SynchronousTestCase):
                 raise OSError(f"away \ud800 {'x' * 9000}")
         self.assertEqual(len(list(self.client.consume("orders-dead", until_end=True))), 3)
 
+    def test_tries_for_a_polled_record(self) -> None:
+        """If this failed, `tries` would be ignored, or the dead letter of a polled record would not name its group."""
+        self.client.create_topic("one", 1)
+        self.client.publish("one", "k", "v", timestamp_ms=1_700_000_000_000)
+        with self.client.consume("one", group="billing", protocol="consumer") as records:
+            (record,) = records.poll(60.0)
+            self.assertRaisesRegex(InvalidArgument, "from poll", self.client.dead_letters, record, tries=5)
+            with self.client.dead_letters(record, tries=1):
+                raise OSError("away")
+        (headers,) = (dict(each.headers) for each in self.client.consume("one-dead", until_end=True))
+        self.assertEqual((headers["dead.group"], headers["dead.timestamp"]), (b"billing", b"1700000000000"))
+
     def test_sent_back(self) -> None:
         """Broken: what was set aside by mistake would have to be copied by hand, or would come back twice or elsewhere."""
         self.client.publish("orders", "d", "later", headers={"kind": "x"}, partition=2)

@@ -16,9 +16,11 @@ from nebula.client.core.classic_group import DEFAULT_ASSIGNORS, ClassicGroupCons
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.consumer import Consumer
 from nebula.client.core.coordinated_group import CoordinatedGroupConsumer, is_pattern
+from nebula.client.core.feed import Feed, FeedOptions, GroupFeed
 from nebula.client.core.field_texts import fields_in_help
-from nebula.client.core.group import GroupConsumer, RebalanceListener
+from nebula.client.core.group import LAST_COMMIT, GroupConsumer, RebalanceListener
 from nebula.client.core.groups import GroupCalls
+from nebula.client.core.job_feed import JobConsumer, QueueFeed
 from nebula.client.core.loop import Loop
 from nebula.client.core.network import Address, Environment, Network
 from nebula.client.core.positions import ReadPosition
@@ -28,7 +30,7 @@ from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.starts import Start, partition_offsets, starts_by_partition
 from nebula.client.core.transactions import ABORT_S, TransactionPhase
 from nebula.client.core.values import refused
-from nebula.errors.client import ControllerUnavailable, InvalidArgument, NoSuchTopic, TimedOut
+from nebula.errors.client import ClientClosed, ControllerUnavailable, InvalidArgument, NoSuchTopic, TimedOut
 from nebula.model import NebulaError, TopicPartition
 
 NOTICE_S = 1.0
@@ -158,18 +160,30 @@ class Core:
         self._consumers = 0
         self._open: list[Consumer] = []
         """Consumers that may still be open."""
+        self._feeds: list[Feed] = []
 
     @property
     def left(self) -> int:
         """How many records are not acknowledged yet or, after the client was closed, were not."""
         return self._left if self.cluster.closed else self.publisher.left
 
+    @property
+    def feeds(self) -> list[Feed]:
+        """The feeds of the workers that are running. May be called in any thread."""
+        return [each for each in self._feeds if not each.over]
+
     def deadline(self, timeout: float | None) -> float:
         """The deadline of a call that begins now."""
         return self.loop.now + (self.settings.timeout if timeout is None else timeout)
 
-    async def consumer(self, topics: Sequence[str], deadline: float, given: Consume) -> Consumer:
-        """A consumer of one or more topics, alone or in a group.
+    async def consumer(
+        self,
+        topics: Sequence[str],
+        deadline: float,
+        given: Consume,
+        queue: type[ShareGroupConsumer] = ShareGroupConsumer,
+    ) -> Consumer:
+        """A consumer of one or more topics, alone or in a group. `queue` is its class in a share group.
 
         :raises NoSuchTopic: it reads alone, and a topic or partition does not exist.
         """
@@ -178,10 +192,24 @@ class Core:
         name = str(self._consumers)
         self._end_dropped(given.group)
         self._open = [each for each in self._open if each.closed is None]
-        made = await self._made(name, topics, deadline, given)
+        made = await self._made(name, topics, deadline, given, queue)
         if given.give_up is not None or given.end is not None:
             made.outage.limit = self.settings.timeout if given.give_up is None else given.give_up
         self._open.append(made)
+        return made
+
+    async def feed(self, topics: Sequence[str], deadline: float, given: Consume, options: FeedOptions) -> Feed:
+        """The feed of a worker in a group."""
+        if self.cluster.closed:
+            raise ClientClosed()
+        consumer = await self.consumer(topics, deadline, given, JobConsumer)
+        assert isinstance(consumer, GroupConsumer)
+        made = (
+            QueueFeed(self.cluster, consumer, options)
+            if isinstance(consumer, JobConsumer)
+            else GroupFeed(self.cluster, consumer, options)
+        )
+        self._feeds = [*self.feeds, made]
         return made
 
     def _end_dropped(self, group: str | None) -> None:
@@ -205,16 +233,21 @@ class Core:
             await leaving
 
     def group_members(self) -> list[GroupConsumer]:
-        """The open consumers that are in a group. May be called in any thread."""
-        return [each for each in self._open if isinstance(each, GroupConsumer) and each.closed is None]
+        """The open consumers that are in a group, except those of workers. May be called in any thread."""
+        members = (each for each in self._open if isinstance(each, GroupConsumer) and each.closed is None)
+        return [each for each in members if not any(feed.consumer is each for feed in self._feeds)]
 
-    def reader_of(self, record: Message) -> ReadPosition | None:
-        """The position whose iterator has given this record to the program, and waits. May be called in any thread."""
+    def reader_of(self, record: Message) -> tuple[Consumer | None, ReadPosition | None]:
+        """The consumer that has just returned this record and, if an iterator did, its position. May be called in any thread."""
         place = TopicPartition(record.topic, record.partition)
-        found = (consumer.positions.get(place) for consumer in self._open)
-        return next((each for each in found if each is not None and each.given is record), None)
+        for consumer in self._open:
+            if (position := consumer.positions.get(place)) is not None and position.given is record:
+                return consumer, position
+        return next((each for each in self._open if any(polled is record for polled in each.batch)), None), None
 
-    async def _made(self, name: str, topics: Sequence[str], deadline: float, given: Consume) -> Consumer:
+    async def _made(
+        self, name: str, topics: Sequence[str], deadline: float, given: Consume, queue: type[ShareGroupConsumer]
+    ) -> Consumer:
         if given.group is not None:
             transactions = self.producer.transactions
             more: dict[str, Any] = {
@@ -225,7 +258,7 @@ class Core:
             if given.protocol == "classic":
                 return ClassicGroupConsumer(self.cluster, name, given.group, topics, assignors=given.assignors, **more)
             if given.protocol == "share":
-                return ShareGroupConsumer(
+                return queue(
                     self.cluster,
                     name,
                     given.group,
@@ -306,7 +339,12 @@ class Core:
         return sorted(name for name, topic in known.items() if not topic.error and (internal or not topic.internal))
 
     async def shut(self, deadline: float) -> None:
-        """Abort an open transaction, leave the groups, wait for unacknowledged records until the deadline, then `close`."""
+        """Stop workers, abort an open transaction, leave groups, wait for unacknowledged records until the deadline, and `close`."""
+        feeds = self.feeds
+        for feed in feeds:
+            feed.stop(deadline=deadline - min(LAST_COMMIT, (deadline - self.loop.now) / 2))
+        for feed in feeds:
+            await feed.ended()
         transactions = self.producer.transactions
         if transactions is not None and transactions.phase is TransactionPhase.OPEN:
             await transactions.abort(self.publisher, None, min(deadline, self.loop.now + ABORT_S))
@@ -327,6 +365,8 @@ class Core:
         if self.cluster.closed:
             return
         self._left = self.publisher.left
+        for feed in self.feeds:
+            feed.close()
         for each in self._open:
             each.close()
         self.producer.close()

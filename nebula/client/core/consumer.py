@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from nebula.client.core.apis import FETCH
@@ -72,6 +72,10 @@ class Consumer:
         self._waiting: list[Promise[None]] = []
         self._turn = 0
         self._bounded = False
+        self.on_news: Callable[[], object] = int
+        """Called when `poll` may have records or an error. A worker uses this instead of `wait`."""
+        self.batch: Sequence[Message] = ()
+        """The records that the program has last polled."""
         self.closed: ClientError | None = None
         self.error: ClientError | None = None
         """An error of the whole consumer; the next poll raises it."""
@@ -156,6 +160,7 @@ class Consumer:
                 self._take(each, records, max_records, mark)
             each.settle()
         self._turn += 1
+        self.batch = records if mark else ()
         self._fetcher.pump_soon()
         if not records:
             for each in positions:
@@ -241,6 +246,7 @@ class Consumer:
         self._fetcher.pump_soon()
 
     def _wake(self) -> None:
+        self.on_news()
         waiting, self._waiting = self._waiting, []
         for promise in waiting:
             promise.resolve(None)

@@ -6,20 +6,19 @@ growing pauses. A dead letter's headers record its origin, so it can be sent bac
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from traceback import format_exception
+from typing import Any, NamedTuple
 
 from nebula.client.core.building import Message, read
 from nebula.client.core.client import Consume, Core
 from nebula.client.core.field_texts import fields_in_help
+from nebula.client.core.group import GroupConsumer
 from nebula.client.core.offsets import fetch_batches
 from nebula.client.core.positions import whole
 from nebula.client.core.transactions import TransactionPhase
-from nebula.errors.client import ClientError, DeliveryError, NoSuchTopic, OffsetOutOfRange, TimedOut
+from nebula.errors.client import ClientError, DeliveryError, InvalidArgument, NoSuchTopic, OffsetOutOfRange, TimedOut
 from nebula.model import TopicPartition
 from nebula.records.letters import CLIENT_PREFIX, MAX_CLOCK_SKEW_MS, origin_of
-
-if TYPE_CHECKING:
-    from nebula.client.core.positions import ReadPosition
 
 TRIES = 6
 PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
@@ -29,6 +28,7 @@ OF_THE_RECORD = ValueError, TypeError, LookupError, ArithmeticError, AttributeEr
 HEADER = CLIENT_PREFIX
 MAX_ERROR_LENGTH = 2000
 """The maximum length of an error text, in characters. Some errors quote their whole input."""
+MAX_TRACEBACK_LENGTH = 6000
 AT_ONCE = 500
 """Dead letters that are sent back together."""
 
@@ -49,38 +49,72 @@ class Rules(NamedTuple):
         Returns the seconds to wait before redelivering it, or the `publish` arguments of its dead letter, or None if
         the error should be raised.
         """
-        outage = isinstance(error, DeliveryError) or (isinstance(error, ClientError) and error.retriable)
-        if not isinstance(error, self.errors) or outage:
+        if not isinstance(error, self.errors) or is_outage(error):
             return None
         transactions = core.producer.transactions
         if transactions is not None and transactions.phase is not TransactionPhase.OPEN:
             return None  # the dead letter would be outside any transaction
-        position = core.reader_of(record) if transactions is None else None
-        pause = None if position is None else self._next_try(position, error)
-        letter = self._letter(record, error)
-        fate = f"is moved to {letter['topic']}" if pause is None else f"will be retried in {pause:g} s"
-        what = f"{record.topic}-{record.partition}, offset {record.offset}"
-        core.cluster.environment.warn(f"{what} {fate}: {_shown(error)}")
-        return letter if pause is None else pause
+        consumer, position = core.reader_of(record)
+        pause = None
+        if position is not None and transactions is None:
+            position.tries += 1
+            if (pause := self.next_pause(position.tries, error)) is not None:
+                position.again, position.handed = True, position.handed - 1
+        core.cluster.environment.warn(self.notice(record, error, pause))
+        group = consumer.coordinator.group if isinstance(consumer, GroupConsumer) else None
+        return self.letter(record, error, group) if pause is None else pause
 
-    def _next_try(self, position: ReadPosition, error: Exception) -> float | None:
-        """Seconds before the record is tried again; None: it has been tried often enough."""
-        position.tries += 1
-        if position.tries >= (self.tries or (1 if isinstance(error, OF_THE_RECORD) else TRIES)):
-            return None
-        position.again, position.handed = True, position.handed - 1
-        return min(MAX_PAUSE_S, self.pause * 2.0 ** min(position.tries - 1, 16))
+    def check(self, core: Core, record: Message) -> None:
+        """:raises InvalidArgument: `tries` asks for retries, which a record from `poll` cannot have."""
+        if self.tries is not None and self.tries > 1:
+            consumer, position = core.reader_of(record)
+            if consumer is not None and position is None:
+                raise InvalidArgument("a record from poll cannot be retried: omit tries, or use a loop or client.run")
 
-    def _letter(self, record: Message, error: Exception) -> dict[str, Any]:
-        """The arguments with which `publish` sets a record aside."""
-        text = _shown(error).encode(errors="backslashreplace")
-        where = {"topic": record.topic, "partition": str(record.partition), "offset": str(record.offset), "error": text}
+    def next_pause(self, attempts: int, error: Exception) -> float | None:
+        """Seconds before a record is tried again after so many attempts; None: it has been tried often enough."""
+        enough = self.tries or (1 if isinstance(error, OF_THE_RECORD) else TRIES)
+        return None if attempts >= enough else self.backoff(attempts)
+
+    def backoff(self, attempts: int) -> float:
+        """The pause after so many failed attempts."""
+        return min(MAX_PAUSE_S, self.pause * 2.0 ** min(attempts - 1, 16))
+
+    def notice(self, record: Message, error: Exception, pause: float | None) -> str:
+        """The log line for a failed attempt."""
+        fate = f"is moved to {self._topic_of(record)}" if pause is None else f"will be retried in {pause:g} s"
+        return f"{record.topic}-{record.partition}, offset {record.offset} {fate}: {_shown(error)}"
+
+    def _topic_of(self, record: Message) -> str:
+        return self.topic or f"{record.topic}-dead"
+
+    def letter(self, record: Message, error: Exception, group: str | None) -> dict[str, Any]:
+        """The arguments with which `publish` sets a record aside. The header "topic" is the first: it marks where the original ones end."""
+        facts = {
+            "topic": record.topic, "partition": record.partition, "offset": record.offset, "timestamp": record.timestamp,
+            "group": group, "error": _shown(error), "traceback": _traceback(error),
+        }  # fmt: skip
+        added = (
+            (HEADER + name, str(fact).encode(errors="backslashreplace"))
+            for name, fact in facts.items()
+            if fact is not None
+        )
         return {
-            "topic": self.topic or f"{record.topic}-dead",
+            "topic": self._topic_of(record),
             "key": record.key,
             "value": record.value,
-            "headers": (*record.headers, *((HEADER + name, text) for name, text in where.items())),
+            "headers": (*record.headers, *added),
         }
+
+
+def is_outage(error: Exception) -> bool:
+    """Whether an error means that the cluster or the registry is unavailable, which is no fault of a record."""
+    return isinstance(error, DeliveryError) or (isinstance(error, ClientError) and error.retriable)
+
+
+def _traceback(error: Exception) -> str:
+    """The end of an error's traceback, with its causes. Long messages are shortened first, so that the frames remain."""
+    return "".join(part[:MAX_ERROR_LENGTH] for part in format_exception(error))[-MAX_TRACEBACK_LENGTH:]
 
 
 def _shown(error: Exception) -> str:

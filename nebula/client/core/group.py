@@ -20,6 +20,8 @@ from nebula.client.core.loop import Alarm, Promise
 from nebula.client.core.positions import ReadPosition
 from nebula.client.core.starts import Start
 from nebula.errors.client import (
+    CancelledByCaller,
+    ClientClosed,
     ClientError,
     CommitFailed,
     MaxPollIntervalExceeded,
@@ -70,6 +72,28 @@ class MemberIdentity(Protocol):
         """Leave the group. A static member is expected to come back."""
 
 
+class WorkerProgress(Protocol):
+    """A worker's knowledge of which records are finished. Its handlers do not finish them in order."""
+
+    def note_starts(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:
+        """The group has these commits for partitions that the member is about to read."""
+
+    def follow_positions(self) -> None:
+        """The member's partitions may have changed."""
+
+    def revoke(self, reads: Sequence[ReadPosition]) -> None:
+        """Start no more handlers for these partitions."""
+
+    def busy_positions(self) -> set[ReadPosition]:
+        """The partitions for which handlers are running."""
+
+    def uncommitted(self) -> dict[TopicPartition, CommittedOffset]:
+        """The commits that have changed since the last one."""
+
+    def note_committed(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:
+        """The group has these commits."""
+
+
 class GroupConsumer(Consumer):
     """A consumer whose partitions are assigned by a group."""
 
@@ -94,6 +118,8 @@ class GroupConsumer(Consumer):
         self.membership = membership
         self.rebalances = 0
         """How many rebalances this member has been through."""
+        self.worker: WorkerProgress | None = None
+        """Decides what is committed, if a worker reads this consumer."""
         self._start = start
         self._reset = reset
         self._auto_commit = auto_commit
@@ -122,6 +148,11 @@ class GroupConsumer(Consumer):
         self._leaving: Promise[None] | None = None
         self._backoff = Backoff(cluster.settings, cluster.environment)
         self._task = self._loop.background(self._live())
+
+    @property
+    def stable(self) -> bool:
+        """Whether the member has joined its group, and need not join again."""
+        return self._stable
 
     # The member's life.
 
@@ -163,7 +194,7 @@ class GroupConsumer(Consumer):
             self.came_back, self.polled_at = False, self._loop.now
         limit = REST_S if self._may_rest() else self._cluster.settings.max_poll_interval
         late = self._loop.now - self.polled_at >= limit
-        return late and not self._waiting and self.membership.joined
+        return late and self.worker is None and not self._waiting and self.membership.joined
 
     async def _give_up_slow(self) -> None:
         """Leave the group until the program polls again."""
@@ -226,15 +257,17 @@ class GroupConsumer(Consumer):
         if reads and (self._in_transaction or (self._transactional and self._has_uncommitted(reads))):
             await self._end_of_transaction()
         if reads:
-            await self._commit_done(LAST_COMMIT)
+            await self._commit_last(LAST_COMMIT)
 
     async def _drain(self, reads: Sequence[ReadPosition]) -> None:
         """Stop delivering from these partitions, and wait until the program has finished the records that it has."""
         for each in reads:
             each.revoke()
+        if self.worker is not None:
+            self.worker.revoke(reads)
         patience = DRAIN_SHARE * self._cluster.settings.rebalance_timeout
         deadline = self._loop.now + patience
-        while self.closed is None and (busy := [each for each in reads if self._is_busy(each)]):
+        while self.closed is None and (busy := self._busy(reads)):
             if self._loop.now >= deadline:
                 self._cluster.environment.warn(
                     f"{self._name} rebalances, and records of {busy[0].place} are still being handled after {patience:g} s. "
@@ -243,10 +276,13 @@ class GroupConsumer(Consumer):
                 return
             await self._loop.sleep(DROP_S)
 
-    def _is_busy(self, each: ReadPosition) -> bool:
-        """Whether the program is working on records of a partition that is still this member's."""
-        reads_on = not self.dropped and not self._waiting
-        return reads_on and each.handed > each.done and each is self.positions.get(each.place)
+    def _busy(self, reads: Sequence[ReadPosition]) -> list[ReadPosition]:
+        """Those of the partitions that are still this member's, and on whose records the program is working."""
+        if self.worker is not None:
+            busy = self.worker.busy_positions()
+        else:
+            busy = set() if self.dropped or self._waiting else {each for each in reads if each.handed > each.done}
+        return [each for each in reads if each in busy and each is self.positions.get(each.place)]
 
     def _notify_listener(self, assigned: list[TopicPartition], revoked: list[TopicPartition]) -> None:
         if self._listener is not None and (assigned or revoked):
@@ -260,6 +296,8 @@ class GroupConsumer(Consumer):
         if self._end_earlier is not None:
             await self._end_earlier(deadline)
         found = await fetch_committed(self.coordinator, places, deadline)
+        if self.worker is not None:
+            self.worker.note_starts(found)
         known = {place: each.offset for place, each in found.items() if each.offset >= 0}
         self._committed.update(known)
         return {place: known.get(place, self._start) for place in places}
@@ -270,6 +308,8 @@ class GroupConsumer(Consumer):
         self._taken_away = self._taken_away or self._has_uncommitted(gone)
         self.assign({place: starts.get(place, self._start) for place in places}, self._reset)
         self._committed = {place: offset for place, offset in self._committed.items() if place in self.positions}
+        if self.worker is not None:
+            self.worker.follow_positions()
 
     def _lose(self) -> None:
         """Stop reading and committing all partitions: they belong to other members now."""
@@ -282,6 +322,8 @@ class GroupConsumer(Consumer):
 
     def _todo(self, done: bool) -> dict[TopicPartition, CommittedOffset]:
         """The offsets to commit: those that have changed since the last commit."""
+        if self.worker is not None:
+            return self.worker.uncommitted()
         todo = {}
         for place, each in self.positions.items():
             offset = each.done if done else each.handed
@@ -291,10 +333,14 @@ class GroupConsumer(Consumer):
 
     def wait(self) -> Promise[None]:
         """Like `Consumer.wait`. With auto_commit, the processed records are committed soon."""
+        self.commit_soon()
+        return super().wait()
+
+    def commit_soon(self) -> None:
+        """With auto_commit, commit the processed records within `IDLE_COMMIT` seconds."""
         if self._auto_commit and not self._idle:
             self._idle = True
             self._loop.at(self._loop.now + IDLE_COMMIT, self._commit_idle)
-        return super().wait()
 
     def _commit_idle(self) -> None:
         self._idle = False
@@ -311,13 +357,44 @@ class GroupConsumer(Consumer):
                 if type(failed).__name__ in ("ClientClosed", "CancelledByCaller"):
                     raise
 
+    async def _commit_last(self, timeout: float) -> None:
+        """Commit before partitions move. A worker retries for up to `request_timeout`: without its commit, keys would lose their order."""
+        if self.worker is None:
+            await self._commit_done(timeout)
+            return
+        deadline = self._loop.now + self._cluster.settings.request_timeout
+        while (todo := self.worker.uncommitted()) and self.closed is None:
+            try:
+                await self._commit(todo, deadline)
+                return
+            except (CancelledByCaller, ClientClosed):
+                raise
+            except ClientError as failed:
+                if self._loop.now >= deadline or not failed.retriable:
+                    self._cluster.environment.warn(
+                        f"{self._name} may get finished records again: the commit failed. {failed}"
+                    )
+                    return
+            await self._loop.sleep(2 * DROP_S)
+
     async def _commit(self, todo: Mapping[TopicPartition, CommittedOffset], deadline: float) -> None:
         member = self.membership
-        await commit(self.coordinator, todo, deadline, member.generation, member.member, member.instance)
+        identity = member.generation, member.member, member.instance
+        try:
+            await commit(self.coordinator, todo, deadline, *identity)
+        except ClientError as failed:
+            if self.worker is None or failed.kafka_code != errors.OFFSET_METADATA_TOO_LARGE:
+                raise
+            # The broker's limit is below Kafka's default. Without the metadata, some finished records are delivered again.
+            await commit(
+                self.coordinator, {p: CommittedOffset(each.offset) for p, each in todo.items()}, deadline, *identity
+            )
         self.note_committed(todo)
 
     def note_committed(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
         """The group has these offsets."""
+        if self.worker is not None:
+            self.worker.note_committed(offsets)
         for place, each in offsets.items():
             if place in self.positions:
                 self._committed[place] = self.positions[place].base = each.offset
@@ -429,7 +506,7 @@ class GroupConsumer(Consumer):
         if self.closed is not None:
             return
         try:
-            await self._commit_done(min(timeout, LAST_COMMIT))
+            await self._commit_last(min(timeout, LAST_COMMIT))
             self._task.cancel()
             await self.membership.leave()
         except ClientError:

@@ -38,6 +38,17 @@ def classes_of(hint: Any) -> list[type]:
     ]
 
 
+def check_target(hint: Any) -> bool:
+    """Whether `instance_of` knows this kind of type. :raises TypeError: the annotations of a class cannot be resolved."""
+    for each in _alternatives(hint):
+        cls = get_origin(each) or each
+        if isinstance(cls, type):
+            _field_hints(cls)
+        elif not any(hasattr(each, name) for name in ("validate_python", "__supertype__", "__origin__", "__value__")):
+            return False
+    return True
+
+
 def instance_of(hint: Any, plain: Any, path: str = "value") -> Any:
     """An instance of the type `hint` from decoded dicts, lists and scalars.
 

@@ -37,7 +37,7 @@ BACKLOG_TIMEOUT_S = 2.0
 class ShareGroupConsumer(CoordinatedGroupConsumer):
     """A share group member, which reads its assigned partitions together with other members."""
 
-    fetcher_class = ShareFetcher
+    fetcher_class: type[ShareFetcher] = ShareFetcher
 
     def __init__(self, cluster: Cluster, name: str, group: str, topics: Sequence[str], **given: Any) -> None:
         coordinator = Coordinator(cluster, group, name)

@@ -139,7 +139,7 @@ class LeaderSession:
 class ShareFetcher:
     """The `Fetcher` of a share group. It fetches only when the program has no records left."""
 
-    position_class = SharePosition
+    position_class: type[SharePosition] = SharePosition
 
     def __init__(
         self,

@@ -1,0 +1,149 @@
+"""The records that a worker has fetched and not finished, and the order in which its handlers may have them.
+
+The core adds records, and handlers take them in the program's threads or tasks, so that a record costs no call into the core.
+
+Rules:
+
+1. Of the records with one ordering key, only the oldest is ready, running or paused for a retry. The others are blocked.
+2. A record that is not finished never lets a later one of its key run, unless that was fetched anew.
+3. Each record that leaves the backlog, finished or not, is appended to `settled` once.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Hashable, Iterable
+from heapq import heapify, heappop, heappush
+from typing import Any
+
+from nebula.client.core.building import Message
+from nebula.client.core.loop import HostLock
+
+
+class WorkItem:
+    """One record in the backlog."""
+
+    __slots__ = ("delay", "dropped", "failures", "finished", "key", "number", "outages", "record", "source", "started")
+
+    def __init__(self, record: Message, source: Any, key: Hashable) -> None:
+        self.record = record
+        self.source = source
+        """The state of its partition, which only the core uses."""
+        self.key = key
+        """The ordering key; None if the record is independent of all others."""
+        self.number = 0
+        """Its place in the order of arrival."""
+        self.started = False
+        self.finished = False
+        self.dropped = False
+        """Whether it is given up to another member while it runs. It is then not retried here."""
+        self.failures = 0
+        """The failed attempts in this worker that count against the record."""
+        self.outages = 0
+        """The attempts that failed because the cluster was unavailable."""
+        self.delay = 0.0
+        """Seconds for which a queue withholds the job if it is settled unfinished."""
+
+
+class Backlog:
+    """Hands out the oldest record that is not blocked. Any thread may call its methods."""
+
+    def __init__(self, lock: HostLock) -> None:
+        self._lock = lock
+        self._count = 0
+        self._closed = False
+        self._ready: list[tuple[int, WorkItem]] = []
+        self._running: set[WorkItem] = set()
+        self._paused: set[WorkItem] = set()
+        self._blocked: dict[Hashable, deque[WorkItem] | None] = {}
+        """For each key with a ready, running or paused record, the records behind it."""
+        self.settled: deque[WorkItem] = deque()
+        """The records that have left the backlog. The core removes them from here."""
+
+    @property
+    def ready(self) -> int:
+        """How many records a handler could take now."""
+        return 0 if self._closed else len(self._ready)
+
+    def running(self) -> list[WorkItem]:
+        """The records that handlers have."""
+        with self._lock:
+            return list(self._running)
+
+    def add(self, items: Iterable[WorkItem]) -> None:
+        blocked = self._blocked
+        with self._lock:
+            for item in items:
+                self._count = item.number = self._count + 1
+                key = item.key
+                if key is None or key not in blocked:
+                    if key is not None:
+                        blocked[key] = None
+                    heappush(self._ready, (item.number, item))
+                elif (behind := blocked[key]) is None:
+                    blocked[key] = deque((item,))
+                else:
+                    behind.append(item)
+
+    def take(self) -> WorkItem | None:
+        """The next record for a handler; None if none is ready."""
+        with self._lock:
+            if not self._ready or self._closed:
+                return None
+            item = heappop(self._ready)[1]
+            item.started = True
+            self._running.add(item)
+            return item
+
+    def settle(self, item: WorkItem, finished: bool = True) -> None:
+        """A running record leaves the backlog, and the next one of its key becomes ready."""
+        with self._lock:
+            item.finished = finished
+            self._leave(item)
+            self._running.remove(item)
+
+    def pause(self, item: WorkItem) -> None:
+        """A running record has failed. It blocks its key until `resume` makes it ready again."""
+        with self._lock:
+            if item.dropped:
+                self._leave(item)
+            else:
+                self._paused.add(item)
+            self._running.remove(item)
+
+    def resume(self, item: WorkItem) -> None:
+        """Make a paused record ready, unless it was dropped meanwhile."""
+        with self._lock:
+            if item in self._paused:
+                self._paused.remove(item)
+                heappush(self._ready, (item.number, item))
+
+    def drop(self, chosen: Callable[[WorkItem], bool]) -> None:
+        """Remove records that go to other members. Those that are running may still finish."""
+        with self._lock:
+            for key, behind in self._blocked.items():
+                if behind:
+                    self.settled.extend(filter(chosen, behind))
+                    self._blocked[key] = deque(each for each in behind if not chosen(each))
+            for item in filter(chosen, self._running):
+                item.dropped = True
+            waiting = list(filter(chosen, [*(item for _number, item in self._ready), *self._paused]))
+            self._ready = [each for each in self._ready if not chosen(each[1])]
+            heapify(self._ready)
+            self._paused.difference_update(waiting)
+            for item in waiting:
+                self._leave(item)
+
+    def close(self) -> None:
+        """Drop all records, and hand out no more."""
+        self._closed = True
+        self.drop(lambda _item: True)
+
+    def _leave(self, item: WorkItem) -> None:
+        self.settled.append(item)
+        if item.key is not None:
+            if behind := self._blocked[item.key]:
+                following = behind.popleft()
+                heappush(self._ready, (following.number, following))
+            else:
+                del self._blocked[item.key]

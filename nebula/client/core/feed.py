@@ -1,0 +1,258 @@
+"""The core's side of a worker: it feeds a `Backlog` from a group's consumer, commits the finished records, and stops in order.
+
+`nebula.client.worker` is the program's side. `Feed` has what both kinds of groups need, `GroupFeed` serves a consumer group, and
+`nebula.client.core.job_feed` a queue.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from typing import NamedTuple
+
+from nebula.client.core.backlog import Backlog, WorkItem
+from nebula.client.core.building import Message
+from nebula.client.core.cluster import Cluster
+from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.group import GroupConsumer
+from nebula.client.core.loop import Alarm, Promise
+from nebula.client.core.positions import ReadPosition
+from nebula.client.core.progress import PartitionProgress
+from nebula.errors.client import ClientError
+from nebula.errors.words import counted
+from nebula.model import TopicPartition
+
+BUSY_TICK_S, IDLE_TICK_S = 0.02, 0.1
+"""Seconds between two checks for finished records and for a request to stop, with and without records in the backlog."""
+START_S = 15.0
+"""Seconds after which a worker that has got no partitions counts as idle."""
+BUFFER_BYTES = 64 << 20
+"""The maximum size of the keys and values in a backlog. Each partition may exceed its share by one record."""
+TAKE_RECORDS = 500
+"""Records that are moved into the backlog at once. Handlers wait for its lock meanwhile."""
+ORDERING_KEYS: dict[str | None, Callable[[Message], Hashable]] = {
+    "key": lambda record: None if record.key is None else (record.topic, record.partition, record.key),
+    "partition": lambda record: (record.topic, record.partition),
+    None: lambda _record: None,
+}
+"""For each order, what the records that must not overtake each other have in common."""
+
+
+class FeedOptions(NamedTuple):
+    """The arguments of `run` that concern the core."""
+
+    concurrency: int
+    order: str | None
+    buffer: int
+    stop_timeout: float
+    idle_timeout: float | None = None
+    must_stop: Callable[[], bool] = bool
+
+
+class Feed:
+    """Keeps a worker's backlog filled until it is stopped."""
+
+    def __init__(self, cluster: Cluster, consumer: GroupConsumer, options: FeedOptions) -> None:
+        self._cluster = cluster
+        self._loop = cluster.loop
+        self.consumer = consumer
+        self.options = options
+        self.backlog = Backlog(cluster.loop.new_lock())
+        self.stopping = False
+        self.over = False
+        """Whether the member has left its group. Nothing that handlers do counts any more."""
+        self.error: BaseException | None = None
+        """The first error that has stopped the worker."""
+        self._ended: Promise[None] = self._loop.promise()
+        self._idle: deque[Promise[None]] = deque()
+        """One promise for each handler that waits for a record."""
+        self._stop_by = float("inf")
+        self._busy_at = self._loop.now
+        self._started_by = self._loop.now + START_S
+        self._tick = Alarm(self._loop, self.pump)
+        self._asked = False
+        consumer.on_news = self.pump_soon
+        self.pump_soon()
+
+    @property
+    def delivery_limit(self) -> int:
+        """How often the broker delivers a record that is released with a delay; 0 if the worker must retry by itself."""
+        return 0
+
+    def _collect(self) -> None:
+        """Account for the records that have left the backlog."""
+        raise NotImplementedError
+
+    def _fill(self) -> bool:
+        """Add the records that may be added now. Returns whether any are unfinished. :raises ClientError: reading has failed."""
+        raise NotImplementedError
+
+    def _has_fetched(self) -> bool:
+        """Whether the member has partitions, and their leaders have responded."""
+        raise NotImplementedError
+
+    def pump_soon(self) -> None:
+        """Schedule `pump`, once per loop iteration."""
+        if not self._asked:
+            self._asked = True
+            self._loop.soon(self.pump)
+
+    def pump(self) -> None:
+        """Account for finished records, add new ones, and wake a handler for each that is ready."""
+        self._asked = False
+        if self.over:
+            return
+        self._collect()
+        if self.options.must_stop():
+            self.stop()
+        if self.stopping:
+            return
+        try:
+            self.consumer.poll(0, mark=False)  # it raises the consumer's errors, and continues fetching
+            busy = self._fill()
+        except ClientError as failed:
+            self.stop(failed)
+            return
+        for _ in range(min(self.backlog.ready, len(self._idle))):
+            self._idle.popleft().resolve(None)
+        self._tick.at(self._loop.now + (BUSY_TICK_S if busy else IDLE_TICK_S))
+        self._check_idle(busy)
+
+    def _check_idle(self, busy: bool) -> None:
+        """Stop if no record has come for the idle timeout. Joining the group and the first fetch do not count, and an outage is raised."""
+        outage, timeout = self.consumer.outage.error, self.options.idle_timeout
+        starting = self._loop.now < self._started_by and not self._has_fetched()
+        if busy or (outage is None and (starting or not self.consumer.stable)):
+            self._busy_at = self._loop.now
+        elif timeout is not None and self._loop.now - self._busy_at >= timeout:
+            self.stop(outage)
+
+    async def wait(self) -> None:
+        """Wait until a record may be ready, or the worker is over."""
+        if not self.over:
+            self._idle.append(waiting := self._loop.promise())
+            self.pump_soon()
+            await waiting
+
+    def retry(self, item: WorkItem, pause: float) -> None:
+        """Make a paused record ready after `pause` seconds."""
+        self._loop.at(self._loop.now + pause, self._resume, item)
+
+    def _resume(self, item: WorkItem) -> None:
+        self.backlog.resume(item)
+        self.pump_soon()
+
+    # The end.
+
+    def stop(self, error: BaseException | None = None, deadline: float = float("inf")) -> None:
+        """Start no more handlers, wait for the running ones until the stop timeout or `deadline`, commit, and leave the group."""
+        self.error = self.error or error
+        self._stop_by = min(self._stop_by, deadline, self._loop.now + self.options.stop_timeout)
+        if not self.stopping:
+            self.stopping = True
+            self.backlog.close()
+            self._loop.background(self._end())
+
+    async def _end(self) -> None:
+        try:
+            while (running := self.backlog.running()) and self._loop.now < self._stop_by and not self.over:
+                self._collect()
+                await self._loop.sleep(BUSY_TICK_S)
+            if running:
+                self._cluster.environment.warn(
+                    f"the worker of group {self.consumer.coordinator.group!r} stops with {counted(len(running), 'handler')} still "
+                    "running. Another member gets their records. If handlers need more time, raise stop_timeout"
+                )
+            self._collect()
+            await self.consumer.leave(self._cluster.settings.timeout)
+        finally:
+            self.close()
+
+    def close(self) -> None:
+        """End at once."""
+        self.stopping = self.over = True
+        self._tick.at(float("inf"))
+        self.backlog.close()
+        for waiting in (*self._idle, self._ended):
+            waiting.resolve(None)
+
+    async def ended(self) -> None:
+        """Wait until the worker is over."""
+        await self._ended
+
+
+class GroupFeed(Feed):
+    """The feed of a consumer group's member. It is the consumer's `WorkerProgress`."""
+
+    def __init__(self, cluster: Cluster, consumer: GroupConsumer, options: FeedOptions) -> None:
+        super().__init__(cluster, consumer, options)
+        self._progress: dict[TopicPartition, PartitionProgress] = {}
+        self._starts: dict[TopicPartition, CommittedOffset] = {}
+        """The group's commits for partitions that are about to be assigned."""
+        self._key_of = ORDERING_KEYS[options.order]
+        consumer.worker = self
+
+    def _collect(self) -> None:
+        settled = self.backlog.settled
+        while settled:
+            item = settled.popleft()
+            if item.finished:
+                item.source.finish(item.record.offset)
+
+    def _fill(self) -> bool:
+        self.follow_positions()
+        shares = len(self._progress) or 1
+        max_records, max_bytes = -(-self.options.buffer // shares), -(-BUFFER_BYTES // shares)
+        filling = [each for each in self._progress.values() if each.position.limit]
+        while filling:  # in turns, because the oldest record in the backlog runs first
+            filling = [each for each in filling if self._admit(each, max_records, max_bytes)]
+        self.consumer.commit_soon()
+        return any(each.unfinished for each in self._progress.values())
+
+    def _has_fetched(self) -> bool:
+        return bool(self._progress) and all(each.position.high >= 0 for each in self._progress.values())
+
+    def _admit(self, progress: PartitionProgress, max_records: int, max_bytes: int) -> bool:
+        """Move some of a partition's fetched records into the backlog. Returns whether more may follow."""
+        if not progress.fetched:
+            progress.fetched += progress.position.take(TAKE_RECORDS, mark=True)
+            if not progress.fetched:
+                return False
+        key_of = self._key_of
+        self.backlog.add([WorkItem(each, progress, key_of(each)) for each in progress.admit(max_records, max_bytes)])
+        return not progress.fetched
+
+    # The consumer's `WorkerProgress`.
+
+    def note_starts(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:
+        self._starts |= commits
+
+    def follow_positions(self) -> None:
+        positions = self.consumer.positions
+        gone = {
+            each
+            for place, each in self._progress.items()
+            if each.position is not positions.get(place) or each.token != each.position.token
+        }
+        if gone:
+            self.backlog.drop(lambda item: item.source in gone)
+            self._progress = {place: each for place, each in self._progress.items() if each not in gone}
+        for place in positions.keys() - self._progress.keys():
+            self._progress[place] = PartitionProgress(positions[place], self._starts.pop(place, None))
+
+    def revoke(self, reads: Sequence[ReadPosition]) -> None:
+        revoked = set(reads)
+        self.backlog.drop(lambda item: item.source.position in revoked)
+
+    def busy_positions(self) -> set[ReadPosition]:
+        return {item.source.position for item in self.backlog.running()}
+
+    def uncommitted(self) -> dict[TopicPartition, CommittedOffset]:
+        self._collect()
+        self.follow_positions()
+        found = ((place, each, each.to_commit()) for place, each in self._progress.items())
+        return {place: commit for place, each, commit in found if commit is not None and commit != each.committed}
+
+    def note_committed(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:
+        for place in commits.keys() & self._progress.keys():
+            self._progress[place].committed = commits[place]

@@ -1,0 +1,298 @@
+"""The program's side of a worker: `concurrency` threads or tasks, each of which takes a record, decodes it and calls the handler.
+
+Like `nebula.client.base`, this is written once for all three clients. The core's side is `nebula.client.core.feed`.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Unpack
+
+from nebula.client.checked_calls import WorkerOrder, call, checked, reading, rules
+from nebula.client.core.backlog import WorkItem
+from nebula.client.core.building import Message
+from nebula.client.core.client import Consume
+from nebula.client.core.dead_letters import PAUSE_S, Rules, is_outage
+from nebula.client.core.feed import Feed, FeedOptions
+from nebula.client.core.instances import check_target
+from nebula.client.core.settings import AtLeastOne
+from nebula.client.core.values import MAX_TIMEOUT_S, refused
+from nebula.client.host import ClientHost
+from nebula.client.serialization.methods import SchemaMethods
+from nebula.errors.client import ClientClosed, ClientError, InvalidArgument, TransactionMisuse, UndecodableRecord
+
+if TYPE_CHECKING:
+    from nebula.client.checked_calls import ConsumeArguments
+    from nebula.client.core.starts import Where
+    from nebula.client.tracing import ClientTracer
+
+BUFFER = 10_000
+"""The default maximum of a worker's unfinished records."""
+STOP_TIMEOUT_S = 25.0
+"""The default time for which a stop waits for running handlers. Kubernetes kills a process after 30 s."""
+YIELD_EVERY = 16
+"""Records after which a task lets its event loop run, in case the handler never waits."""
+ASYNC_HANDLER = "a plain function; for `async def`, use nebula.client.aio.Client"
+
+
+class WorkerFault(Exception):
+    """The worker cannot handle any record as it is configured, so the error is no reason for a dead letter. It is the cause."""
+
+
+class Handler:
+    """A program's handler, with the decoding of its argument."""
+
+    def __init__(
+        self, function: Any, into: Any, decode: Callable[[Message, Any], Awaitable[Any]], blocks: bool
+    ) -> None:
+        """:raises InvalidArgument: the function cannot be a handler. Otherwise each record would fail, and become a dead letter."""
+        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise refused("handler", function, "a function that takes a record and does not yield")
+        if blocks and inspect.iscoroutinefunction(function):
+            raise refused("handler", function, ASYNC_HANDLER)
+        self._with_record = into is not None and not _accepts(function, 1)
+        if not _accepts(function, 2 if self._with_record else 1):
+            raise refused(
+                "handler", function, f"a function of {'(record)' if into is None else '(value) or (value, record)'}"
+            )
+        if into is not None and not check_target(into):
+            raise refused("into", into, "a class, such as a dataclass or a pydantic model, or a union of classes")
+        self._function, self._into, self._decode, self._blocks = function, into, decode, blocks
+
+    async def call(self, record: Message) -> None:
+        """Call the handler, and wait for its end."""
+        if self._into is None:
+            result = self._function(record)
+        else:
+            try:
+                value = await self._decode(record, self._into)
+            except ClientError as failed:
+                if isinstance(failed, UndecodableRecord) or is_outage(failed):
+                    raise
+                raise WorkerFault from failed
+            result = self._function(value, record) if self._with_record else self._function(value)
+        if result is not None and hasattr(result, "__await__"):
+            if self._blocks:
+                getattr(result, "close", int)()
+                raise WorkerFault from refused("handler", self._function, ASYNC_HANDLER)
+            await result
+
+
+def _accepts(function: Callable[..., Any], arguments: int) -> bool:
+    try:
+        inspect.signature(function).bind(*[None] * arguments)
+    except TypeError:
+        return False
+    except ValueError:  # a built-in function without a signature
+        pass
+    return True
+
+
+def feed_options(given: Consume, order: str | None, stop: Any, **more: Any) -> FeedOptions:
+    """Validate how the arguments of `run` fit together."""
+    if not given.auto_commit:
+        raise refused("auto_commit", False, "omitted: a worker commits the records that its handler has finished")
+    if stop is not None and not callable(getattr(stop, "is_set", None)):
+        raise refused("stop", stop, "a threading.Event or an asyncio.Event")
+    if given.protocol == "share" and order not in ("auto", None):
+        raise InvalidArgument("a queue keeps no order: omit order, or use a consumer group")
+    if order == "auto":
+        order = None if given.protocol == "share" else "key"
+    return FeedOptions(order=order, must_stop=bool if stop is None else stop.is_set, **more)
+
+
+class Worker:
+    """One call of `run`."""
+
+    _feed: Feed
+
+    def __init__(
+        self,
+        host: ClientHost,
+        handler: Handler,
+        rules: Rules,
+        publish: Callable[[dict[str, Any]], Awaitable[Any]],
+        tracer: ClientTracer | None,
+    ) -> None:
+        """`publish` sends a dead letter."""
+        if host.core.producer.transactions is not None:
+            raise TransactionMisuse("a worker uses no transactions: call run on a client without transactional_id")
+        self._host = host
+        self._handler = handler
+        self._rules = rules
+        self._publish = publish
+        self._tracer = tracer
+
+    async def run(self, topics: Sequence[str], given: Consume, options: FeedOptions) -> None:
+        """Handle records until the worker is stopped. Cancelling, or Ctrl-C, stops it in order too."""
+        host = self._host
+        host.delay_exit()
+        self._feed = feed = await host.run(
+            lambda deadline: host.core.feed(topics, deadline, given, options), None, Feed.stop
+        )
+        cancels: list[Callable[[], object]] = []
+        try:
+            for _ in range(options.concurrency):
+                cancels.append(host.start(self._work()))
+            await self._in_core(feed.ended)
+        except GeneratorExit:  # its event loop is gone, so nothing can be awaited
+            self._stop(None)
+            raise
+        except BaseException:
+            self._stop(None)
+            await self._in_core(feed.ended)
+            raise
+        finally:
+            for cancel in cancels:
+                cancel()
+        if feed.error is not None:
+            raise feed.error
+
+    async def _in_core(self, wait: Callable[[], Any]) -> None:
+        with suppress(ClientClosed):
+            await self._host.run(lambda _deadline: wait(), MAX_TIMEOUT_S)
+
+    def _stop(self, error: BaseException | None) -> None:
+        with suppress(ClientClosed):
+            self._host.schedule(self._feed.stop, error)
+
+    async def _work(self) -> None:
+        """Handle one record after the other."""
+        feed, backlog, count = self._feed, self._feed.backlog, 0
+        attempt = self._attempt if self._tracer is None else partial(self._traced_attempt, self._tracer)
+        while not feed.over:
+            item = backlog.take()
+            if item is None:
+                await self._in_core(feed.wait)
+                continue
+            try:
+                await attempt(item)
+            except BaseException as error:
+                backlog.close()  # first, so that no later record of its key starts
+                backlog.settle(item, finished=False)
+                self._stop(None if feed.over else error.__cause__ if isinstance(error, WorkerFault) else error)
+                return
+            count += 1
+            if not count % YIELD_EVERY and not self._host.blocks:
+                await self._host.sleep(0)
+
+    async def _traced_attempt(self, tracer: ClientTracer, item: WorkItem) -> None:
+        with tracer.processing(item.record):
+            await self._attempt(item)
+
+    async def _attempt(self, item: WorkItem) -> None:
+        """Call the handler once, and settle or pause the record. An error that this raises stops the worker."""
+        try:
+            await self._handler.call(item.record)
+        except WorkerFault:
+            raise
+        except Exception as error:
+            if self._tracer is not None:
+                self._tracer.handler_failed(error)
+            if self._feed.over or not (isinstance(error, self._rules.errors) or is_outage(error)):
+                raise
+            await self._failed(item, error)
+        else:
+            self._feed.backlog.settle(item)
+
+    async def _failed(self, item: WorkItem, error: Exception) -> None:
+        feed, rules, record = self._feed, self._rules, item.record
+        limit, environment = feed.delivery_limit, self._host.core.cluster.environment
+        if is_outage(error):  # it says nothing about the record, so it uses up no attempt
+            item.outages += 1
+            pause: float | None = rules.backoff(item.outages)
+        else:
+            item.failures += 1
+            attempts = item.failures + ((record.deliveries or 1) - 1 if limit else 0)
+            pause = None if 0 < limit <= attempts else rules.next_pause(attempts, error)
+        environment.warn(rules.notice(record, error, pause))
+        if pause is None:
+            letter = rules.letter(record, error, feed.consumer.coordinator.group)
+            feed.backlog.settle(item, finished=await self._published(letter))
+        elif limit and not is_outage(error):
+            item.delay = pause
+            feed.backlog.settle(item, finished=False)
+        else:
+            feed.backlog.pause(item)
+            with suppress(ClientClosed):
+                self._host.schedule(feed.retry, item, pause)
+
+    async def _published(self, letter: dict[str, Any]) -> bool:
+        """Publish a dead letter, through any outage. False: the worker is over. :raises ClientError: the letter is refused."""
+        while not self._feed.over:
+            try:
+                await self._publish(letter)
+                return True
+            except ClientError as failed:
+                if not is_outage(failed):
+                    raise
+                self._host.core.cluster.environment.warn(
+                    f"a dead letter for {letter['topic']} will be sent again: {failed}"
+                )
+                await self._host.sleep(self._host.core.settings.retry_max)
+        return False
+
+
+class WorkerMethods(SchemaMethods):
+    """The part of `nebula.client.base.BaseClient` that runs handlers."""
+
+    def _publish_letter(self, letter: dict[str, Any]) -> Awaitable[Any]:
+        raise NotImplementedError
+
+    @call
+    async def run(
+        self,
+        handler: Callable[..., Any],
+        topic: str | Sequence[str],
+        *,
+        group: str,
+        concurrency: AtLeastOne = 1,
+        order: WorkerOrder | None = "auto",
+        into: Any = None,
+        offset: Where = "earliest",
+        errors: type[Exception] | tuple[type[Exception], ...] = Exception,
+        tries: AtLeastOne | None = None,
+        pause: float = PAUSE_S,
+        dead_letter_topic: str | None = None,
+        buffer: AtLeastOne = BUFFER,
+        stop: Any = None,
+        stop_timeout: float = STOP_TIMEOUT_S,
+        timeout: float | None = None,
+        **more: Unpack[ConsumeArguments],
+    ) -> None:
+        """Call a handler for each record of a consumer group or, with ``protocol="share"``, for each job of a queue, until it is stopped.
+
+        ::
+
+            client.run(bill, "orders", group="billing", concurrency=32, into=Order)
+
+        A record is committed when its handler has returned. If the handler raises, the record is retried and then dead-lettered, by the
+        rules of `dead_letters`. SIGTERM, Ctrl-C, cancelling and `close` stop the worker, and wait for the running handlers.
+
+        :param handler: takes a record. With `into`, it takes the decoded value, or the value and the record. The blocking client calls
+            it in threads, and the other two await its result.
+        :param concurrency: the maximum number of handlers that run at the same time.
+        :param order: which records run one after the other: those with the same "key", those of a "partition", or None. "auto" is "key"
+            in a consumer group, and None in a queue.
+        :param into: the class of the values, as for `decode`.
+        :param errors: the exceptions that are retried and dead-lettered. Others stop the worker, and are raised.
+        :param tries: the number of attempts, whatever the error.
+        :param pause: seconds before the second attempt; doubled before each further one.
+        :param dead_letter_topic: by default the record's topic plus "-dead".
+        :param buffer: the maximum number of unfinished records in a consumer group. Each partition has an equal share.
+        :param stop: a `threading.Event` or `asyncio.Event` that stops the worker when it is set.
+        :param stop_timeout: the maximum seconds that a stop waits for running handlers.
+        :param timeout: stop after this many seconds without a record; None: never.
+        :param more: as for `consume`: protocol, assignors, instance, reset …
+        """
+        host, given = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
+        limits = {"concurrency": concurrency, "buffer": buffer, "stop_timeout": stop_timeout, "idle_timeout": timeout}
+        options = feed_options(given, order, stop, **limits)
+        decoding = Handler(handler, into, partial(checked(SchemaMethods).decode, self), host.blocks)
+        failures = rules(dead_letter_topic, errors, tries, pause)
+        if dead_letter_topic in list(topic):
+            raise refused("dead_letter_topic", dead_letter_topic, "a topic that this worker does not read")
+        await Worker(host, decoding, failures, self._publish_letter, host.tracer(group)).run(topic, given, options)

@@ -1,0 +1,205 @@
+"""The core's side of workers, with simulated time: order across rebalances, commits, limits, and the jobs of a queue."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.client.core.client import Consume
+from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.feed import FeedOptions
+from nebula.client.core.progress import MAX_BITS, MAX_GAPS, metadata_of, unfinished_of
+from nebula.records.record import build_batch
+from nebula.wire import errors
+from tests.client.assigning_coordinator import AssigningCoordinator
+from tests.client.coordinator import Coordinator
+from tests.client.sharing_leaders import SharingLeaders
+from tests.client.test_group import BEAT
+from tests.client.world import World
+
+
+class Simulated(SynchronousTestCase):
+    """Workers whose handlers take `seconds(record)`."""
+
+    def begin(self, server, partitions, keys, **settings):
+        self.world = World(**BEAT, **settings)
+        self.world.topic("stars", partitions)
+        for log in self.world.logs.values():
+            for at in range(0, len(keys), 500):
+                log.append(build_batch([(key, b"", (), 0) for key in keys[at : at + 500]]))
+        self.server = server(self.world)
+        self.started, self.finished = [], []
+        self.addCleanup(self.assertEqual, self.world.bugs, [])
+
+    def worker(self, seconds, concurrency=4, order="key", buffer=10_000, idle=None, **given):
+        core = self.world.core
+        options = FeedOptions(concurrency, order, buffer, 5.0, idle)
+        feed = self.world.call(core.feed(["stars"], core.deadline(None), Consume(group="g", **given), options))
+
+        async def work():
+            while not feed.over:
+                if (item := feed.backlog.take()) is None:
+                    await feed.wait()
+                    continue
+                self.started.append(item.record)
+                if pause := seconds(item.record):
+                    await core.loop.sleep(pause)
+                self.finished.append(item.record)
+                feed.backlog.settle(item)
+
+        for _ in range(concurrency):
+            core.loop.background(work())
+        return feed
+
+    def stop(self, feed):
+        feed.stop()
+        self.world.call(feed.ended())
+
+
+class GroupFeedTests(Simulated):
+    """Consumer groups."""
+
+    def test_order_across_deployments(self):
+        """If this failed, a record would be lost, repeated or overtaken when workers come and go."""
+        for seed, given in enumerate(({}, {"assignors": ["cooperative-sticky"]}, {"protocol": "consumer"})):
+            dice = random.Random(seed)
+            keys = [b"%d" % dice.randrange(12) for _ in range(200)]
+            self.begin(AssigningCoordinator if "protocol" in given else Coordinator, 3, keys)
+
+            def seconds(record, dice=dice):
+                return dice.random() * (2.0 if record.key == b"0" else 0.3)
+
+            feeds = [self.worker(seconds, **given)]
+            for _ in range(4):
+                self.world.run(2.0)
+                feeds.append(self.worker(seconds, **given))
+                self.world.run(3.0)
+                self.stop(feeds.pop(0))
+            self.assertTrue(100 < len(self.finished) < 600, len(self.finished))
+            self.world.run(60.0)
+            for records in (self.started, self.finished):
+                by_key = [(r.partition, r.key, r.offset) for r in sorted(records, key=lambda r: (r.partition, r.key))]
+                self.assertEqual(by_key, sorted((p, key, at) for p in range(3) for at, key in enumerate(keys)), given)
+            self.assertEqual((set(self.server.offsets.values()), self.world.log), ({200}, []))
+
+    def test_a_key_that_hangs(self):
+        """If this failed, one slow record would stop its partition early, be committed unfinished, or have the others repeated."""
+        self.begin(Coordinator, 1, [b"slow", b"slow"] + [None] * (MAX_BITS + 2000), max_poll_interval=2.0)
+        first = self.worker(lambda record: 1000.0 if record.key else 0)
+        self.world.run(8.0)
+        self.assertEqual((len(self.finished), self.server.offsets), (MAX_BITS + 2000, {("g", "stars", 0): 0}))
+        self.stop(first)
+        self.assertIn("1 handler still running", self.world.log[0])
+        self.finished.clear()
+        self.worker(lambda _record: 0)
+        self.world.run(8.0)
+        self.assertEqual([each.offset for each in self.finished], [0, 1])
+        self.assertEqual(self.server.offsets, {("g", "stars", 0): MAX_BITS + 2002})
+
+    def test_the_buffer_is_bounded(self):
+        """If this failed, a blocked key would fill the memory, or the share of another partition."""
+        self.begin(Coordinator, 2, [b"k"] * 60 + [None])
+        self.worker(lambda record: 1000.0 if record.partition == 0 else 0, buffer=100)
+        self.world.run(8.0)
+        self.assertEqual(Counter(each.partition for each in self.started), {0: 1, 1: 61})
+
+    def test_other_orders(self):
+        """If this failed, `order` would be ignored."""
+        for order, keys, running in (("partition", [b"a", b"b", None], 1), (None, [b"a"] * 3, 3)):
+            self.begin(Coordinator, 1, keys)
+            self.worker(lambda _record: 1000.0, order=order)
+            self.world.run(8.0)
+            self.assertEqual(len(self.started), running)
+
+    def test_the_last_commit_is_retried(self):
+        """If this failed, a coordinator's failover during a deployment would have finished records repeated."""
+        self.begin(Coordinator, 1, [b"k"] * 50)
+        feed = self.worker(lambda _record: 0.3)
+        self.world.run(8.0)
+        until, serve = self.world.loop.now + 4.0, self.world.on_request
+
+        def refuse(link, request):
+            if request.api_key != 8 or self.world.loop.now > until:
+                return serve(link, request)
+            rows = [{"partition_index": 0, "error_code": errors.NOT_COORDINATOR}]
+            link.answer(request, {"topics": [{"name": "stars", "partitions": rows}]})
+            return True
+
+        self.world.on_request = refuse
+        self.stop(feed)
+        self.assertEqual(self.server.offsets, {("g", "stars", 0): len(self.finished)})
+
+    def test_the_idle_timeout(self):
+        """If this failed, a worker with a short timeout would end before it has begun, or never end without partitions."""
+        for server, given in ((Coordinator, {}), (SharingLeaders, {"protocol": "share"})):
+            self.begin(server, 2, [None] * 3)
+            self.world.call(self.worker(lambda _record: 1.0, idle=0.05, **given).ended())
+            self.assertEqual(len(self.finished), 6)
+        self.begin(Coordinator, 0, [])
+        self.world.call(self.worker(lambda _record: 0, idle=0.05).ended())
+
+    def test_metadata(self):
+        """If this failed, a commit would exceed a broker's limit, or metadata that is not a worker's would have records skipped."""
+        dense = [7, *sorted(random.Random(1).sample(range(8, 7 + MAX_BITS), MAX_BITS // 2))]
+        for unfinished in ([5], [5, 6, 9], dense, list(range(1 << 40, (1 << 40) + MAX_GAPS * 10**7, 10**7))):
+            text = metadata_of(unfinished, unfinished[-1] + 3)
+            self.assertEqual(unfinished_of(CommittedOffset(unfinished[0], text)), (set(unfinished), unfinished[-1] + 3))
+        for text in (metadata_of([5], 9), "nebula.gaps:4:9:!", "nebula.gaps:4:9:gA==", "mine"):
+            self.assertEqual(unfinished_of(CommittedOffset(4, text)), (set(), -1))
+
+
+class QueueFeedTests(Simulated):
+    """A queue with three leaders."""
+
+    def queue(self, seconds, concurrency):
+        return self.worker(seconds, concurrency, order=None, protocol="share")
+
+    def unsettled(self):
+        return sum(
+            log.end - share.start - share.settled
+            for log, share in zip(self.world.logs.values(), self.server.shares.values(), strict=True)
+        )
+
+    def test_no_more_jobs_than_handlers(self):
+        """If this failed, a worker would hold jobs that others could start, or leave a handler or a leader unused."""
+        for concurrency in (1, 2, 5):
+            self.begin(SharingLeaders, 3, [None] * 10)
+            self.queue(lambda _job: 0.5, concurrency)
+            held = set()
+            for _ in range(round(400 / concurrency)):
+                self.world.run(0.05)
+                held.add(sum(share.out for share in self.server.shares.values()))
+            self.assertEqual((max(held), len(self.finished), self.unsettled()), (concurrency, 30, 0))
+
+    def test_a_long_job(self):
+        """If this failed, a long job would run again, or the jobs behind it would stay unacknowledged until its end."""
+        self.begin(SharingLeaders, 3, [None] * 20, max_poll_interval=5.0)
+        for _ in range(2):
+            self.queue(lambda job: 30.0 if job[1:3] == (0, 0) else 1.0, 2)
+        self.world.run(28.0)
+        self.assertEqual(self.unsettled(), 1)
+        self.world.run(4.0)
+        self.assertEqual((len(self.started), self.unsettled(), self.world.log), (60, 0, []))
+
+    def test_a_lost_session(self):
+        """If this failed, a job would run twice in one worker after a connection broke, or never be acknowledged."""
+        self.begin(SharingLeaders, 1, [None])
+        self.queue(lambda _job: 8.0, 2)
+        self.world.run(1.0)
+        for link in list(self.server.links.values()):
+            link.end()
+        self.world.run(10.0)
+        self.assertEqual((len(self.started), self.unsettled()), (1, 0))
+
+    def test_a_stop(self):
+        """If this failed, a stop would leave finished jobs unacknowledged, or use up a delivery of jobs that it did not start."""
+        for moment in (0.004, 0.012, 0.016, 0.02, 1.3):
+            self.begin(SharingLeaders, 3, [None] * 5)
+            feed = self.queue(lambda _job: 1.0, 4)
+            self.world.run(moment)
+            self.stop(feed)
+            self.queue(lambda _job: 0.1, 4)
+            self.world.run(5.0)
+            self.assertEqual(([each.deliveries for each in self.finished], self.unsettled()), ([1] * 15, 0))

@@ -1,0 +1,242 @@
+"""`run` in all three clients, against a real broker. `test_feeds` has rebalances and the limits, with simulated time."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections import Counter
+from dataclasses import dataclass
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.task import deferLater
+from twisted.trial.unittest import SynchronousTestCase, TestCase
+
+from nebula.client import NebulaClient, aio, deferred
+from nebula.client.checked_calls import at_once
+from nebula.errors import ConnectionRefused, InvalidArgument, RecordTooLarge, TransactionMisuse
+from nebula.testing import Broker
+from tests.client.test_contract import PATIENCE, got, program
+
+SETTINGS = {"heartbeat_interval": 0.1, "fetch_max_wait": 0.05}
+
+
+@dataclass
+class Order:
+    cents: int
+
+
+class WithBroker:
+    """A topic with one partition, and its dead letter topic."""
+
+    def setUp(self):
+        self.broker = self.enterContext(Broker(group_initial_delay=0.0))
+        self.other = self.broker.client(**SETTINGS)
+        self.other.create_topic("in", 1)
+        self.other.create_topic("in-dead", 1, configs={"max.message.bytes": 20_000})
+        self.stop = threading.Event()
+
+    def lag(self, group="g"):
+        return sum(each.lag for each in self.other.group_lag(group))
+
+    def letters(self):
+        return list(self.other.consume("in-dead", until_end=True))
+
+
+class Workers(WithBroker):
+    """The programs. Their handlers are coroutines, which the blocking client runs to their end."""
+
+    start = staticmethod(asyncio.run)
+    sleep = staticmethod(asyncio.sleep)
+
+    def handler(self, coroutine):
+        return coroutine
+
+    async def work(self, handle, **given):
+        self.client = self.make(self.broker.bootstrap, **SETTINGS)
+        try:
+            given = {"group": "g", "stop": self.stop, "timeout": PATIENCE, "pause": 0.01, **given}
+            await got(self.client.run(self.handler(handle), "in", **given))
+        finally:
+            await got(self.client.close())
+
+    async def until(self, condition):
+        end = time.monotonic() + PATIENCE
+        while not condition() and time.monotonic() < end:
+            await self.sleep(0.005)
+
+    @program
+    async def test_a_slow_key(self):
+        """If this failed, a key's records would overtake each other, a slow key would block others, or a stop would lose a commit."""
+        self.other.publish_many("in", [("slow", "0"), ("slow", "1")] + [(f"k{n % 3}", str(n)) for n in range(2, 32)])
+        finished = []
+
+        async def handle(record):
+            await self.until(lambda: record.offset or len(finished) == 30)
+            if record.offset == 1:
+                self.stop.set()
+                await self.sleep(0.15)
+            finished.append(record)
+
+        await self.work(handle, concurrency=4)
+        self.assertEqual(([each.offset for each in finished[30:]], self.lag()), ([0, 1], 0))
+        by_key = sorted(finished, key=lambda each: each.key)
+        self.assertEqual(by_key, sorted(finished, key=lambda each: (each.key, each.offset)))
+
+    @program
+    async def test_failures(self):
+        """If this failed, a record would be retried too often or too rarely, or its dead letter would not say who failed and why."""
+        self.other.publish_many("in", [("a", Order(1)), ("b", Order(2)), ("c", Order(3)), ("d", "no JSON")])
+        for group, protocol, most in (("g", "classic", 6), ("q", "share", 5)):
+            tries = Counter()
+
+            async def handle(order, record, tries=tries):
+                tries[order.cents] += 1
+                if order.cents == 1 or (order.cents == 2 and tries[2] < 3):
+                    raise OSError(f"no connection for {record.key.decode()}")
+                if order.cents == 3 and tries[3] < 8:
+                    raise ConnectionRefused("an outage uses up no attempt")
+
+            def done(tries=tries, most=most):
+                return tries == {1: most, 2: 3, 3: 8}
+
+            self.stop = type("Condition", (), {"is_set": staticmethod(done)})
+            await self.work(handle, into=Order, group=group, protocol=protocol, concurrency=4, pause=0.001)
+            letters = {
+                each.key: dict(each.headers)
+                for each in self.letters()
+                if ("dead.group", group.encode()) in each.headers
+            }
+            self.assertEqual((done(), sorted(letters), self.lag(group)), (True, [b"a", b"d"], 0))
+            self.assertEqual(letters[b"a"]["dead.error"], b"OSError: no connection for a")
+            self.assertIn(b"in handle", letters[b"a"]["dead.traceback"])
+
+    @program
+    async def test_other_errors_stop_it(self):
+        """If this failed, an error that the program wants to see would be swallowed, or its record would be committed."""
+        self.other.publish_many("in", [("k", "0"), ("k", "1"), ("k", "2")])
+        seen = []
+
+        async def handle(record):
+            seen.append(record.offset)
+            if record.offset == 1:
+                raise OSError("the disk is full")
+
+        with self.assertRaisesRegex(OSError, "disk is full"):
+            await self.work(handle, errors=ValueError, concurrency=2)
+        self.assertEqual((seen, self.lag(), self.letters()), ([0, 1], 2, []))
+
+
+class Cancellable(Workers):
+    """The clients whose calls can be cancelled."""
+
+    @program
+    async def test_cancelling(self):
+        """If this failed, cancelling would interrupt a handler that has time left, or wait forever for one that hangs."""
+        self.other.publish_many("in", [("quick", "0"), ("hangs", "1")])
+        started, interrupted = [], []
+
+        async def handle(record):
+            started.append(record)
+            try:
+                await self.sleep(3600 if record.offset else 0.05)
+            except (asyncio.CancelledError, CancelledError):
+                interrupted.append(record.offset)
+                raise
+
+        running = self.spawn(self.work(handle, concurrency=2, stop_timeout=1.0))
+        await self.until(lambda: len(started) == 2)
+        running.cancel()
+        with self.assertRaises((asyncio.CancelledError, CancelledError)):
+            await running
+        self.assertEqual((interrupted, self.lag(), self.letters()), ([1], 1, []))
+
+
+class ThreadTests(Workers, SynchronousTestCase):
+    """`NebulaClient`."""
+
+    make = NebulaClient
+
+    async def sleep(self, seconds):
+        time.sleep(seconds)
+
+    def handler(self, coroutine):
+        if coroutine.__code__.co_varnames[0] == "order":
+            return lambda order, record: at_once(coroutine(order, record))
+        return lambda record: at_once(coroutine(record))
+
+
+class AsyncioTests(Cancellable, SynchronousTestCase):
+    """`nebula.client.aio.Client`."""
+
+    make = aio.Client
+    spawn = staticmethod(asyncio.create_task)
+
+
+class TwistedTests(Cancellable, TestCase):
+    """`nebula.client.deferred.Client`."""
+
+    start = spawn = staticmethod(Deferred.fromCoroutine)
+
+    def make(self, *args, **settings):
+        from twisted.internet import reactor
+
+        return deferred.Client(reactor, *args, **settings)
+
+    def sleep(self, seconds):
+        from twisted.internet import reactor
+
+        return deferLater(reactor, seconds)
+
+
+class MistakeTests(WithBroker, SynchronousTestCase):
+    """What a worker does about its program's mistakes, and about signals."""
+
+    def test_mistakes(self):
+        """If this failed, a slip would make a dead letter of every record, or commit records that were never handled."""
+        self.other.publish("in", "k", b"\0\0\0\0\1" + bytes(30_000))
+
+        async def coroutine(record):
+            pass
+
+        for handler, given, said in (
+            (coroutine, {}, "aio.Client"),
+            (lambda record: coroutine(record), {}, "aio.Client"),
+            (lambda: None, {}, r"a function of \(record\)"),
+            (lambda record: (yield), {}, "does not yield"),
+            (print, {"into": Order(1)}, "a class"),
+            (print, {"protocol": "share", "order": "key"}, "no order"),
+            (print, {"concurrency": 0}, "concurrency"),
+            (print, {"auto_commit": False}, "auto_commit"),
+            (print, {"stop": True}, "Event"),
+            (print, {"dead_letter_topic": "in"}, "does not read"),
+        ):
+            self.assertRaisesRegex(InvalidArgument, said, self.other.run, handler, "in", group="g", **given)
+        with NebulaClient(self.broker.bootstrap) as without_registry:
+            self.assertRaisesRegex(
+                InvalidArgument, "registry_url", without_registry.run, print, "in", group="g", into=Order
+            )
+        self.assertRaises(RecordTooLarge, self.other.run, lambda record: record.json(), "in", group="g")
+        self.assertRaises(TransactionMisuse, self.broker.client(transactional_id="t").run, print, "in", group="g")
+        self.assertEqual((self.lag(), self.letters()), (1, []))
+
+    def test_timeout(self):
+        """If this failed, a worker with a timeout would not end, or would end before it has its records."""
+        self.other.publish_many("in", [(None, "0"), (None, "1")])
+        seen = []
+        self.other.run(seen.append, "in", group="g", timeout=2)
+        self.assertEqual(([each.offset for each in seen], self.lag()), ([0, 1], 0))
+
+    def test_sigterm(self):
+        """If this failed, a deployment would interrupt a handler, or the next instance would repeat its record."""
+        self.other.publish_many("in", [("k", "0"), ("k", "1")])
+        source = (
+            "import os, signal, sys, time; from nebula import NebulaClient\n"
+            f"def handle(record): os.kill(os.getpid(), {int(signal.SIGTERM)}); time.sleep(1); print(record.offset)\n"
+            "NebulaClient(sys.argv[1]).run(handle, 'in', group='g')"
+        )
+        output = subprocess.check_output([sys.executable, "-c", source, self.broker.bootstrap], timeout=4 * PATIENCE)
+        self.assertEqual((output.split()[0], self.lag()), (b"0", 2 - len(output.split())))
