@@ -40,6 +40,7 @@ MADE_UP = {
     "NebulaElections": ("nebula_raft_elections_total", "0+10x{}"),
     "NebulaSlowDisk": ("nebula_fsync_seconds_bucket", "0+60x{}"),
     "NebulaDiskFull": ("nebula_disk_full", "1+0x{}"),
+    "NebulaGroupStalled": ("nebula_group_stalled_seconds", "0+60x{}"),
     "NebulaBitRot": ("nebula_log_damaged", "1+0x{}"),
 }
 """Alerts that are played with real series and made-up values. `longtests.process` has these faults, and takes minutes for them."""

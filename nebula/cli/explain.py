@@ -6,6 +6,7 @@ import difflib
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import Any
+from urllib.parse import quote
 
 import click
 
@@ -15,6 +16,7 @@ from nebula.cli.cluster import (
     brokers_option,
     cluster_report,
     connect,
+    fetch_report,
     is_nebula,
     place_of,
     together,
@@ -54,10 +56,21 @@ def explain(name: str, brokers: Any) -> None:
                 )
             for line in lines or _group(client, name):
                 click.echo(line)
+            if lines is not None and _is_group(client, name):
+                click.echo("\n".join(["", *_group(client, name)]))
         except InvalidGroup as none:
             near = difflib.get_close_matches(name, [*topics, *(each.name for each in client.groups())], 1, 0.6)
             hint = f" Did you mean {near[0]!r}?" if near else ""
             raise click.UsageError(f"there is no topic, partition or group {name!r}.{hint}") from none
+
+
+def _is_group(client: Any, name: str) -> bool:
+    """Whether a group has this name too. A coordinator that is down must not delay the explanation of a topic."""
+    try:
+        client.describe_group(name, timeout=REPORT_TIMEOUT_S)
+    except ClientError:
+        return False
+    return True
 
 
 def _config(client: Any, topic: str, name: str) -> str:
@@ -214,10 +227,14 @@ def _group(client: Any, name: str) -> Iterator[str]:
         "Reconciling": "Some partitions are moving between members. All other partitions are still being consumed.",
         "Empty": "It has no members. Its committed offsets are retained.",
     }
-    yield f"Group {name} is {info.state}. {states.get(info.state, '')}".rstrip()
     portrait = client.group_portrait(name)
-    if portrait is not None:
-        yield from describe_problems(portrait, {m.id: [str(place) for place in m.assignment] for m in info.members})
+    reads = {m.id: [str(place) for place in m.assignment] for m in info.members}
+    problems = [] if portrait is None else list(describe_problems(portrait, reads))
+    report = (portrait and fetch_report(client, f"groups/{quote(name, safe='')}")) or {}
+    if not problems and info.members and report.get("trouble"):
+        states["Stable"], problems = "Its members have their assignments.", [f"It is held up: {report['trouble']}."]
+    yield f"Group {name} is {info.state}. {states.get(info.state, '')}".rstrip()
+    yield from problems
     if info.members and info.state == "Stable":
         idle = [m.client_id for m in info.members if not m.assignment]
         shared = (
@@ -236,6 +253,9 @@ def _group(client: Any, name: str) -> Iterator[str]:
         if len(known) < len(lags):
             yield f"That leaves out {counted(len(lags) - len(known), 'partition')} without a committed offset."
         waiting = max((each.seconds or 0.0 for each in known), default=0.0)
+        if delayed := (report.get("queue") or {}).get("delayed"):
+            yield f"That includes {counted(delayed, 'delayed job')}."
+            waiting = report["seconds"]  # only the coordinator knows which job is the first that is due
         if waiting:
             bound = "at least " if any(each.lag and each.seconds is None for each in known) else ""
             yield f"The oldest record that it has not consumed was published {bound}{span(waiting)} ago."

@@ -215,6 +215,7 @@ def reset(name: str, topic: str, to: str, partitions: tuple[int, ...], yes: bool
     with connect(brokers) as client:
         before, start = client.group_offsets(name), parse_start(to, "--to")
         after = client.reset_group(name, topic, start, list(partitions) or None, dry_run=not yes)
+        members = len(client.describe_group(name).members) if before and not yes else 0
     rows = [
         {"topic": place.topic, "partition": place.partition, "from": before.get(place), "to": offset}
         for place, offset in sorted(after.items())
@@ -226,6 +227,13 @@ def reset(name: str, topic: str, to: str, partitions: tuple[int, ...], yes: bool
         )
     if not before:
         click.echo(f"{name} is a new group: it had no offsets", err=True)
+    if skipped := sum(max(0, offset - before[place]) for place, offset in after.items() if place in before):
+        does = "skips" if yes else "would skip"
+        click.echo(f"this {does} up to {counted(skipped, 'record')} that {name} has not consumed", err=True)
+    if members:
+        click.echo(
+            f"{name} has {counted(members, 'active member')}; a reset is refused until they are stopped", err=True
+        )
     if not yes:
         click.echo("nothing was changed; add --yes to reset the offsets", err=True)
 

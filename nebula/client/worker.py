@@ -104,7 +104,7 @@ def feed_options(given: Consume, order: str | None, stop: Any, **more: Any) -> F
     return FeedOptions(order=order, must_stop=bool if stop is None else stop.is_set, **more)
 
 
-class Worker:
+class HandlerPool:
     """One call of `run`."""
 
     _feed: Feed
@@ -295,4 +295,4 @@ class WorkerMethods(SchemaMethods):
         failures = rules(dead_letter_topic, errors, tries, pause)
         if dead_letter_topic in list(topic):
             raise refused("dead_letter_topic", dead_letter_topic, "a topic that this worker does not read")
-        await Worker(host, decoding, failures, self._publish_letter, host.tracer(group)).run(topic, given, options)
+        await HandlerPool(host, decoding, failures, self._publish_letter, host.tracer(group)).run(topic, given, options)

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+from datetime import datetime, timedelta
+from itertools import islice
 from unittest import mock
 
 import click
 from twisted.internet.threads import deferToThread
 
+from nebula.broker.coordinators import lag
 from nebula.cli import names
 from nebula.cli.main import root
 from nebula.client import NebulaClient
@@ -74,6 +77,39 @@ class GroupTests(Live):
             await self.until("Its total lag is 20 records", "explain", "queue")
             self.assertNotIn("No member is consuming", (await self.good("explain", "queue")).out)
             await deferToThread(tasks.close)
+
+    async def test_delayed_jobs(self) -> None:
+        """If this failed, a delayed job would count as late, or nothing would say that delayed jobs block a queue."""
+        self.patch(lag, "ROUND_S", 0.1)
+        await self.good("topic", "create", "later", "-p", "1")
+
+        def delay_all(client: NebulaClient) -> None:
+            client.alter_group_configs("later", {"share.partition.max.record.locks": 100})
+            client.publish_many("later", [(None, "tomorrow", (), datetime.now() - timedelta(days=2))] * 100)
+            with client.consume("later", group="later", protocol="share") as jobs:
+                for job in islice(jobs, 100):
+                    jobs.release(job, delay=80_000)
+
+        with NebulaClient(self.cluster.bootstrap) as client:
+            await deferToThread(delay_all, client)
+            told = (await self.until("That includes 100 delayed jobs", "explain", "later")).out
+            self.assertNotIn("2 days", told)
+            await self.good("topic", "produce", "later", "-m", "now")
+            await deferToThread(client.consume, "later", group="later", protocol="share")
+            await self.until(
+                "with 100 delayed jobs, it has reached share.partition.max.record.locks (100)", "explain", "later"
+            )
+
+    async def test_a_reset_that_skips(self) -> None:
+        """If this failed, a dry run would hide that unread records are skipped, or that the group's members are still running."""
+        await self.good("topic", "produce", "unread", text="x\n" * 5)
+        await self.good("group", "reset", "behind", "-t", "unread", "--to", "earliest", "--yes")
+        with NebulaClient(self.cluster.bootstrap) as client:
+            await deferToThread(client.consume, "unread", group="behind", protocol="consumer")
+            await self.until("Stable", "explain", "behind")
+            said = (await self.good("group", "reset", "behind", "-t", "unread", "--to", "latest")).err
+        self.assertIn("would skip up to 5 records", said)
+        self.assertIn("has 1 active member", said)
 
     async def test_reset_beyond_the_end(self) -> None:
         """Broken: a group is set to an offset that is not there yet, and cannot read on; or a time without its @ is taken for the end."""

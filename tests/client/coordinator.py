@@ -23,7 +23,7 @@ class Coordinator:
         self.world = world
         self.node = 1
         self.groups: dict[str, Group] = {}
-        self.metadata: dict[tuple[str, str, int], str] = {}
+        self.offset_metadata: dict[tuple[str, str, int], str] = {}
         self.offsets: dict[tuple[str, str, int], int] = {}
         self.calls: list[tuple[int, dict[str, Any]]] = []
         self._ids = count(1)
@@ -124,11 +124,11 @@ class Coordinator:
                 key = group.name, topic["name"], number
                 if request.api_key == 8 and not code:
                     self.offsets[key] = part["committed_offset"]
-                    self.metadata[key] = part["committed_metadata"]
+                    self.offset_metadata[key] = part["committed_metadata"]
                 offset = self.offsets.get(key, -1)
                 if request.api_key == 9 and body["require_stable"] and self.unstable(key):
                     code = errors.UNSTABLE_OFFSET_COMMIT
-                text = self.metadata.get(key, "")
+                text = self.offset_metadata.get(key, "")
                 rows.append(
                     {"partition_index": number, "committed_offset": offset, "error_code": code, "metadata": text}
                 )

@@ -4,12 +4,15 @@ Their partitions may be led by any node, so the leaders are queried, once for al
 seconds. Lag in seconds is the age of the first unconsumed record, and 0 at the end of a partition.
 
 Share groups commit no offsets. Their states give each partition's first unsettled record, and how many later ones are
-settled.
+settled. A job that was released with a delay is not late, so their lag in seconds is that of the first job that is due.
+
+A consumer group's offset is stalled while the group has members, records wait behind the offset, and it does not move.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache
 from itertools import islice
 from typing import NamedTuple
 
@@ -25,10 +28,14 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
+from nebula.cluster.group_configs import in_effect, share_settings
 from nebula.cluster.groups.share import ShareGroup
-from nebula.cluster.shares.records import UNKNOWN, ShareKey
-from nebula.model import NebulaError, NodeName, Offset, TopicPartition
-from nebula.records.batch import read_header
+from nebula.cluster.shares import SharePartition
+from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
+from nebula.levels import FIFTH
+from nebula.model import Buffer, InvalidBatch, NebulaError, NodeName, Offset, TopicPartition
+from nebula.records.batch import LOG_APPEND_TIME, Header, read_header
+from nebula.records.record import read_records
 from nebula.storage import CorruptLog
 
 ROUND_S = 10.0
@@ -37,6 +44,11 @@ MAX_GROUP_PARTITIONS = 10_000
 """The maximum number of (group, partition) pairs measured per round. Further ones are omitted, which is logged once."""
 ASKED = 500
 """Pairs per request to a leader, which reads a record for each."""
+
+MAX_PARSED_RECORDS, MAX_PARSED_BYTES = 5_000, 4 << 20
+"""The records that one request may parse to find timestamps within batches, and the size of such a batch when it is decompressed."""
+MAX_MARKERS = 16
+"""Transaction markers that are skipped on the way to the next record."""
 
 LagQuestion = Sequence[tuple[str, int, Offset]]
 """Rows of (topic, partition, committed offset)."""
@@ -57,6 +69,12 @@ class PartitionLag(NamedTuple):
     """The log start offset. Deleted records can no longer be consumed, so they do not count as lag."""
     settled: int = 0
     """The number of records after `committed` that a share group has already settled."""
+    stalled_s: float = 0.0
+    """How long a consumer group's offset has been stalled."""
+    delayed: int = 0
+    """A share group's jobs that were released with a delay that is not over."""
+    lock_limit: int = 0
+    """The group's share.partition.max.record.locks, if delayed jobs have filled it so that due ones are not delivered; otherwise 0."""
 
     @property
     def records(self) -> int:
@@ -91,6 +109,13 @@ class LagWatch:
         self._rows: list[PartitionLag] = []
         self._asked_at = float("-inf")
         self._warned = False
+        self._stalls: dict[GroupPlace, int] = {}
+        """Since when each offset that was stalled in the latest round has been so, in milliseconds since 1970."""
+        self.measured_ms = 0
+        """The time of the latest round, in milliseconds since 1970."""
+        self._timestamps: dict[tuple[Offset, int], int] = {}
+        """The timestamps that were found within batches, by offset and by the batch's checksum."""
+        self._parsed = 0
         self._going = False
         """Whether a measurement is in progress."""
         self._waiting = WaitList[None]()
@@ -125,12 +150,18 @@ class LagWatch:
             labels = (row.group, row.topic, str(row.partition))
             yield "nebula_group_lag_records", labels, row.records
             yield "nebula_group_lag_seconds", labels, row.seconds
+            yield "nebula_group_stalled_seconds", labels, row.stalled_s
 
     async def _round(self) -> None:
-        rows: list[PartitionLag] = []
         keys = self._shared()
         pace = Pace(Turns(self._clock))
-        for leader, everywhere in (await self._by_leader(await self._starts(keys), pace)).items():
+        rows = await self._measure(await self._by_leader(await self._starts(keys), pace), pace)
+        rows = await self._with_states(rows, keys, pace)
+        self._rows = await self._with_stalls(rows, pace)
+
+    async def _measure(self, by_leader: Mapping[NodeName, list[GroupPlace]], pace: Pace) -> list[PartitionLag]:
+        rows: list[PartitionLag] = []
+        for leader, everywhere in by_leader.items():
             for first in range(0, len(everywhere), ASKED):
                 places = everywhere[first : first + ASKED]
                 if first:
@@ -143,7 +174,27 @@ class LagWatch:
                     if response is not None:
                         end, seconds, start = (*response, 0)[:3]  # version 0.1.0 does not say the start
                         rows.append(PartitionLag(group, topic, index, committed, int(end), float(seconds), int(start)))
-        self._rows = await self._without_settled(rows, keys)
+        return rows
+
+    async def _with_stalls(self, rows: Sequence[PartitionLag], pace: Pace) -> list[PartitionLag]:
+        """Add how long each offset has been stalled.
+
+        Rounds run only on demand. So a stall that is new began with the last event that rules it out: the previous round, the commit,
+        the waiting record's timestamp, or the group's last change of state.
+        """
+        groups = {name: group for shard in self._coordinators.shards() for name, group in shard.groups.items()}
+        subscribed = cache(lambda name: groups[name].subscribed())
+        now_ms, stalls, found = self._clock.wall_ms(), dict[GroupPlace, int](), []
+        async for row in pace.through(rows, 2):
+            group, place = groups.get(row.group), row[:4]
+            commit = group.offsets.get(row[1:3]) if row.seconds and group is not None and group.members else None
+            if group is not None and commit is not None and row.topic in (subscribed(row.group) or (row.topic,)):
+                begun_ms = max(self.measured_ms, commit.time_ms, now_ms - round(row.seconds * 1000), group.since_ms)
+                stalls[place] = self._stalls.get(place, begun_ms)
+                row = row._replace(stalled_s=max(0, now_ms - stalls[place]) / 1000)
+            found.append(row)
+        self._stalls, self.measured_ms = stalls, now_ms
+        return found
 
     def _shared(self) -> dict[tuple[str, str, int], ShareKey]:
         """The partitions that share groups read, by group, topic and number."""
@@ -166,30 +217,54 @@ class LagWatch:
             if state is not None and state.start != UNKNOWN
         ]
 
-    async def _without_settled(
-        self, rows: Sequence[PartitionLag], keys: Mapping[tuple[str, str, int], ShareKey]
+    async def _with_states(
+        self, rows: Sequence[PartitionLag], keys: Mapping[tuple[str, str, int], ShareKey], pace: Pace
     ) -> list[PartitionLag]:
-        """Add to share groups' rows the number of settled records after the log start, which is known only now."""
+        """Add to share groups' rows their settled and delayed records after the log start, which is known only now."""
         shared = [row for row in rows if row[:3] in keys]
-        states = await self._states.describe([(keys[row[:3]], row.start) for row in shared], 0.0) if shared else []
-        known = {
-            row[:3]: row._replace(committed=state.start, settled=state.settled)
-            for row, state in zip(shared, states, strict=True)
-            if state is not None
-        }
+        asked = [(keys[row[:3]], row.start) for row in shared]
+        states = await self._states.describe(asked, 0.0, self._cluster.finalized(FIFTH)) if shared else []
+        known: dict[tuple[str, str, int], PartitionLag] = {}
+        later: dict[NodeName, list[GroupPlace]] = {}
+        for row, state in zip(shared, states, strict=True):
+            if state is None:
+                continue
+            if pace.spend(len(state.spans)):
+                await pace.rest()
+            known[row[:3]], due = self._with_jobs(row._replace(committed=state.start, settled=state.settled), state)
+            if due is not None and (leader := self._leader(row.topic, row.partition)) is not None:
+                later.setdefault(leader, []).append((*row[:3], due))
+        for row in await self._measure(later, pace):
+            known[row[:3]] = known[row[:3]]._replace(seconds=row.seconds)
         return [known.get(row[:3], row) for row in rows]
+
+    def _with_jobs(self, row: PartitionLag, state: ShareState) -> tuple[PartitionLag, Offset | None]:
+        """Add a share partition's delayed jobs to its row. If it has any, also return the offset of the first job that is due."""
+        now_ms = self._clock.wall_ms()
+        if not any(due_ms > now_ms for *_span, due_ms in state.spans):
+            return row, None
+        jobs = SharePartition(state.start, state.spans, None, self._clock.seconds(), now_ms)
+        jobs.trim(row.start)
+        configs = self._cluster.state
+        limit = share_settings(in_effect(configs.group_configs.get(row.group, {}), configs.cluster_configs)).most_out
+        delayed = sum(span.size for span in jobs.spans if span.delayed)
+        due = next((span.first for span in jobs.spans if not span.delayed and not span.state.settled), jobs.end)
+        return row._replace(delayed=delayed, lock_limit=limit if jobs.held >= limit and row.end > jobs.end else 0), due
+
+    def _leader(self, name: str, index: int) -> NodeName | None:
+        topic = self._cluster.topic(name)
+        if topic is None or index >= len(topic.partitions):
+            return None
+        return self._cluster.live_leader(topic.partitions[index].group)[0]
 
     async def _by_leader(self, shared: Iterable[GroupPlace], pace: Pace) -> dict[NodeName, list[GroupPlace]]:
         """Group the positions to measure by the leader of their partition. `shared` has those of share groups."""
         found: dict[NodeName, list[GroupPlace]] = {}
         cluster, count = self._cluster, 0
         for place in shared:
-            topic = cluster.topic(place[1])
-            if topic is not None and place[2] < len(topic.partitions):
-                leader, _ = cluster.live_leader(topic.partitions[place[2]].group)
-                count += 1
-                if leader is not None:
-                    found.setdefault(leader, []).append(place)
+            count += 1
+            if (leader := self._leader(*place[1:3])) is not None:
+                found.setdefault(leader, []).append(place)
         for shard in self._coordinators.shards():
             for group in list(shard.groups.values()):
                 if pace.spend(1):
@@ -222,6 +297,7 @@ class LagWatch:
     def here(self, asks: LagQuestion) -> LagResult:
         """Respond to another node's lag query."""
         responses: LagResult = []
+        self._parsed = 0
         for topic, index, committed in asks[:MAX_GROUP_PARTITIONS]:
             replica = self._replicas.by_name.get(TopicPartition(topic, index))
             if replica is None or not replica.serving:
@@ -243,5 +319,34 @@ class LagWatch:
             if newest_ms >= 0:
                 return max(0.0, (self._clock.wall_ms() - newest_ms) / 1000)
             offset = replica.local_start
-        chunks = replica.log.read_records_at(offset, 1, replica.records_end) if offset < replica.records_end else []
-        return max(0.0, (self._clock.wall_ms() - read_header(chunks[0]).newest_ms) / 1000) if chunks else 0.0
+        for _ in range(MAX_MARKERS):
+            chunks = replica.log.read_records_at(offset, 1, replica.records_end) if offset < replica.records_end else []
+            if not chunks:
+                return 0.0
+            header = read_header(chunks[0])
+            if not header.is_control:
+                break
+            offset = header.end_offset  # a consumer that has read everything may commit the offset of the last marker
+        return max(0.0, (self._clock.wall_ms() - self._timestamp(chunks[0], header, offset)) / 1000)
+
+    def _timestamp(self, batch: Buffer, header: Header, offset: Offset) -> int:
+        """The timestamp of a batch's record at or after `offset`.
+
+        A request that has parsed enough takes that of the batch's first record instead. Results are kept, so for an offset that does not
+        move, a later round is exact.
+        """
+        if header.count <= 1 or header.attributes & LOG_APPEND_TIME:
+            return header.newest_ms
+        key, estimate = (offset, header.crc), min(header.base_timestamp, header.newest_ms)
+        is_first = offset <= header.base_offset and header.count == header.width
+        if key in self._timestamps or is_first or self._parsed >= MAX_PARSED_RECORDS:
+            return self._timestamps.get(key, estimate)
+        self._parsed += header.count + header.size // 1000
+        if len(self._timestamps) >= MAX_GROUP_PARTITIONS:
+            self._timestamps.clear()
+        try:
+            records = read_records(batch, 0, MAX_PARSED_BYTES)
+        except InvalidBatch:
+            records = []
+        found = self._timestamps[key] = next((each.timestamp for each in records if each.offset >= offset), estimate)
+        return found

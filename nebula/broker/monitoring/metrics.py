@@ -136,7 +136,13 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_group_lag_seconds": MetricInfo(
         "gauge",
         ("group", "topic", "partition"),
-        "Consumer lag in seconds: the age of the first record that the group has not committed, or 0 if there is none.",
+        "Consumer lag in seconds: the age of the first record that the group has not committed, or 0 if there is none. "
+        "In a share group, delayed jobs do not count.",
+    ),
+    "nebula_group_stalled_seconds": MetricInfo(
+        "gauge",
+        ("group", "topic", "partition"),
+        "How long a consumer group's committed offset has not moved although it has members and records are waiting; otherwise 0.",
     ),
     "nebula_group_rebalances": MetricInfo(
         "counter", ("cause",), "Rebalances of the groups that this node coordinates, by cause."
@@ -213,6 +219,7 @@ SUMMED: dict[str, Callable[[float, float], float] | None] = {
     "nebula_log_bytes": add,
     "nebula_group_lag_records": add,
     "nebula_group_lag_seconds": max,
+    "nebula_group_stalled_seconds": max,
 }
 """How the values of a topic's partitions become one: added, the largest, or left out. With thousands of partitions these are most of the
 text."""

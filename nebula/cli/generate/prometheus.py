@@ -74,6 +74,8 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
      "The node stalled for more than 0.5 s, and may lose its leaderships. Check that it has enough CPU and memory."),
     ("NebulaGroupLag", "max by (group, topic) (nebula_group_lag_seconds) > 300", "10m",
      "A consumer group is lagging by more than five minutes. Check its consumers."),
+    ("NebulaGroupStalled", "max by (group, topic) (nebula_group_stalled_seconds) > 300", "1m",
+     "A consumer group's offset has not moved for five minutes, although records are waiting. `nebula explain GROUP` names the record."),
 )  # fmt: skip
 """(name, expression, how long it must hold before the alert fires, what it means)."""
 

@@ -17,7 +17,7 @@ from nebula.client.core.commits import CommittedOffset
 from nebula.client.core.group import GroupConsumer
 from nebula.client.core.loop import Alarm, Promise
 from nebula.client.core.positions import ReadPosition
-from nebula.client.core.progress import PartitionProgress
+from nebula.client.core.progress import HandledOffsets
 from nebula.errors.client import ClientError
 from nebula.errors.words import counted
 from nebula.model import TopicPartition
@@ -186,7 +186,7 @@ class GroupFeed(Feed):
 
     def __init__(self, cluster: Cluster, consumer: GroupConsumer, options: FeedOptions) -> None:
         super().__init__(cluster, consumer, options)
-        self._progress: dict[TopicPartition, PartitionProgress] = {}
+        self._progress: dict[TopicPartition, HandledOffsets] = {}
         self._starts: dict[TopicPartition, CommittedOffset] = {}
         """The group's commits for partitions that are about to be assigned."""
         self._key_of = ORDERING_KEYS[options.order]
@@ -212,7 +212,7 @@ class GroupFeed(Feed):
     def _has_fetched(self) -> bool:
         return bool(self._progress) and all(each.position.high >= 0 for each in self._progress.values())
 
-    def _admit(self, progress: PartitionProgress, max_records: int, max_bytes: int) -> bool:
+    def _admit(self, progress: HandledOffsets, max_records: int, max_bytes: int) -> bool:
         """Move some of a partition's fetched records into the backlog. Returns whether more may follow."""
         if not progress.fetched:
             progress.fetched += progress.position.take(TAKE_RECORDS, mark=True)
@@ -238,7 +238,7 @@ class GroupFeed(Feed):
             self.backlog.drop(lambda item: item.source in gone)
             self._progress = {place: each for place, each in self._progress.items() if each not in gone}
         for place in positions.keys() - self._progress.keys():
-            self._progress[place] = PartitionProgress(positions[place], self._starts.pop(place, None))
+            self._progress[place] = HandledOffsets(positions[place], self._starts.pop(place, None))
 
     def revoke(self, reads: Sequence[ReadPosition]) -> None:
         revoked = set(reads)

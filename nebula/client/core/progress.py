@@ -62,7 +62,7 @@ def unfinished_of(committed: CommittedOffset) -> tuple[set[int], int]:
     return set(), -1
 
 
-class PartitionProgress:
+class HandledOffsets:
     """A worker's progress in one partition, from its assignment or a seek on."""
 
     def __init__(self, position: ReadPosition, committed: CommittedOffset | None) -> None:

@@ -8,8 +8,11 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 
 from nebula.broker.coordinators.lag import ROUND_S, LagWatch
+from nebula.broker.http.console.group_reports import _held_up
 from nebula.broker.network.outgoing_calls import PeerGone
 from nebula.cluster.groups import Committed
+from nebula.records.batch import CONTROL
+from nebula.records.record import build_batch
 from nebula.storage import CorruptLog
 from tests.broker.monitoring import test_health
 
@@ -25,7 +28,8 @@ class LagTests(test_health.StandIn):
             ("t", 7): Committed(1, 1, "", 0),
             ("gone", 0): Committed(1, 1, "", 0),
         }
-        shards = [SimpleNamespace(groups={"g": SimpleNamespace(name="g", offsets=offsets)})]
+        self.group = SimpleNamespace(name="g", offsets=offsets, members={}, since_ms=0, subscribed=lambda: {"t"})
+        shards = [SimpleNamespace(groups={"g": self.group})]
         coordinators: Any = SimpleNamespace(shards=lambda: shards)
         clock: Any = self.clock
         clock.wall_ms = lambda: 100_000
@@ -42,6 +46,35 @@ class LagTests(test_health.StandIn):
         rows = {row.partition: (row.group, row.topic, row.records, row.seconds) for row in self.watch.rows()}
         self.assertEqual(rows, {0: ("g", "t", 6, 96.0), 1: ("g", "t", 0, 0.0)})
         self.assertEqual(self.calls, [("n2", "lags", [("t", 0, 4)])])
+
+    def test_a_record_within_a_batch(self) -> None:
+        """If this failed, a backfill's lag would be that of its newest record, or a last transaction marker would count as lag."""
+        batch = bytes(build_batch([(None, b"", (), seconds * 1000) for seconds in (10, 40, 99)], codec=1))
+        self.replicas[1].log = SimpleNamespace(read_records_at=lambda *_: [batch])
+        self.assertEqual([row[1] for row in self.watch.here([("t", 0, at) for at in range(3)])], [90.0, 60.0, 1.0])
+        batch = (9).to_bytes(8) + bytes(build_batch([(bytes(4), b"", (), 0)], attributes=CONTROL))[8:]
+        self.assertEqual(self.watch.here([("t", 0, 9)])[0][1], 0.0)
+
+    def test_an_offset_that_does_not_move(self) -> None:
+        """If this failed, a consumer that is stuck on one record would look healthy, or one that works would look stuck."""
+        self.leaders[2] = "n1"
+        self.clock.wall_ms = lambda: 100_000 + round(self.clock.seconds() * 1000)
+
+        def stalls(seconds: float) -> list[float]:
+            self.clock.advance(seconds)
+            return [row.stalled_s for row in self.watch.rows()]
+
+        self.assertEqual(stalls(0), [0, 0], "it has no members")
+        self.group.members = {"m": None}
+        self.assertEqual([stalls(ROUND_S), stalls(170)], [[10, 0], [180, 0]])
+        self.assertEqual(
+            _held_up(self.watch.rows(), self.watch.measured_ms),
+            "the committed offset of t-0 has not moved for 3 minutes, since 1970-01-01 00:01:40 UTC, and the next record is at offset 4",
+        )
+        self.group.offsets["t", 0] = Committed(5, 1, "", self.clock.wall_ms() + 8000)
+        self.assertEqual(stalls(ROUND_S), [2, 0])
+        self.group.subscribed = lambda: {"other"}
+        self.assertEqual(stalls(ROUND_S), [0, 0])
 
     def test_a_leader_of_version_0_1_0(self) -> None:
         """If this failed, no lag would be known while a cluster is upgraded, and each look for it would leave a traceback."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
+from datetime import UTC, datetime
 from typing import Any
 
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
@@ -17,6 +18,7 @@ from nebula.cluster.groups.assigned import AssignedGroup
 from nebula.cluster.groups.classic.member import reads_of
 from nebula.cluster.groups.description import awaited, awaited_members
 from nebula.cluster.groups.share import ShareGroup
+from nebula.errors.words import counted, span
 
 POINTS = 360
 """The number of points in a group's lag history: an hour, at one every ten seconds while the console is in use."""
@@ -28,6 +30,8 @@ TREND_S = 180.0
 MIN_TREND_S = 20.0
 QUIET_S = 10.0
 """Seconds of silence after which a member is reported. Clients send a heartbeat every three."""
+STALLED_S = 60.0
+"""Seconds after which an offset that does not move is reported. Clients commit every five."""
 LAG_TIMEOUT_S = 0.2
 """Seconds to wait for the current lag. A hung leader must not delay the rest of this node's report."""
 OLD_S = 2 * ROUND_S
@@ -119,7 +123,10 @@ class GroupReports:
     def _problem(self, group: AnyGroup, parts: list[PartitionLag]) -> str | None:
         """Describe the group's problem in a sentence; None if it has none."""
         if not group.members and any(part.seconds for part in parts):
-            return unread(group, parts, self._wall_ms())
+            return unread(group, parts, self._wall_ms()) or _held_up(parts, self._lag.measured_ms)
+        return self._member_problem(group) or _held_up(parts, self._lag.measured_ms)
+
+    def _member_problem(self, group: AnyGroup) -> str | None:
         now = self._coordinators.now()
         if isinstance(group, AssignedGroup):
             return _late(group, now)
@@ -186,6 +193,26 @@ def _late(group: AssignedGroup[Any, Any, Any], now: float) -> str | None:
     return None
 
 
+def _held_up(parts: Iterable[PartitionLag], measured_ms: int) -> str | None:
+    """Describe the partition in which a group has made no progress for longest; None if it progresses in all."""
+    stuck = [part for part in parts if part.lock_limit or part.stalled_s >= STALLED_S]
+    if not stuck:
+        return None
+    worst = max(stuck, key=lambda part: (part.stalled_s, part.seconds))
+    place = f"{worst.topic}-{worst.partition}"
+    more = f"; the same holds for {counted(len(stuck) - 1, 'other partition')}" if stuck[1:] else ""
+    if worst.lock_limit:
+        return (
+            f"{place} delivers no new jobs: with {counted(worst.delayed, 'delayed job')}, it has reached "
+            f"share.partition.max.record.locks ({worst.lock_limit}){more}"
+        )
+    since = datetime.fromtimestamp(measured_ms / 1000 - worst.stalled_s, UTC)
+    return (
+        f"the committed offset of {place} has not moved for {span(worst.stalled_s)}, since {since:%Y-%m-%d %H:%M:%S} UTC, "
+        f"and the next record is at offset {max(worst.committed, worst.start)}{more}"
+    )
+
+
 def _lag(parts: Iterable[PartitionLag]) -> tuple[int, float]:
     """All records, and the age of the oldest."""
     rows = list(parts)
@@ -195,7 +222,10 @@ def _lag(parts: Iterable[PartitionLag]) -> tuple[int, float]:
 def _newer(lag: PartitionLag, committed: int) -> PartitionLag:
     """The lag with a newer commit, which may lie behind the end that was measured. At the end nothing is late."""
     return lag._replace(
-        committed=committed, end=max(lag.end, committed), seconds=lag.seconds if committed < lag.end else 0.0
+        committed=committed,
+        end=max(lag.end, committed),
+        seconds=lag.seconds if committed < lag.end else 0.0,
+        stalled_s=0.0,
     )
 
 

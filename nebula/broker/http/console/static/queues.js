@@ -13,9 +13,12 @@ export const holdsDeadLetters = (topic) => topic.startsWith("dlq.") || topic.end
 /** @param {import("./search.js").Found} record */
 export const isDeadLetter = (record) => record.headers.some(({ name }) => name === "dead.topic" || name === "__dlq.errors.topic");
 
+/** Why a dead letter failed, if its headers say so. @param {import("./search.js").Found} record */
+export const errorOf = (record) => record.headers.findLast(({ name }) => name === "dead.error" || name === "__dlq.errors.message")?.value?.text;
+
 /** @param {{topic: string, close: () => void}} props */
 export const Resend = ({ topic, close }) => html`<${Ask} title=${`Send back the dead letters in ${topic}`} name="topic-resend" press="Send back" body=${{ topic }} close=${close} stays>
-  <p class="soft">Fix the cause of the failures first. The letters stay in this topic, and the group ${topic}-resent records which of them were sent back.</p></${Ask}>`;
+  <p class="soft">Fix the cause of the failures first. This sends every letter that was not sent yet, whatever a search shows. The letters stay in this topic, and the group ${topic}-resent records which of them were sent back.</p></${Ask}>`;
 
 /** @param {{topic: string, resend?: () => void}} props */
 function DeadLetters({ topic, resend }) {
@@ -31,11 +34,11 @@ export function Queue({ group, resend }) {
   const counted = queue.partitions.length > 0;
   const fact = (name, number, more) => html`<div class="fact"><dt>${name}</dt><dd>${counted ? short(number) : "–"}</dd><dd class="more">${more}</dd></div>`;
   return html`<${Sheet} title="Jobs" more=${queue.uncounted ? `${plural(queue.uncounted, "partition")} not counted` : ""}><dl class="facts">
-        ${fact("Ready", queue.ready, "waiting for a worker")}${fact("Running", queue.running, `acquired by ${plural(group.members.length, "worker")}`)}
+        ${fact("Ready", queue.ready, group.trouble ? "due, but not acquired" : "waiting for a worker")}${fact("Running", queue.running, `acquired by ${plural(group.members.length, "worker")}`)}
         ${fact("Delayed", queue.delayed, queue.next_due_s == null ? "released with a delay" : `the next is due in ${span(queue.next_due_s)}`)}${fact("Given up", queue.given_up, "rejected or out of deliveries, under the current leaders")}</dl></${Sheet}>
     <${Sheet} title="Dead letters">${queue.dead_letter_topic ? html`<${DeadLetters} topic=${queue.dead_letter_topic} resend=${resend} />`
       : html`<p class="soft" style="margin-bottom:8px">Jobs that are given up are not recorded. To keep them in a topic:</p>
-        <${Command} text=${`nebula topic create dlq.jobs -c errors.deadletterqueue.group.enable=true\nnebula group alter ${quoted(group.group)} -c errors.deadletterqueue.topic.name=dlq.jobs`} />`}</${Sheet}>
+        <${Command} text=${`nebula topic create dlq.jobs -c errors.deadletterqueue.group.enable=true\nnebula group alter ${quoted(group.group)} -c errors.deadletterqueue.topic.name=dlq.jobs -c errors.deadletterqueue.copy.record.enable=true`} />`}</${Sheet}>
     ${counted && html`<${Sheet} title="Partitions"><${Table} caption="Jobs by partition" rows=${queue.partitions} id=${(row) => `${row.topic}-${row.partition}`} columns=${[
       { key: "partition", name: "Partition", show: (row) => html`<a class="name" href=${to(["topics", row.topic], { partition: row.partition })}>${row.topic}-${row.partition}</a>` },
       { key: "ready", name: "Ready", num: count }, { key: "running", name: "Running", num: count }, { key: "delayed", name: "Delayed", num: count },

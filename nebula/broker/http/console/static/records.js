@@ -4,7 +4,7 @@
 import { html, useEffect, useState } from "./vendor/preact.js";
 import { Opened, SchemaLink, isComplete } from "./content.js";
 import { bytes, clock, count, local, short } from "./format.js";
-import { isDeadLetter } from "./queues.js";
+import { errorOf, isDeadLetter } from "./queues.js";
 import { api, ask, useRoute } from "./route.js";
 import { filterOf, useSearch } from "./search.js";
 import { Wrong } from "./ui.js";
@@ -63,15 +63,15 @@ const Details = ({ record, again, resend }) => html`<div class="opened">
     ${again && (isComplete(record) ? html`<button type="button" onClick=${() => again(record)}>Publish again…</button>` : html`<span class="soft">This page does not have the whole record, so it cannot publish it again.</span>`)}
     ${resend && isDeadLetter(record) && html`<button type="button" onClick=${resend}>Send all dead letters back…</button>`}</p></div>`;
 
-/** @param {{record: Found, query: Record<string, string>} & Writes} props */
-function Row({ record, query, again, resend }) {
+/** @param {{record: Found, query: Record<string, string>, errors: boolean} & Writes} props */
+function Row({ record, query, errors, again, resend }) {
   const name = nameOf(record);
   const open = query.open === name;
   const { key, value } = record;
   return html`<tr data-open=${open ? "" : null} class=${open ? "at" : ""} onClick=${(e) => e.target.closest("button") || ask({ open: open ? null : name })}><td class="nowrap"><button type="button" class="name" data-close=${open ? "" : null} aria-expanded=${open ? "true" : "false"} onClick=${() => ask({ open: open ? null : name })}>${clock(record.ts, true)}</button></td>
       <td class="num wide">${record.partition}</td><td class="num wide">${record.offset}</td><td class="key">${key ? html`<${Marked} text=${key.text} find=${query.key} />` : html`<span class="soft">null</span>`}</td>
-      <td class="value">${record.transaction && html`<b class="warn">${record.transaction === "open" ? "not committed yet" : "aborted"}</b> `}${value ? html`<${Marked} text=${value.text} find=${query.value} />` : html`<span class="soft">null</span>`}</td></tr>
-    ${open && html`<tr class="at"><td colspan="5"><${Details} record=${record} again=${again} resend=${resend} /></td></tr>`}`;
+      <td class="value">${record.transaction && html`<b class="warn">${record.transaction === "open" ? "not committed yet" : "aborted"}</b> `}${value ? html`<${Marked} text=${value.text} find=${query.value} />` : html`<span class="soft">null</span>`}</td>${errors && html`<td class="key wide" title=${errorOf(record)}>${errorOf(record)}</td>`}</tr>
+    ${open && html`<tr class="at"><td colspan=${errors ? 6 : 5}><${Details} record=${record} again=${again} resend=${resend} /></td></tr>`}`;
 }
 
 /** @param {{found: number, searched: any, oldest: boolean, busy: boolean, live: boolean, uncommitted: boolean, stop: () => void}} props */
@@ -87,6 +87,7 @@ export function Records({ topic, partitions, again, resend }) {
   const { found, searched, busy, error, stop } = useSearch(topic, filter);
   const narrow = ["key", "value", "header", "from", "to", "partition"].some((name) => filter[name]);
   const more = !busy && searched?.why === "limit";
+  const errors = found.some(errorOf);
   const limit = Number(filter.limit || 100);
   const [expanded, setExpanded] = useState(false);
   const others = ["key", "header", "from", "to", "partition", "live", "uncommitted"].filter((name) => filter[name]).length;
@@ -98,8 +99,8 @@ export function Records({ topic, partitions, again, resend }) {
       <button type="button" aria-pressed=${query.live ? "true" : "false"} onClick=${() => ask({ live: query.live ? null : 1 })}>Live</button></form>
     <${Progress} found=${found.length} searched=${searched} oldest=${filter.order === "oldest"} busy=${busy} live=${!!query.live} uncommitted=${!!query.uncommitted} stop=${stop} />
     ${error && html`<${Wrong} error=${error} />`}${searched?.done && searched.why && !["end", "limit"].includes(searched.why) && html`<p class="note warn">${searched.why}</p>`}
-    ${found.length > 0 && html`<div class="wrap"><table class="records"><caption class="aside">Records of ${topic}</caption><thead><tr><th scope="col">Time</th><th scope="col" class="num wide">Part.</th><th scope="col" class="num wide">Offset</th><th scope="col">Key</th><th scope="col" class="value">Value</th></tr></thead>
-      <tbody>${found.map((record) => html`<${Row} key=${nameOf(record)} record=${record} query=${query} again=${again} resend=${resend} />`)}</tbody></table></div>
+    ${found.length > 0 && html`<div class="wrap"><table class="records"><caption class="aside">Records of ${topic}</caption><thead><tr><th scope="col">Time</th><th scope="col" class="num wide">Part.</th><th scope="col" class="num wide">Offset</th><th scope="col">Key</th><th scope="col" class="value">Value</th>${errors && html`<th scope="col" class="wide">Error</th>`}</tr></thead>
+      <tbody>${found.map((record) => html`<${Row} key=${nameOf(record)} record=${record} query=${query} errors=${errors} again=${again} resend=${resend} />`)}</tbody></table></div>
       <p class="row" style="margin-top:12px">${more && html`<button type="button" onClick=${() => ask({ limit: Math.min(10000, limit * 3) })}>Show more</button>`}
         ${[["csv", "CSV"], ["json", "JSON lines"]].map(([form, said]) => html`<a class="button" download href=${api("/api/records", { topic, ...filter, limit: null, live: null, uncommitted: null, download: form }).slice(1)}>Download ${said}</a>`)}</p>`}
     ${!found.length && !busy && !error && html`<p class="empty">${narrow ? "No record matches. Check the time range." : searched?.records ? "None of its records is committed." : "This topic has no records yet."}</p>`}`;
