@@ -138,7 +138,7 @@ class NebulaNode(MultiService):
             self.trust, self._first_password = secure_start(s, self.identity, self.listeners)
             self._link()
             self._hold_replicas()
-            undo.callback(self.host.ballots.file.close)
+            undo.callback(self.host.ballots.close)
             self._join()
             self._serve_clients()
             self._keep_up()
@@ -563,7 +563,7 @@ class NebulaNode(MultiService):
         self.memory.stop()
         if not self.exit_code:
             self.replicas.close()
-            self.host.ballots.file.close()
+            self.host.ballots.close()
         self.data.release()
 
     def stopService(self) -> Deferred[None]:

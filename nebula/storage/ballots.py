@@ -125,6 +125,10 @@ class BallotJournal:
         self._paths.append(self._copy_path)
         self._sizes.append(len(data))
 
+    def close(self) -> None:
+        for file in self.files:
+            file.close()
+
     def forget(self, groups: Iterable[GroupID]) -> None:
         """Forget groups that do not exist any more. The next rewrite leaves them out."""
         for group in groups:
@@ -147,9 +151,8 @@ class BallotJournal:
         with ExitStack() as opened:
             files = [opened.enter_context(closing(self._disk.open(path))) for path in self._paths]
             opened.pop_all()
-        old, self.files = self.files, files
-        for file in old:
-            file.close()
+        self.close()
+        self.files = files
         self._sizes = [len(data)] * len(files)
         self._compact_at = len(data) + COMPACT_ABOVE
 

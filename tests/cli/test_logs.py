@@ -155,7 +155,7 @@ class JournalTests(SynchronousTestCase):
         self.directory = NodeLayout(self.data).log(1, "t-0")
         os.makedirs(self.data)
         self.node = ManualHost(RealDisk(), directory=self.data)
-        self.addCleanup(self.node.ballots.file.close)
+        self.addCleanup(self.node.ballots.close)
         replica = self.node.open(1, place=TopicPartition("t", 0))
         self.node.drain.tick()
         for number in range(5):

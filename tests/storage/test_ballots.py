@@ -119,6 +119,14 @@ class DamageTests(SynchronousTestCase):
                     self.assertEqual(BallotJournal.open(self.disk, "/n").ballots, ballots)
                     self.assertEqual(*map(self.disk.read_file, BOTH))
 
+    def test_both_files_are_closed(self) -> None:
+        """If this failed, each embedded node that stops would leak a descriptor."""
+        self.prepare()
+        self.journal.close()
+        self.assertEqual(len(self.journal.files), 2)
+        for file in self.journal.files:
+            self.assertRaises(OSError, file.size)
+
     def test_it_is_reported(self) -> None:
         """If this failed, nobody would learn of a disk that corrupts files."""
         self.prepare()

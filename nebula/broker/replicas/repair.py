@@ -38,6 +38,8 @@ def quarantine_cause(log: NebulaLog) -> str:
     """Describe why `log` is in quarantine."""
     if log.quarantine_note == JOURNAL_DAMAGED:
         return "the node's journal was corrupt or truncated, so the log may lack acknowledged records"
+    if log.quarantine is None or log.end() >= log.quarantine:
+        return "the log was corrupt or unreadable, so it may lack acknowledged records"
     return f"bit rot on this node's disk. The log now ends at {log.end()}, but had reached {log.quarantine}"
 
 
