@@ -166,7 +166,8 @@ def _decode(data: bytes, path: str) -> dict[str, Any]:
         if crc is None or crc == _checksum(stored):
             return stored
     raise StartRefused(
-        f"NEB-1204 {path} is corrupt. Check the disk, and restore that file, or use an empty --data-dir. Nothing was changed."
+        f"NEB-1204 {path} is corrupt. Check the disk, and restore that file. Otherwise use a new --data-dir, and keep this one: "
+        "it may have the only copy of a partition. Nothing was changed."
     )
 
 

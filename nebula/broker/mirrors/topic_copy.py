@@ -238,5 +238,5 @@ class TopicCopy:
         if why:
             self._unrelated[key] = why
             raise MirrorRefused(
-                f"it exists here with other records ({why}). Back it up and delete it, or exclude it from --topics"
+                f"it exists here with other records ({why}). Exclude it from --topics, or back it up and delete it"
             )
