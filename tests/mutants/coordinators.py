@@ -1,4 +1,4 @@
-"""Mutants of the rules by which transactions and queues save commits, peer calls and wake-ups."""
+"""Mutants of the rules by which transactions and queues save work, and by which late or early requests change nothing."""
 
 from __future__ import annotations
 
@@ -9,14 +9,30 @@ from nebula.broker.coordinators.transaction_coordinators import MarkerWriter, Tr
 from nebula.broker.coordinators.transaction_shard import TransactionShard
 from nebula.broker.coordinators.verified_partitions import VerifiedPartitions
 from nebula.broker.kafka.apis.share_fetch import ShareFetchAttempts
+from nebula.broker.kafka.connection import RefusedBatches
+from nebula.client.core.transactions import ClientTransactions
 from tests.mutants.catchers import Test
 from tests.mutants.mutation import Mutant
 
 COSTS = "broker.coordinators.test_transaction_costs"
+ORDER = "broker.kafka.test_idempotence.ConnectionTests"
 QUEUES = "broker.coordinators.test_queue_costs"
 
 # fmt: off
 COORDINATORS = (
+    Mutant("the client keeps its epoch after an unanswered request",
+           ClientTransactions._note_failure, "self._renew_first = True", "pass",
+           (Test("client.test_transactions.LateRequestTests.test_commit"),
+            Test("client.test_transactions.LateRequestTests.test_offsets"))),
+    Mutant("the client keeps its epoch after an unanswered renewal",
+           ClientTransactions._renew, "again or (_may_arrive(failed) and self._identity != NOBODY)", "False",
+           (Test("client.test_transactions.LateRequestTests.test_renewal"),)),
+    Mutant("librdkafka hears of a gap at its first attempt",
+           RefusedBatches.defers, "return True", "return False",
+           (Test(f"{ORDER}.test_librdkafka_overtakes_a_batch"),)),
+    Mutant("librdkafka never hears of a gap",
+           RefusedBatches.defers, "self._early[key] = None", "pass",
+           (Test(f"{ORDER}.test_librdkafka_repeats_a_gap"),)),
     Mutant("reserved partitions are not logged",
            TransactionShard._add, "replace(row, partitions=reserved)", "row",
            (Test(f"{COSTS}.ReservationTests.test_the_next_coordinator"),)),
