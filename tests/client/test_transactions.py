@@ -371,20 +371,23 @@ class LateRequestTests(Case):
         world, groups = world_of(partitions=1, transactional_id=ID)
         self.serve(world, groups)
         reader, deliver = member(world), self.delay(world, TXN_OFFSET_COMMIT)
+        holding = world.on_request
+
+        def deliver_before_the_end(link: Any, request: Any) -> bool:
+            if request.api_key == END_TXN:
+                deliver()
+            return holding(link, request)
+
+        committed = []
         for _ in range(2):
-            take(world, reader, 5)
+            take(world, reader, 3)
             begin(world)
             reader.enter_transaction()
             commit(world, reader)
             reader.leave_transaction()
-        before = dict(groups.offsets)
-        begin(world)
-        publish(world, "without offsets")
-        world.run(0.5)
-        deliver()
-        commit(world)
-        self.assertEqual(groups.offsets, before)
-        self.assertGreater(before["g", "stars", 0], 5)
+            committed.append(groups.offsets["g", "stars", 0])
+            world.on_request = deliver_before_the_end
+        self.assertLess(*committed)
 
     def test_renewal(self) -> None:
         """Broken: a late InitProducerId would abort the next transaction."""

@@ -273,14 +273,12 @@ class LedSharePartition:
 
     def has_news(self) -> bool:
         """Whether a member would get records or an error. The queue is notified of the log's next change."""
-        if self.ended:
-            return False
+        if not self.alive:
+            return not self.ended  # members hear of a lost leadership before the partition is dropped
         machine, replica = self.machine, self.replica
         if not self._watching:
             self._watching = True
             replica.watch(self._log_changed)
-        if not self.alive:
-            return True
         if machine is None or not replica.serving:
             return False
         settings = self.settings
