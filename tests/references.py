@@ -107,10 +107,11 @@ def is_there(name: str, seen_from: Path) -> bool:
 
 
 def _is_test(parts: list[str]) -> bool:
-    """Is there a module of tests with this name, or a module with the class and the test that end the name?"""
+    """Is there a module of tests with this name, and the class and the test that end the name? A class alone may be in any module."""
     count = next((number for number, part in enumerate(parts) if part[0].isupper()), len(parts))
-    paths = [path for suite in SUITES if (path := suite / Path(*parts[:count]).with_suffix(".py")).exists()]
-    return any(all(re.search(rf"(class|def) {name}\(", path.read_text()) for name in parts[count:]) for path in paths)
+    pattern = "/".join(parts[:count]) + ".py" if count else "**/test_*.py"
+    sources = (path.read_text() for suite in SUITES for path in suite.glob(pattern))
+    return any(all(f"class {name}(" in text or f"def {name}(" in text for name in parts[count:]) for text in sources)
 
 
 def listed(essay: str) -> list[str]:
