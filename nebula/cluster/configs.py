@@ -165,7 +165,8 @@ max.message.bytes int default=1048588 high={MAX_BATCH} since=1 shortcuts=both br
 min.insync.replicas int default=1 low=1 since=1 shortcuts=fast_path broker=min.insync.replicas
   Minimum number of replicas that must have a write on disk before it is acknowledged, regardless of acks. The effective value is at least a
   quorum, and at most the replication factor. If too few replicas are reachable, the write is rejected.
-message.timestamp.type string default=CreateTime choices=CreateTime,LogAppendTime since=1 broker=log.message.timestamp.type copied=true
+message.timestamp.type string default=CreateTime choices=CreateTime,LogAppendTime since=1 shortcuts=fast_path
+    broker=log.message.timestamp.type copied=true
   Whether a record's timestamp is set by the producer (CreateTime) or by the broker (LogAppendTime).
 message.timestamp.before.max.ms long default=max since=1 shortcuts=both broker=log.message.timestamp.before.max.ms copied=true
   How far a producer's timestamp may be behind the broker's clock.
@@ -257,7 +258,7 @@ _FIELD_PARSERS: dict[str, Callable[[str], object]] = {
 
 
 def _defined(entry: str) -> Definition:
-    head, *doc = entry.split("\n  ")
+    head, *doc = entry.replace("\n    ", " ").split("\n  ")  # four spaces continue the first line
     name, kind, *rest = head.split()
     said = dict(each.split("=") for each in rest)
     if not {"default", "since"} <= said.keys():

@@ -57,6 +57,7 @@ class BatchLimits(NamedTuple):
     max_age_ms: int
     max_ahead_ms: int
     requires_keys: bool
+    sets_append_time: bool = False
 
 
 class Attachment(NamedTuple):
@@ -76,6 +77,16 @@ class Attachment(NamedTuple):
     producers: dict[int, bytes]
     """The replica's own producer state, which the fast path changes in place."""
     peers: list[PeerState]
+
+
+class Submission(NamedTuple):
+    """Batches that Python has accepted for an attached leader. The first turn of a wait replicates and writes them."""
+
+    group: GroupID
+    batches: bytes
+    """They have their offsets and term, and the producers' state includes them."""
+    capacity: int
+    """Bytes that may be appended after them."""
 
 
 class ReadableLog(NamedTuple):
@@ -259,6 +270,7 @@ class WaitLimits(NamedTuple):
     max_sync_bytes: int
     max_sync_us: int
     journal: JournalLease | None = None
+    submissions: list[Submission] | None = None
 
 
 class WaitReport(NamedTuple):

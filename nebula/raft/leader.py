@@ -66,6 +66,12 @@ class Leader:
         self.uncommitted += size
         self._proposed.append((end, size))
 
+    def withdraw(self, place: Position) -> None:
+        """Forget the batches that were proposed after `place`."""
+        proposed = self._proposed
+        while proposed and proposed[-1][0] > place:
+            self.uncommitted -= proposed.pop()[1]
+
     def committed(self, place: Position) -> None:
         """Everything up to `place` has a majority."""
         proposed = self._proposed

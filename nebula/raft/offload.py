@@ -1,6 +1,7 @@
 """Offloaded replication: within one term, the shell's fast path appends, replicates and commits without calling Raft.
 
-`apply_progress` is the only way in which that work enters Raft's state. It believes nothing that it can check:
+`take_pending` hands the fast path the entries that a leader has just accepted. `apply_progress` is the only way in which the fast path's
+work enters Raft's state. It believes nothing that it can check:
 
 1. Entries continue the log in the current term. Nothing was pending before them, and the ballot is on disk.
 2. A follower appends only behind what it has verified with its leader. A leader streams only to peers that were sent everything before.
@@ -20,7 +21,7 @@ from nebula.raft.invariants import check_state
 from nebula.raft.leader import Leader
 from nebula.raft.node import RaftNode
 from nebula.raft.runs import entries_of
-from nebula.records.entries import Run
+from nebula.records.entries import Entry, Run
 
 
 class OffloadedProgress(NamedTuple):
@@ -38,6 +39,16 @@ class OffloadedProgress(NamedTuple):
     """Each peer's latest acknowledgement: how far it has the log on disk, and its heartbeat round."""
     unwritten: Run | None = None
     """Batches after `end` that a leader has sent too, but could not write. They become pending entries."""
+
+
+def take_pending(raft: RaftNode) -> list[Entry]:
+    """Remove a leader's pending entries from its log. The next progress has to report them, before any other input."""
+    cut, entries = raft.tail.take(write=False)[0], raft.tail.entries
+    if raft.lead is None or cut is not None or any(entry.changes_members for entry in entries):
+        raise InvariantBroken(f"group {raft.group}: more is pending than a leader's batches")
+    raft.lead.withdraw(raft.tail.base)
+    raft.tail.truncate(raft.tail.base)
+    return entries
 
 
 def apply_progress(raft: RaftNode, progress: OffloadedProgress) -> None:

@@ -64,6 +64,7 @@ from tests.mutants.journal import JOURNAL
 from tests.mutants.markers import MEMBERS_IN_MARKERS
 from tests.mutants.mutation import Mutant
 from tests.mutants.steady import STEADY
+from tests.mutants.submissions import SUBMISSIONS
 from tests.mutants.tiers import TIERS
 
 PAPER = "raft.test_paper"
@@ -485,6 +486,7 @@ MUTANTS = (
     *JOURNAL,
     *FITNESS,
     *STEADY,
+    *SUBMISSIONS,
     *TIERS,
     *DELETION,
     *PRODUCERS,

@@ -71,13 +71,16 @@ def take(data: Buffer, topics: Topics) -> tuple[int, list[bytes]]:
             break
         if found is None:
             break
-        answers.append(_carry_out(found[0], view[at + 8 : at + 12], found[1]))
+        version, acks, chosen = found
+        answer = _carry_out(version, view[at + 8 : at + 12], chosen)
+        if acks:
+            answers.append(answer)
         at = stop
     return at, answers
 
 
-def _read(frame: memoryview, topics: Topics) -> tuple[int, list[tuple[bytes, list[Row]]]] | None:
-    """The version of an everyday publish, and its batches by topic. None: it is not one.
+def _read(frame: memoryview, topics: Topics) -> tuple[int, int, list[tuple[bytes, list[Row]]]] | None:
+    """The version and acks of an everyday publish, and its batches by topic. None: it is not one.
 
     :raises struct.error, IndexError: the frame is cut short.
     """
@@ -94,7 +97,7 @@ def _read(frame: memoryview, topics: Topics) -> tuple[int, list[tuple[bytes, lis
         if _SHORT.unpack_from(frame, at)[0] != -1:
             return None
         at += 2
-    if _SHORT.unpack_from(frame, at)[0] not in (1, -1):
+    if (acks := _SHORT.unpack_from(frame, at)[0]) not in (-1, 0, 1):
         return None
     count, at = _count(frame, at + 6, compact)
     chosen: list[tuple[bytes, list[Row]]] = []
@@ -121,7 +124,7 @@ def _read(frame: memoryview, topics: Topics) -> tuple[int, list[tuple[bytes, lis
         if frame[at]:
             return None
         at += 1
-    return (version, chosen) if chosen and at == len(frame) else None
+    return (version, acks, chosen) if chosen and at == len(frame) else None
 
 
 def _uvarint(frame: memoryview, at: int) -> tuple[int, int]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -12,6 +13,8 @@ from nebula import native
 from nebula.broker.network.peers import PeerProtocol
 from nebula.broker.replicas import attached_replicas
 from nebula.broker.replicas.fast_path import FastPath
+from nebula.records.batch import LOG_APPEND_TIME, crc_ok, read_header
+from nebula.records.record import build_batch
 from nebula.testing.storm.topics import OperatedTopic
 from tests.native.test_functions import compiled_extension
 from tests.simulator.cluster import reactor
@@ -60,6 +63,62 @@ class FastPathTests(SynchronousTestCase):
             with ThreadPoolExecutor(1) as pool, self.assertRaisesRegex(RuntimeError, "from another thread"):
                 pool.submit(lambda: replica.producers).result()
             self.assertEqual(replica.end.offset, 11)
+
+    def submit(self, scene: Scene, topic: OperatedTopic, leader: Member, then=lambda _replica: None) -> list:
+        """Let Python accept a batch of each partition in one event. Returns the list that gets the outcomes."""
+        outcomes = []
+
+        def append() -> None:
+            for place, replica in leader.node.replicas.by_name.items():
+                if place.topic == topic.name and replica.leads:
+                    batch = build_batch([(None, b"submitted", (), int(leader.machine.process.time() * 1000))])
+                    replica.append(batch, read_header(batch)).addBoth(outcomes.append)
+                    then(replica)
+
+        leader.machine.process.later(0.0, append)
+        return outcomes
+
+    def test_submitted_batches_share_one_sync_and_detach_nothing(self) -> None:
+        """If this failed, markers and offset commits would take their partitions off the fast path, and cost syncs of their own."""
+        self.patch(reactor, "UNREST", (0.0,))
+        with Scene() as scene:
+            scene.do(scene.admin.create_topic("t", 9, 3))
+            topic, leader = SimpleNamespace(name="t"), scene.members["n1"]
+            scene.run_for(1.0)
+            partitions, syncs = fast_path_of(leader).partitions, leader.node.data.log_syncs
+            before = partitions.attachments, syncs.rounds
+            outcomes = self.submit(scene, topic, leader)
+            scene.wait("the batches are committed", lambda: len(outcomes) == 3, 0.1)
+            self.assertEqual((outcomes, partitions.submissions), ([0, 0, 0], 3))
+            self.assertEqual((partitions.attachments, syncs.rounds), (before[0], before[1] + 1))
+            led = [each for each in leader.node.replicas.by_name.values() if each.leads]
+            self.assertEqual([(each.produced.records, each.raft.lead.uncommitted) for each in led], 3 * [(1, 0)])
+
+    def test_a_submitted_batch_survives_a_detach_and_a_full_disk(self) -> None:
+        """If this failed, a marker could be lost between Raft's tail and the fast path, and its transaction would hang."""
+        self.patch(reactor, "UNREST", (0.0,))
+        with Scene() as scene:
+            scene.do(scene.admin.create_topic("t", 3, 3))
+            topic, leader = SimpleNamespace(name="t"), scene.members["n1"]
+            scene.run_for(1.0)
+            detached = self.submit(scene, topic, leader, fast_path_of(leader).detach)
+            scene.wait("the drain has written it", lambda: detached, 0.1)
+            scene.run_for(0.1)
+            leader.machine.files.capacity = leader.machine.files.used()
+            unwritten = self.submit(scene, topic, leader)
+            scene.run_for(0.05)
+            self.assertEqual((leader.node.space.full, fast_path_of(leader).partitions.submissions), (True, 1))
+            leader.machine.files.capacity = UNLIMITED
+            scene.wait("it is written later", lambda: unwritten, 5.0)
+            self.assertEqual((detached, unwritten), ([0], [1]))
+
+    def test_log_append_time_is_set_in_c(self) -> None:
+        """If this failed, such a topic would leave the fast path, or its batches would have a wrong time or checksum."""
+        with self.steady(message_timestamp_type="LogAppendTime") as (scene, topic, leader, _followers):
+            (chunk,) = scene.replica(leader.name, topic).read(9, 1)
+            header = read_header(chunk)
+            self.assertTrue(header.attributes & LOG_APPEND_TIME and crc_ok(chunk))
+            self.assertLess(abs(header.max_timestamp - leader.machine.process.time() * 1000), 20)
 
     def test_slow_disks(self) -> None:
         """If this failed, the fast path would acknowledge what is not on a majority's disks yet, or go on syncing a slow disk by itself."""

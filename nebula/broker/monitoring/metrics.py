@@ -117,6 +117,9 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_lane_publishes": MetricInfo("counter", (), "Produce requests that the fast path has handled."),
     "nebula_fast_path_fetches": MetricInfo("counter", (), "Fetch requests that the fast path has handled."),
     "nebula_fast_path_replicas": MetricInfo("gauge", (), "Replicas that are attached to the fast path."),
+    "nebula_fast_path_submissions": MetricInfo(
+        "counter", (), "Writes that Python accepted and the fast path carried out, such as markers and offset commits."
+    ),
     "nebula_fast_path_attachments": MetricInfo(
         "counter",
         (),

@@ -3,6 +3,9 @@
 A replica in steady state is *attached*: the C extension appends to its log, replicates and commits. A leader is also *readable* once a
 consumer on the fast path fetches from it, and stays so while it is detached.
 
+Batches that Python accepts for an attached leader, such as markers and offset commits, are *submitted*: they wait in Raft's tail, and the
+next wait replicates and writes them with all others. If the replica is detached before that, the drain does.
+
 Progress is taken lazily. After a wait the replicas that have changed are only marked as stale, and each is refreshed when Python next
 uses it (`ReplicaState`). So the cost in Python depends on how often Python needs a replica, and not on the number of records.
 """
@@ -33,14 +36,17 @@ from nebula.native.boundary import (
     PartitionProgress,
     PeerState,
     ReadableLog,
+    Submission,
 )
 from nebula.raft.leader import Leader
-from nebula.raft.offload import OffloadedProgress, apply_progress
+from nebula.raft.offload import OffloadedProgress, apply_progress, take_pending
 from nebula.records.batch import walk
 from nebula.records.entries import Run
 from nebula.storage.disk import is_full
 from nebula.storage.segment import LastBatch
 
+ONLY_SUBMISSIONS = BatchLimits(0, 0, 0, False)
+"""The limits of a leader whose batches Python has to check: an internal topic, or one with configs that C does not know."""
 MAX_ATTACHED_AT_ONCE = 256
 """Replicas that are attached before one wait: a few milliseconds. After a node's failure there may be thousands."""
 REFRESH_INTERVAL_S, FEW_STALE, MAX_STALE_S = 0.1, 4, 5.0
@@ -112,7 +118,12 @@ class AttachedReplicas:
         self._stale: dict[Replica, float] = {}
         """Since when each has had progress that Python has not taken, oldest first."""
         self._follow_ups: list[tuple[AttachedReplica, PartitionProgress]] = []
+        self.submitted: dict[GroupID, Replica] = {}
+        """Attached leaders whose pending entries go to the next wait."""
+        self._counted: dict[GroupID, tuple[int, int, int]] = {}
+        """The records, bytes and batches of each leader's submission, which its traffic counters include already."""
         self._next_refresh = 0.0
+        self.submissions = 0
         self.attachments = 0
         self.refreshes = 0
 
@@ -149,6 +160,15 @@ class AttachedReplicas:
             self._extension.detach(self._handle, group)
             if group in self.readable:
                 self._commit_changed[group] = replica
+            if self.submitted.pop(group, None) is not None:
+                self._drain.check_later(replica)
+
+    def submit(self, replica: Replica) -> bool:
+        """Let the next wait write a leader's pending entries. Return False if it is not attached, or they need a new segment."""
+        if replica.group not in self.attached or replica.raft.tail.pending_bytes > _segment_room(replica):
+            return False
+        self.submitted[replica.group] = self._commit_changed[replica.group] = replica
+        return True
 
     def detach_all(self) -> None:
         """Detach every replica. One without traffic is attached again only after its next change.
@@ -211,6 +231,22 @@ class AttachedReplicas:
         while self._commit_changed:
             self._report_commit(self._commit_changed.popitem()[1])
 
+    def take_submissions(self) -> list[Submission] | None:
+        """Move the submitted entries out of Raft. The wait that gets them must follow at once (invariant 8)."""
+        if not self.submitted:
+            return None
+        submitted, self.submitted = self.submitted, {}
+        self.submissions += len(submitted)
+        return list(map(self._submission, submitted.values()))
+
+    def _submission(self, replica: Replica) -> Submission:
+        raft = replica.raft
+        start, capacity = raft.tail.base, _capacity(replica) - raft.tail.pending_bytes
+        entries = take_pending(raft)
+        batches = b"".join([entry.data for entry in entries])
+        self._counted[replica.group] = entries[-1].end.offset - start.offset, len(batches), len(entries)
+        return Submission(replica.group, batches, capacity)
+
     def _report_commit(self, replica: Replica) -> None:
         raft = replica.raft
         if replica.group in self.readable:
@@ -270,7 +306,6 @@ class AttachedReplicas:
         if not (replica.caching or self._drain.is_sync_assured(replica)):
             return  # a sync of this one file would not cover all that is written
         lead = raft.lead
-        capacity = chain.segment_bytes - chain.rows[-1].size
         followers: dict[int, Voter] = {}
         limits = None
         if lead is None:
@@ -278,13 +313,12 @@ class AttachedReplicas:
         else:
             limits = self._batch_limits(replica, lead)
             peers = self._followers_of(replica, lead, followers) if limits is not None else None
-            capacity = min(capacity, lead.max_uncommitted - lead.uncommitted)
         if peers is None:
             return
         attachment = Attachment(
             segment=self._segment(replica, file),
             admission=limits,
-            capacity=capacity,
+            capacity=_capacity(replica),
             newest_ms=chain.rows[-1].newest_ms,
             last_mark=index.marks[-1].at,
             persisted=_offset(raft.persisted_end, raft.term),
@@ -301,10 +335,10 @@ class AttachedReplicas:
                 self.led[replica.group] = replica
 
     def _batch_limits(self, replica: Replica, lead: Leader) -> BatchLimits | None:
-        """The limits on the batches that a leader accepts on the fast path; None if it must accept none."""
+        """The limits on the batches that a leader accepts from clients on the fast path; None if it must not be attached."""
         raft = replica.raft
         topic = self.topic(replica.place.topic) if replica.place is not None else FastPathTopic()
-        if topic.configs is None or not topic.accepts_produce or replica.is_strict:
+        if topic.configs is None or replica.is_strict:
             return None
         if (
             lead.target is not None
@@ -313,8 +347,12 @@ class AttachedReplicas:
             or raft.me not in raft.voters
         ):
             return None
+        if not topic.accepts_produce:
+            return ONLY_SUBMISSIONS
         admission = replica.admission if replica.admission.configs is topic.configs else replica.admit(topic.configs)
-        return BatchLimits(admission.max_bytes, admission.before_ms, admission.after_ms, admission.compacted)
+        return BatchLimits(
+            admission.max_bytes, admission.before_ms, admission.after_ms, admission.compacted, admission.append_time
+        )
 
     def _followers_of(self, replica: Replica, lead: Leader, followers: dict[int, Voter]) -> list[PeerState] | None:
         """Return a leader's peers. Those that were sent everything are added to `followers`; Python sends to the others."""
@@ -404,8 +442,12 @@ class AttachedReplicas:
             replica.producers.state.grow(progress.producers_grown)
         if progress.unrecorded:
             replica.producers.followed(progress.unrecorded)
+        records, nbytes, batches = self._counted.pop(replica.group, (0, 0, 0))
         if progress.nbytes:
-            self._record_appends(attached, progress, start)
+            self._record_appends(attached, progress)
+            if raft.lead is not None:
+                records = progress.end_offset - start.offset - records
+                replica.produced.add(records, progress.nbytes - nbytes, progress.batches - batches)
         if raft.persisted_end > persisted and not replica.caching:
             replica.log.synced(raft.persisted_end, raft.commit)
         if progress.write_errno:
@@ -415,11 +457,11 @@ class AttachedReplicas:
         else:
             raft.applied(raft.commit)
 
-    def _record_appends(self, attached: AttachedReplica, progress: PartitionProgress, start: Position) -> None:
-        """Tell the log, the drain and the counters of the batches that the fast path has written after `start`."""
+    def _record_appends(self, attached: AttachedReplica, progress: PartitionProgress) -> None:
+        """Tell the log and the drain of the batches that the fast path has written."""
         replica = attached.replica
         chain = replica.log.chain
-        end = Position(start.term, progress.end_offset)
+        end = Position(replica.term, progress.end_offset)
         size = chain.rows[-1].size
         if (
             not size <= progress.last_position < size + progress.nbytes
@@ -437,8 +479,6 @@ class AttachedReplicas:
         if not (is_durable or replica.caching):
             self._drain.written(replica, end, progress.nbytes)
             self._drain.soon()
-        if replica.leads:
-            replica.produced.add(end.offset - start.offset, progress.nbytes, progress.batches)
 
     def _take_back_failed_write(self, attached: AttachedReplica) -> None:
         """Leave nothing behind the log's end. A leader's batches wait in memory, like Raft's entries that find no disk space."""
@@ -484,6 +524,17 @@ class AttachedReplicas:
             replica.advance(raft.commit)
         if _has_full_window(attached):
             self.detach(replica)  # Python sends to a follower whose window is full
+
+
+def _segment_room(replica: Replica) -> int:
+    chain = replica.log.chain
+    return chain.segment_bytes - chain.rows[-1].size
+
+
+def _capacity(replica: Replica) -> int:
+    """The bytes that the fast path may append: within the segment, and within a leader's limit of uncommitted bytes."""
+    lead, room = replica.raft.lead, _segment_room(replica)
+    return room if lead is None else min(room, lead.max_uncommitted - lead.uncommitted)
 
 
 def _has_full_window(attached: AttachedReplica) -> bool:

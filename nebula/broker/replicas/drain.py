@@ -13,7 +13,8 @@ For a topic with write.caching, `persisted` is called at once, and the sync foll
 acknowledged in between may be lost (acknowledgement rule 4). Its sync rounds share the queue of all others, so the config
 may change at any time.
 
-The fast path keeps the same order for the partitions that it serves (`fast_path.py`).
+The fast path keeps the same order for the partitions that it serves (`fast_path.py`). It also writes the batches that Python accepts
+for them, such as markers and offset commits, so these share its frames and syncs.
 
 A stopped partition (deleted, corrupt or closed) gets no further calls, neither for its `Ready` nor at the end of a sync round. Closing a
 partition, deleting its files and creating a new one wait until the drain has finished (`afterwards`), because committed commands are
@@ -61,6 +62,7 @@ class FastPathHooks(Protocol):
     def detach(self, replica: Replica) -> None: ...
     def commit_changed(self, replica: Replica) -> None: ...
     def persisted(self, replica: Replica) -> bool: ...
+    def submit(self, replica: Replica) -> bool: ...
     def leadership_lost(self, replica: Replica) -> None: ...
     def stop(self) -> None: ...
     def report_progress(self) -> None:
@@ -126,6 +128,11 @@ class Drain:
             replica.raft.call_leader()
         replica.unusual = True
         self.check_later(replica)
+
+    def accepted(self, replica: Replica) -> None:
+        """Have the batches replicated and written that a leader has just accepted: by the fast path if it is attached, or else here."""
+        if self.fast_path is None or not self.fast_path.submit(replica):
+            self.check_later(replica)
 
     def check_later(self, replica: Replica) -> None:
         """Check `replica` for new client batches and commits at the end of this turn."""

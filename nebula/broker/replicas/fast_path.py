@@ -93,8 +93,9 @@ class FastPath:
         self.detach = self.partitions.detach
         self.commit_changed = self.partitions.commit_changed
         self.persisted = self.partitions.persisted
+        self.submit = self.partitions.submit
         self.report_progress = self.partitions.track_unreported
-        """The drain's four hooks, bound directly to save a call."""
+        """The drain's hooks, bound directly to save a call."""
         self.current_rules: Callable[[], object] = lambda: None
         """Set by the Kafka server, which knows the cluster's state."""
         self.rules: object = None
@@ -136,6 +137,7 @@ class FastPath:
         yield "nebula_lane_publishes", (), self.produces
         yield "nebula_fast_path_fetches", (), self.fetches
         yield "nebula_fast_path_replicas", (), len(self.partitions.attached)
+        yield "nebula_fast_path_submissions", (), self.partitions.submissions
         yield "nebula_fast_path_attachments", (), self.partitions.attachments
 
     # ── connections ─────────────────────────────────────────────────────────────────────────────────────────────────
@@ -282,7 +284,7 @@ class FastPath:
 
     def _run(self, wait: Callable[..., Any], *args: Any) -> None:
         lease = self._drain.journal.lease()
-        limits = WaitLimits(self._wall_ms(), *self._syncs.in_place(), lease)
+        limits = WaitLimits(self._wall_ms(), *self._syncs.in_place(), lease, self.partitions.take_submissions())
         self._take_report(WaitReport._make(wait(self._handle, limits, *args)), lease)
 
     def _take_report(self, report: WaitReport, lease: JournalLease | None) -> None:

@@ -624,7 +624,7 @@ class Appends:
             replica.producers.state.append(header, end)
         replica.produced.add(width, len(batch))
         replica.producers.end = end
-        (self._drain.check_later if waiters is self._waiters else self._drain.mark)(replica)
+        (self._drain.accepted if waiters is self._waiters else self._drain.mark)(replica)
         waiters.wait(end, base, done)
 
     def end_transaction(self, batch: bytearray, done: CommitCallback) -> None:
@@ -645,7 +645,7 @@ class Appends:
         end = raft.propose(batch, 1, TRANSACTION_END)
         producers.state.append(header, end, ended)
         producers.end = end
-        self._drain.check_later(replica)
+        self._drain.accepted(replica)
         self._waiters.wait(end, end.offset - 1, done)
 
     @property

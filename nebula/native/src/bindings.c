@@ -10,7 +10,7 @@ enum {
 
 FastPath *fast_path_argument(const char *function, PyObject *const *args, Py_ssize_t nargs, Py_ssize_t expected) {
     FastPath *fp = check_argument_count(function, nargs, expected) ? PyCapsule_GetPointer(args[0], CAPSULE_NAME) : NULL;
-    if (fp && fp->thread && fp->thread != PyThread_get_thread_ident()) { /* invariant 8 */
+    if (fp && fp->thread && fp->thread != PyThread_get_thread_ident()) { /* invariant 9 */
         PyErr_Format(PyExc_RuntimeError, "%s() was called from another thread than the reactor's", function);
         return NULL;
     }

@@ -25,7 +25,8 @@
     X(int64_t, max_batch_bytes) \
     X(int64_t, max_age_ms)      \
     X(int64_t, max_ahead_ms)    \
-    X(int64_t, requires_keys)
+    X(int64_t, requires_keys)   \
+    X(int64_t, sets_append_time)
 
 #define Attachment_FIELDS(X)  \
     X(PyObject *, segment)    \
@@ -38,6 +39,11 @@
     X(int64_t, round)         \
     X(PyObject *, producers)  \
     X(PyObject *, peers)
+
+#define Submission_FIELDS(X) \
+    X(int64_t, group)        \
+    X(PyObject *, batches)   \
+    X(int64_t, capacity)
 
 #define ReadableLog_FIELDS(X)  \
     X(PyObject *, segment)     \
@@ -143,7 +149,8 @@
     X(int64_t, max_sync_files) \
     X(int64_t, max_sync_bytes) \
     X(int64_t, max_sync_us)    \
-    X(PyObject *, journal)
+    X(PyObject *, journal)     \
+    X(PyObject *, submissions)
 
 #define WaitReport_FIELDS(X)     \
     X(PyObject *, changed)       \
@@ -174,6 +181,7 @@
     X(ActiveSegment)      \
     X(BatchLimits)        \
     X(Attachment)         \
+    X(Submission)         \
     X(ReadableLog)        \
     X(PartitionProgress)  \
     X(Endpoint)           \

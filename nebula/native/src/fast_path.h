@@ -26,7 +26,9 @@
    6. A descriptor is forgotten before Python waits again after closing it.
    7. A fetch returns only committed batches, from a leader that Python has declared readable. The request stays in the
       buffer until its response is sent, so Python can take it over at any time.
-   8. Only the thread that waits may call the fast path. A wait releases the GIL, so that is no protection. */
+   8. Batches that Python submits belong to the wait that gets them: it writes them, or reports them as unwritten. So
+      Python never runs while a batch is in neither Raft's tail nor the partition's progress.
+   9. Only the thread that waits may call the fast path. A wait releases the GIL, so that is no protection. */
 #pragma once
 #include "batch.h"
 #include "boundary.h"
@@ -247,7 +249,7 @@ struct FastPath {
     Connections connections; /* by descriptor; NULL where there is none */
     size_t client_memory;
     unsigned long thread; /* of the first wait; 0 before it */
-    int fatal_errno; /* once it is set, the fast path does nothing any more */
+    int fatal_errno;      /* once it is set, the fast path does nothing any more */
     Connections with_pending_acks;
     bool acks_may_be_due;
     Connections waiting_fetchers;
@@ -306,6 +308,8 @@ void partition_mark_changed(FastPath *fp, Partition *partition);
 /* Python has to take the progress as soon as it runs. */
 void partition_mark_urgent(FastPath *fp, Partition *partition);
 void partition_join_turn(FastPath *fp, Partition *partition);
+/* Adds stamped batches to the turn. They must stay where they are until it ends. */
+void partition_accept(FastPath *fp, Partition *partition, struct iovec batches, int64_t end_offset);
 /* Appends whole batches to the segment. On a full disk the partition is detached; any other error is fatal. */
 bool partition_write(FastPath *fp, Partition *partition, const struct iovec *parts, size_t count);
 /* Advances the commit, and wakes the clients that wait for it. */
@@ -346,6 +350,8 @@ PyObject *produce_release(FastPath *fp, Connection *connection);
 
 /* replication.c */
 
+/* Returns the offset after the batches; -1 unless they are valid and continue the log. */
+int64_t end_of_batches(const Partition *partition, const uint8_t *batches, int64_t size);
 void replication_take_frame(FastPath *fp, Connection *connection, const uint8_t *frame, size_t size);
 void replication_queue_append(FastPath *fp, Partition *partition);
 void replication_queue_reply(FastPath *fp, Partition *partition);

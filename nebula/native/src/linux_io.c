@@ -277,7 +277,7 @@ static void run_turn(FastPath *fp, const struct epoll_event *events, size_t coun
 
 static int timeout_ms(const FastPath *fp, double deadline) {
     double seconds = MIN_OF(deadline, fp->next_deadline) - fp->now;
-    return fp->needs_python || seconds <= 0 ? 0 : (int)(seconds * 1000 + 0.999);
+    return fp->needs_python || fp->in_turn.count || seconds <= 0 ? 0 : (int)(seconds * 1000 + 0.999);
 }
 
 static void run_turns(FastPath *fp, int epoll_fd, double deadline, double paused_after, PyObject *python_events) {
@@ -319,7 +319,9 @@ PYTHON_FUNCTION(wait) {
         || !as_integer(args[4], &paused_after_us) || !wait_begin(fp, &LINUX_IO, args[1])) {
         return NULL;
     }
-    run_turns(fp, (int)epoll_fd, fp->started_at + (double)timeout_us / 1e6, (double)paused_after_us / 1e6, args[5]);
+    if (!has_failed(fp)) {
+        run_turns(fp, (int)epoll_fd, fp->started_at + (double)timeout_us / 1e6, (double)paused_after_us / 1e6, args[5]);
+    }
     return wait_end(fp);
 }
 

@@ -93,6 +93,15 @@ void partition_join_turn(FastPath *fp, Partition *partition) {
     }
 }
 
+void partition_accept(FastPath *fp, Partition *partition, struct iovec batches, int64_t end_offset) {
+    partition_join_turn(fp, partition);
+    VECTOR_PUSH(partition->batches, batches);
+    partition->next_offset = end_offset;
+    partition->capacity -= (int64_t)batches.iov_len;
+    partition->turn_bytes += batches.iov_len;
+    fp->turn_bytes += batches.iov_len;
+}
+
 static void account_for_batch(Partition *partition, const uint8_t *batch) {
     ActiveSegment *segment = &partition->segment;
     assert(batch_base_offset(batch) == segment->end_offset);

@@ -1,6 +1,7 @@
 /* Produce requests whose batches are all valid and for attached leaders, and the responses that wait for commits. */
 #include "fast_path.h"
 
+#include "crc32c.h"
 #include "producers.h"
 
 enum {
@@ -20,11 +21,12 @@ typedef struct {
     int32_t correlation_id;
     struct iovec identity; /* the bytes from the client id to the transactional id */
     bool is_transactional;
+    bool has_response; /* acks is not 0 */
     int64_t allowance;
     bool lacks_grant;
 } ProduceRequest;
 
-/* Reads up to the topics. Returns false unless it is a produce request that expects a response. */
+/* Reads up to the topics. Returns false unless it is a produce request. */
 static bool read_request_header(ProduceRequest *request) {
     Reader *reader = &request->reader;
     int16_t api_key = read_i16(reader);
@@ -49,7 +51,8 @@ static bool read_request_header(ProduceRequest *request) {
     request->identity = part_of(identity, (size_t)(reader->at - identity));
     int16_t acks = read_i16(reader);
     read_i32(reader); /* timeout */
-    return !reader->failed && (acks == 1 || acks == -1);
+    request->has_response = acks != 0;
+    return !reader->failed && -1 <= acks && acks <= 1;
 }
 
 static bool has_ordinary_header(const uint8_t *batch, int64_t size) {
@@ -67,8 +70,16 @@ static bool continues_producer(const ProduceRequest *request, PyObject *producer
     return batch_producer_id(batch) < 0 || (batch_base_sequence(batch) >= 0 && producers_is_next(producers, batch));
 }
 
+static int64_t wall_ms(const FastPath *fp) {
+    return fp->limits.wall_ms + (int64_t)((fp->now - fp->started_at) * 1000);
+}
+
 static bool is_admitted(const FastPath *fp, const BatchLimits *admission, const uint8_t *batch) {
-    int64_t now_ms = fp->limits.wall_ms + (int64_t)((fp->now - fp->started_at) * 1000);
+    if (admission->sets_append_time) { /* the producer's timestamps do not matter */
+        return batch_size(batch) <= admission->max_batch_bytes && batch_has_valid_crc(batch)
+               && (!admission->requires_keys || batch_has_keys(batch, 0));
+    }
+    int64_t now_ms = wall_ms(fp);
     int64_t oldest_ms = now_ms - admission->max_age_ms;
     int64_t base_ms = batch_base_timestamp(batch);
     int64_t max_ms = batch_max_timestamp(batch);
@@ -138,39 +149,45 @@ static bool read_topics(FastPath *fp, ProduceRequest *request, PyObject *grants)
     return count > 0 && is_read_completely(&request->reader) && !PyErr_Occurred();
 }
 
+static void set_append_time(uint8_t *batch, int64_t now_ms) {
+    store_i16(batch + BATCH_ATTRIBUTES, batch_attributes(batch) | ATTRIBUTE_LOG_APPEND_TIME);
+    store_i64(batch + BATCH_MAX_TIMESTAMP, now_ms);
+    store_i32(batch + BATCH_CRC, crc32c(0, batch + BATCH_ATTRIBUTES, (size_t)batch_size(batch) - BATCH_ATTRIBUTES));
+}
+
 /* Gives the batch its offsets where it lies in the receive buffer. */
-static void accept_batch(FastPath *fp, Connection *connection, const ProduceBatch *accepted, int version) {
+static void accept_batch(FastPath *fp, const ProduceBatch *accepted) {
     Partition *partition = accepted->partition;
     uint8_t *batch = accepted->batch;
     store_i64(batch + BATCH_BASE_OFFSET, partition->next_offset);
     store_i32(batch + BATCH_LEADER_EPOCH, partition->segment.term);
+    if (partition->admission.sets_append_time) {
+        set_append_time(batch, wall_ms(fp));
+    }
     if (batch_producer_id(batch) >= 0) {
         partition->unreported.producers_grown +=
             producers_record(partition->producers, batch, batch_is_transactional(batch));
     }
-    partition_join_turn(fp, partition);
-    VECTOR_PUSH(partition->batches, part_of(batch, accepted->size));
-    partition->next_offset = batch_end_offset(batch);
-    partition->capacity -= (int64_t)accepted->size;
-    partition->turn_bytes += accepted->size;
-    partition->pending_acks++;
-    fp->turn_bytes += accepted->size;
+    partition_accept(fp, partition, part_of(batch, accepted->size), batch_end_offset(batch));
+}
 
+static void await_commit(FastPath *fp, Connection *connection, const ProduceBatch *accepted, int version) {
     WaitingBatch waiting = {
-        .partition = partition,
-        .end_offset = partition->next_offset,
+        .partition = accepted->partition,
+        .end_offset = batch_end_offset(accepted->batch),
         .received_at = fp->now,
         .version = version,
     };
-    memcpy(waiting.header, batch, BATCH_HEADER_SIZE);
+    memcpy(waiting.header, accepted->batch, BATCH_HEADER_SIZE);
     VECTOR_PUSH(connection->waiting, waiting);
+    accepted->partition->pending_acks++;
 }
 
 static void write_partition_response(Buffer *out, const ProduceRequest *request, const ProduceBatch *accepted) {
     write_i32(out, accepted->index);
     write_i16(out, 0); /* error code */
     write_i64(out, batch_base_offset(accepted->batch));
-    write_i64(out, -1); /* log append time */
+    write_i64(out, accepted->partition->admission.sets_append_time ? batch_max_timestamp(accepted->batch) : -1);
     write_i64(out, accepted->partition->segment.log_start);
     if (request->version >= RECORD_ERRORS_VERSION) {
         write_length(out, 0, request->flexible);         /* record errors */
@@ -205,6 +222,18 @@ static size_t write_response(Buffer *out, const FastPath *fp, const ProduceReque
     return out->size - start;
 }
 
+static void queue_response(FastPath *fp, Connection *connection, const ProduceRequest *request) {
+    if (!connection->waiting.count) {
+        VECTOR_PUSH(fp->with_pending_acks, connection);
+    }
+    for (size_t i = 0; i < fp->produce_batches.count; i++) {
+        await_commit(fp, connection, &fp->produce_batches.items[i], request->version);
+    }
+    size_t response_size = write_response(&connection->responses, fp, request);
+    connection->waiting.items[connection->waiting.count - 1].response_size = response_size;
+    connection->pending_requests++;
+}
+
 bool produce_take_request(FastPath *fp, Connection *connection, Reader reader) {
     ProduceRequest request = {.reader = reader, .allowance = connection->allowance};
     if (connection->pending_requests >= MAX_PENDING_REQUESTS || !read_request_header(&request)) {
@@ -218,16 +247,15 @@ bool produce_take_request(FastPath *fp, Connection *connection, Reader reader) {
         }
         return false;
     }
-    if (!connection->waiting.count) {
-        VECTOR_PUSH(fp->with_pending_acks, connection);
-    }
     for (size_t i = 0; i < fp->produce_batches.count; i++) {
-        accept_batch(fp, connection, &fp->produce_batches.items[i], request.version);
+        accept_batch(fp, &fp->produce_batches.items[i]);
     }
-    size_t response_size = write_response(&connection->responses, fp, &request);
-    connection->waiting.items[connection->waiting.count - 1].response_size = response_size;
+    if (request.has_response) {
+        queue_response(fp, connection, &request);
+    } else {
+        histogram_observe(&fp->produce_times, 0);
+    }
     connection->allowance = request.allowance;
-    connection->pending_requests++;
     connection->produces++;
     return true;
 }

@@ -73,8 +73,7 @@ static void record_producer(FastPath *fp, Partition *partition, const uint8_t *b
     }
 }
 
-/* Returns the offset after the batches; -1 unless they are valid and continue the log. */
-static int64_t end_of_batches(const Partition *partition, const uint8_t *batches, int64_t size) {
+int64_t end_of_batches(const Partition *partition, const uint8_t *batches, int64_t size) {
     int64_t offset = partition->segment.end_offset;
     for (int64_t at = 0; at < size; at += batch_size(batches + at)) {
         const uint8_t *batch = batches + at;
@@ -109,11 +108,7 @@ static bool take_append(FastPath *fp, Partition *partition, Reader body) {
     for (int64_t at = 0; at < size; at += batch_size(body.at + at)) {
         record_producer(fp, partition, body.at + at);
     }
-    VECTOR_PUSH(partition->batches, batches);
-    partition->next_offset = end_offset;
-    partition->capacity -= size;
-    partition->turn_bytes += (size_t)size;
-    fp->turn_bytes += (size_t)size;
+    partition_accept(fp, partition, batches, end_offset);
     partition->round = MAX_OF(partition->round, fields[APPEND_ROUND]);
     if (fields[APPEND_COMMIT_TERM] == term) {
         partition_commit(fp, partition, MIN_OF(fields[APPEND_COMMIT_OFFSET], end_offset));

@@ -113,6 +113,33 @@ void turn_end(FastPath *fp) {
     send_responses(fp);
 }
 
+/* The caller's list keeps the batches alive. */
+static void take_submission(FastPath *fp, PyObject *tuple) {
+    Submission submission;
+    struct iovec batches;
+    if (!unpack_Submission(tuple, &submission) || !as_bytes(submission.batches, &batches)) {
+        return;
+    }
+    Partition *partition = partition_find(fp, submission.group);
+    bool is_open = partition && partition->is_attached && partition->is_leader && !partition->is_in_turn;
+    int64_t end_offset =
+        is_open && batches.iov_len ? end_of_batches(partition, batches.iov_base, (int64_t)batches.iov_len) : -1;
+    if (end_offset < 0) {
+        PyErr_Format(PyExc_ValueError, "the submitted batches do not continue the log of an attached leader");
+        return;
+    }
+    partition_accept(fp, partition, batches, end_offset);
+    partition->capacity = submission.capacity;
+}
+
+static void take_submissions(FastPath *fp) {
+    PyObject *submissions = fp->limits.submissions;
+    Py_ssize_t count = submissions == Py_None ? 0 : PyList_Size(submissions);
+    for (Py_ssize_t i = 0; i < count && !has_failed(fp); i++) {
+        take_submission(fp, PyList_GetItem(submissions, i));
+    }
+}
+
 bool wait_begin(FastPath *fp, const IoOps *io, PyObject *limits) {
     if (fp->fatal_errno) {
         PyErr_Format(PyExc_ValueError, "the fast path has failed");
@@ -128,6 +155,7 @@ bool wait_begin(FastPath *fp, const IoOps *io, PyObject *limits) {
     fp->now = io->now(fp);
     fp->started_at = fp->now;
     send_responses(fp); /* those that Python's commits have made due */
+    take_submissions(fp);
     return true;
 }
 
@@ -166,6 +194,9 @@ static PyObject *take_histogram(Histogram *histogram) {
 }
 
 PyObject *wait_end(FastPath *fp) {
+    if (fp->in_turn.count) { /* the wait had no turn for its submissions (invariant 8) */
+        turn_end(fp);
+    }
     PyObject *leftovers = fp->leftovers;
     fp->leftovers = NULL;
     PyObject *report = pack_WaitReport((WaitReport){

@@ -93,6 +93,7 @@ class Process:
         if self.machine.files.dark and self.alive:
             self.machine.went_dark()
         else:
+            self.reactor.after_event()
             self.machine.after_event(self)
 
     def spend(self, seconds: float) -> None:

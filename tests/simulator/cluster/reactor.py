@@ -44,6 +44,7 @@ class SimulatedReactor:
         self.fast_path: FastPath | None = None
         self._deadline = math.inf
         self._readable: dict[End, None] = {}
+        self._is_due = False
         self._rng = random.Random(str(process.rng.getstate()[1][:4]))
         self.supports_fast_path = native.EXTENSION is not None and self._rng.random() < WITH_FAST_PATH
         self.unrest = self._rng.choice(UNREST)
@@ -102,15 +103,22 @@ class SimulatedReactor:
         self._readable[end] = None
         return True
 
+    def after_event(self) -> None:
+        """A real reactor waits in the fast path after every event. Here it does so only if there is something to do."""
+        if self.fast_path is not None and self.fast_path.partitions.submitted and not self._is_due:
+            self._is_due = True
+            self._process.later(0.0, self._play)
+
     def _play(self) -> None:
-        fast_path = self.fast_path
+        fast_path, self._is_due = self.fast_path, False
         if fast_path is not None and not fast_path.stopped and self._process.alive:
             self._disturb(fast_path)
             fast_path.prepare()
             self._disturb(fast_path)
             for replica, _file, _followers in fast_path.partitions.attached.values():
                 assert replica.leader and not (replica.unusual or replica.stopped), replica.name
-                assert replica.take_progress or replica.raft.tail.idle, replica.name  # a check must not refresh it
+                is_submitted = replica.group in fast_path.partitions.submitted
+                assert replica.take_progress or is_submitted or replica.raft.tail.idle  # a check must not refresh it
             fast_path.simulate(self, self._turns(fast_path))
             self._wake_at(fast_path.next_deadline)
         readable, self._readable = self._readable, {}
