@@ -22,9 +22,8 @@ def failed(member):
 
 
 def hang_syncs(scene, member, seconds):
-    end = scene.clock.now + seconds
     member.node.data.log_syncs.synced_in_place([(0.6, 1)], None)  # the next syncs run on the thread
-    member.machine.files.hung_for_s = lambda: max(0.0, end - scene.clock.now)
+    member.machine.hang_syncs(seconds)
 
 
 def cut(scene, one, *others):

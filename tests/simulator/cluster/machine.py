@@ -189,6 +189,11 @@ class Machine:
         if self.process is not None:
             self.process.spend(seconds)
 
+    def hang_syncs(self, seconds: float) -> None:
+        """Let no sync return for so long. An event with several syncs waits only once."""
+        end = self.clock.now + seconds
+        self.files.hung_for_s = lambda: max(0.0, end - self.clock.now - (self.process.spent if self.process else 0.0))
+
     def boot(self) -> Process:
         """A new process."""
         assert self.process is None

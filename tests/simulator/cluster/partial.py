@@ -197,8 +197,7 @@ class PartialFailureWorld(Scene):
         return Fault((victim.name,), is_silent=True)
 
     def _hang(self, victim: Member) -> None:
-        end = self.clock.now + FAULT_S
-        victim.machine.files.hung_for_s = lambda: max(0.0, end - self.clock.now)
+        victim.machine.hang_syncs(FAULT_S)
 
     def delay(self, victim: Member, _other: Member) -> Fault:
         self.network.extra_delay[victim.machine.address] = 0.05
