@@ -10,9 +10,9 @@ from urllib.request import Request, urlopen
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control import cluster_formation
-from nebula.levels import FOURTH
-from nebula.schemas.store import GLOBAL, SchemaStore
+from nebula.broker.control.identity import Identity
+from nebula.levels import FOURTH, NEWEST
+from nebula.schemas.store import GLOBAL, SCHEMAS_TOPIC, SchemaStore
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.cli.running import nebula
@@ -34,7 +34,10 @@ def ask(broker: Broker, path: str, change: Any = None) -> Any:
 
 class RegistryUpgradeTests(SynchronousTestCase):
     def founded_by_fourth_release(self, **settings: Any) -> Broker:
-        founding = self.patch(cluster_formation, "NEWEST", FOURTH)
+        adopt = Identity.adopt
+        founding = self.patch(
+            Identity, "adopt", lambda identity, cluster, voters, _level=0: adopt(identity, cluster, voters, FOURTH)
+        )
         broker = Broker(**settings).start()
         self.addCleanup(broker.stop)
         founding.restore()
@@ -42,7 +45,7 @@ class RegistryUpgradeTests(SynchronousTestCase):
 
     def test_settings_keep_their_reach(self) -> None:
         """If this failed, subjects in other contexts would lose their compatibility level or their read-only mode in the upgrade."""
-        broker = self.founded_by_fourth_release()
+        broker = self.founded_by_fourth_release(nodes=2)
         ask(broker, "/config", {"compatibility": "FULL"})
         ask(broker, "/mode", {"mode": "READONLY"})
 
@@ -51,7 +54,10 @@ class RegistryUpgradeTests(SynchronousTestCase):
             return config["compatibilityLevel"], mode["mode"]
 
         self.assertEqual(in_other_context(), ("FULL", "READONLY"))
-        self.assertEqual(nebula("upgrade", "--yes", "-b", broker.bootstrap).code, 0)
+        client = broker.client()
+        follower = next(each.id for each in client.nodes() if each.id != client.leader(SCHEMAS_TOPIC, 0).id)
+        client.order(follower, "finalize", str(NEWEST))
+        eventually("the new level", lambda: broker.cluster.node.view.finalized(NEWEST))
         self.assertEqual(in_other_context(), ("FULL", "READONLY"))
         ask(broker, "/mode", {"mode": "READWRITE"})
         self.assertEqual(in_other_context(), ("FULL", "READONLY"), "a new request applies only to the default context")
