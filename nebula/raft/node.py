@@ -564,6 +564,9 @@ class RaftNode:
         """Send a message once the current ballot is on disk."""
         (self._out if self._durable is self.ballot else self._held).append((to, message))
 
+    say = promise
+    """The released name of `promise`."""
+
     # ── steps ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _hear(self, sender: Voter) -> Follower:
