@@ -16,8 +16,9 @@ These results are *machine-readable*, and are compared:
 
 Wording is not compared: standard error, tables for people, help texts, and the JSON fields in `expected.WORDING`.
 
-A difference passes if it is an addition: a new JSON field, a new row of a list with names, or a step that the release does not support. A
-field inside a record's key or value is data, so a new one is no addition. Every other difference needs a row in `expected`.
+A difference passes if it is an addition: a new JSON field, a new row of a list with names, a new `dead.` header of a dead letter, or a step
+that the release does not support. A field inside a record's key or value is data, so a new one is no addition. Every other difference
+needs a row in `expected`.
 
 Where 0.2.0 and 0.3.0 conflict, a step names the option that selects the older behavior. The checkout uses the option only for the
 comparison with those older releases, so both behaviors are checked.

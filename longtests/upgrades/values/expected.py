@@ -39,6 +39,7 @@ CONFLICTS = [
 WORDING = (
     *(f"nebula errors* > {field}" for field in ("what", "do")),
     "nebula config * > meaning",
+    "records of * > origin > dead.error",
     "curl -s 127.0.0.1:8001/api/may* > output > text",
     *(f"curl * > output > {field}" for field in ("message", "messages", "why", "error > text", "error > todo")),
     "curl -s 127.0.0.1:8001/healthz > output",

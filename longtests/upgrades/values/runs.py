@@ -126,7 +126,9 @@ def stored(client: NebulaClient) -> Observations:
             found[f"records of {topic}"] = [
                 {
                     "place": [each.partition, each.offset], "timestamp": each.timestamp, "key": as_text(each.key),
-                    "value": as_text(each.value), "headers": [[name, as_text(value)] for name, value in each.headers],
+                    "value": as_text(each.value),
+                    "headers": [[name, as_text(value)] for name, value in each.headers if not name.startswith("dead.")],
+                    "origin": {name: as_text(value) for name, value in each.headers if name.startswith("dead.")},
                 }
                 for each in rows
             ]  # fmt: skip
@@ -159,7 +161,9 @@ def parsed(step: Step, text: str, media_type: str) -> Any:
         return [line for line in text.split("\n") if line.startswith(("id:", "event:", "data:"))]
     try:
         if "/api/records" in step.text:
-            return [json.loads(line) for line in text.splitlines()]
+            return [
+                json.loads(line) for line in text.splitlines() if '"done":false' not in line
+            ]  # without progress reports
         if not step.name and RECORD_LINES.search(step.text) and media_type != "application/json":
             return [dict(members(line)) for line in text.splitlines()]
         if "json" in media_type or (" -o json" in step.text and " sql " not in step.text):
