@@ -41,6 +41,7 @@ MADE_UP = {
     "NebulaSlowDisk": ("nebula_fsync_seconds_bucket", "0+60x{}"),
     "NebulaDiskFull": ("nebula_disk_full", "1+0x{}"),
     "NebulaGroupStalled": ("nebula_group_stalled_seconds", "0+60x{}"),
+    "NebulaNodeUnfit": ("nebula_unfit", "1+0x{}"),
     "NebulaBitRot": ("nebula_log_damaged", "1+0x{}"),
 }
 """Alerts that are played with real series and made-up values. `longtests.process` has these faults, and takes minutes for them."""
@@ -211,7 +212,7 @@ class AlertTests(SynchronousTestCase):
             cluster.tell("n1", "rejects", 1)
             cluster.tell("n3", "computes", 0.7)
             cluster.page("n3", "/healthz")
-            for kind in set(get_args(ProblemKind)) - {"replica"}:  # its alert is among `MADE_UP`
+            for kind in set(get_args(ProblemKind)) - {"replica", "fitness"}:  # their alerts are among `MADE_UP`
                 eventually(f"a trouble: {kind}", lambda kind=kind: kind in [each["kind"] for each in self.troubles()])
             eventually(
                 "one wrong clock",

@@ -15,9 +15,9 @@ _INT, _SHORT = struct.Struct(">i"), struct.Struct(">h")
 
 
 def _continues(known: bytes | None, epoch: int, first: int) -> bool:
-    """Does a batch with these numbers come right behind the last one of its producer? An unknown producer may begin anywhere."""
+    """Does a batch with these numbers come right behind the last one of its producer? An unknown producer begins with 0."""
     if known is None:
-        return True
+        return first == 0
     if known[PRODUCER.size - 1] & IN_TRANSACTION:
         return False
     before = PRODUCER.unpack_from(known)[1]

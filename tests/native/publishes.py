@@ -6,6 +6,7 @@ import random
 from typing import Any
 
 from nebula import wire
+from nebula.native.reference import note
 from nebula.records.record import build_batch
 
 TOPICS = {"alerts": 3, "orders": 70, "sensor-readings": 2}
@@ -13,6 +14,9 @@ TOPICS = {"alerts": 3, "orders": 70, "sensor-readings": 2}
 IDS = {name: number.to_bytes(16, "big") for number, name in enumerate(TOPICS, 1)}
 NOW = 1_700_000_000_000
 """Milliseconds; batches may be a second older or younger."""
+
+WRAPPING, LAST_SEQUENCES = 7, (1 << 31) - 2
+"""A producer that every partition knows, and its next sequence number."""
 
 
 class Run:
@@ -28,6 +32,7 @@ class Run:
         self.offset, self.term, self.log_start, self.grown = 1000 * number, 7, number, 0
         self.room = 1 << 30
         self.most_bytes, self.oldest_ms, self.latest_ms = 20_000, NOW - 1000, NOW + 1000
+        note(self.producers, WRAPPING, 0, LAST_SEQUENCES - 1, 0, NOW, self.offset, self.term)
 
 
 def open_runs(rng: random.Random, missing: float = 0.03) -> dict[bytes, dict[int, Run]]:
@@ -52,7 +57,7 @@ class Producer:
     def batch(self, rng: random.Random, topic: str, index: int) -> bytearray:
         """The next batch for a partition; now and then one that is sent again, comes too early, or has another time."""
         count = rng.choice((1, 1, 3))
-        first = self._next.get((topic, index), rng.choice((0, 0, (1 << 31) - 2)))
+        first = self._next.get((topic, index), LAST_SEQUENCES if self._number == WRAPPING else 0)
         self._next[topic, index] = (first + count) % (1 << 31)
         if rng.random() < self._odd:
             first = (first + rng.choice((-1, 1))) % (1 << 31)
@@ -79,7 +84,7 @@ class Producer:
 
 def stream(rng: random.Random) -> bytearray:
     """What was read of a connection in one go. A third of it is cut, or damaged."""
-    producer, version = Producer(rng.choice((-1, 5, 1 << 40)), 0.02), rng.randint(7, 13)
+    producer, version = Producer(rng.choice((-1, 5, WRAPPING, 1 << 40)), 0.02), rng.randint(7, 13)
     data = bytearray(b"".join(producer.request(rng, version) for _ in range(rng.choice((1, 1, 4, 9)))))
     if rng.random() < 0.2:
         del data[rng.randrange(len(data)) :]

@@ -31,7 +31,7 @@ from nebula.storage.journal_format import ENTRY, encode_frame
 from tests.native.fetching import check_fetch, fetch_request
 from tests.native.harness import ANY_BATCH, INBOUND, OUTBOUND, Harness, framed, raft_frame
 from tests.native.model import take
-from tests.native.publishes import NOW, TOPICS, Producer, open_runs, stream
+from tests.native.publishes import NOW, TOPICS, WRAPPING, Producer, open_runs, stream
 from tests.native.test_functions import compiled_extension, some_run
 
 JOURNAL = 999
@@ -49,7 +49,7 @@ def compare_publishes(extension: Any, rng: random.Random, data: bytes | None = N
     data = bytes(stream(rng)) if data is None else data
     topics, harness = open_runs(rng), Harness(extension)
     runs: list[Any] = list({id(run): run for each in topics.values() for run in each.values()}.values())
-    groups, producers = {id(run): group for group, run in enumerate(runs)}, [dict[int, bytes]() for _ in runs]
+    groups, producers = {id(run): group for group, run in enumerate(runs)}, [dict(run.producers) for run in runs]
     grants = {
         key: TopicGrant(key[-16:] if key[0] == 0 else key, tuple(groups.get(id(each.get(n)), -1) for n in range(70)))
         for key, each in topics.items()
@@ -171,13 +171,17 @@ class FastPathTests(SynchronousTestCase):
 
     def test_producers_are_remembered(self) -> None:
         """If this failed, a follower that becomes the leader would store a batch twice that is sent again."""
-        rng, runs, producers = random.Random(4), open_runs(random.Random(0), 0.0), list(map(Producer, range(-1, 9)))
+        rng, runs, producers = (
+            random.Random(4),
+            open_runs(random.Random(0), 0.0),
+            list(map(Producer, range(-1, WRAPPING))),
+        )
         frames = b"".join(rng.choice(producers).request(rng, 9) for _ in range(100))
         self.assertEqual(take(frames, runs)[0], len(frames))  # type: ignore[arg-type]
         run = runs[b"alerts"][0]
         self.assertGreater(len(run.producers), 5)
         for functions in (reference, compiled_extension()):
-            known: dict[int, bytes] = {}
+            known = open_runs(random.Random(0), 0.0)[b"alerts"][0].producers
             self.assertEqual(functions.remember(bytes(run.data[6:]), known), run.grown)
             self.assertEqual(list(known.items()), list(run.producers.items()))
             self.assertRaises((ValueError, struct.error), functions.remember, b"x" * 30, known)

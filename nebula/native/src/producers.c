@@ -104,7 +104,7 @@ bool producers_in_transaction(PyObject *producers, const uint8_t *batch) {
 bool producers_is_next(PyObject *producers, const uint8_t *batch) {
     ProducerRow row = find_row(producers, batch);
     if (!row.data) {
-        return !PyErr_Occurred();
+        return !PyErr_Occurred() && batch_base_sequence(batch) == 0;
     }
     if (row.data[ROW_ENTRY_COUNT] & IN_TRANSACTION && !batch_is_transactional(batch)) {
         return false;

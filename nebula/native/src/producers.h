@@ -9,7 +9,7 @@ int64_t producers_record(PyObject *producers, const uint8_t *batch, bool in_tran
 /* Whether the batch's producer has an open transaction in the batch's epoch. */
 bool producers_in_transaction(PyObject *producers, const uint8_t *batch);
 
-/* Whether the batch has its producer's next sequence number. An unknown producer may begin with any. */
+/* Whether the batch has its producer's next sequence number. That of an unknown producer is 0. */
 bool producers_is_next(PyObject *producers, const uint8_t *batch);
 
 PYTHON_FUNCTION(remember);
