@@ -304,7 +304,7 @@ class Failures(TierCase):
         self.bucket.objects[paths[2]] = self.bucket.objects[paths[2]].replace(b" \0", b" \1", 1)
         self.assertEqual(self.consume(timeout=12), list(range(first.end)))
         self.assertIn(f"offsets {missing.first} to {missing.end - 1} of t-0 are missing", self.problems())
-        self.error_of(self.replica.offset_for_time(max(self.times[: corrupt.end + 1])))
+        self.error_of(self.replica.offset_for_time(max(self.times[: self.replica.local_start])))
         self.do(self.admin.delete_records("t", 0, missing.end))
         self.assertEqual(self.consume(timeout=2), [])
         self.assertIn(f"{corrupt} is corrupt", self.problems())
