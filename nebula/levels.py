@@ -8,7 +8,8 @@ while a cluster is upgraded one node at a time:
    release that it ran before, and keep the data written since.
 3. A level is finalized when every registered node supports it and an operator runs `nebula upgrade`. This cannot be undone.
 
-Code that depends on a level checks `ClusterView.finalized(LEVEL)`, or `ClusterState.finalized` where there is no view.
+Code that depends on a level has a named constant below, and checks `ClusterView.finalized(NAME)`, or `ClusterState.finalized`
+where there is no view.
 
 All additions to one release share its level. The first addition after that release raises `NEWEST`.
 """
@@ -38,6 +39,14 @@ CONSUMER_PROTOCOL: Level = THIRD
 """Groups with server-side assignment (KIP-848, KIP-1071), and per-group configs."""
 SHARE_GROUPS: Level = THIRD
 """Share groups (KIP-932), and the internal topic that stores their state."""
+TRANSACTIONS: Level = THIRD
+"""Transaction coordinators, markers, and the transaction state of partitions."""
+RACKS: Level = THIRD
+"""A node's registration has its rack."""
+HTTP_DATA: Level = FOURTH
+"""Records over HTTP, and the schema registry."""
+DELAYED_RELEASES: Level = FOURTH
+"""A share group's member may release a record with a delay."""
 SEGMENT_LISTS: Level = FOURTH
 """The checkpoint of a long log keeps the rows of older segments in a separate file."""
 JOURNAL: Level = FIFTH
@@ -52,6 +61,26 @@ CONTEXT_SETTINGS: Level = FIFTH
 """The schema registry's config and mode without a subject apply only to the default context. Before, they applied to all."""
 MEMBERS_IN_MARKERS: Level = FIFTH
 """A term marker may carry a membership change, which earlier releases would overlook."""
+MIRRORS: Level = FIFTH
+"""Mirrors of another cluster's topics."""
+HTTP_DATA_OPT_IN: Level = FIFTH
+"""With `--insecure`, records and schemas on an HTTP port that is more exposed than the client port need `--http-data on`."""
+TAGGED_EVENT_IDS: Level = FIFTH
+"""The ID of a server-sent event identifies its topic."""
+STORED_DOWNGRADES: Level = FIFTH
+"""A group that returns to the classic protocol is stored at once."""
+SHARE_SPANS: Level = FIFTH
+"""The state of a share group's records after its start offset can be described and restored."""
+QUEUE_REPORTS: Level = FIFTH
+"""The peer call that lists a share group's records for the console."""
+DRAIN_ORDER: Level = FIFTH
+"""The controller carries out the draining of a node."""
+PROPAGATION: Level = FIFTH
+"""A change that every node enforces is acknowledged once the nodes have applied it."""
+BLANK_REPLICA_CHECK: Level = FIFTH
+"""The peer call that asks whether a node's replica is empty."""
+JOIN_TOKEN_COMMANDS: Level = FIFTH
+"""Join tokens are controller commands."""
 TRANSACTION_PARTITIONS: Level = SIXTH
 """The peer call that verifies a transaction's batch and returns all partitions of the transaction."""
 NODE_STATUS: Level = SIXTH

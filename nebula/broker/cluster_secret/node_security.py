@@ -34,7 +34,7 @@ from nebula.broker.trust.secret import Secret, admin_password, read_secrets
 from nebula.broker.trust.stage import SecurityStage
 from nebula.broker.trust.token import LASTS_S, authority_of, digest_of
 from nebula.cluster.access.tokens import AddJoinToken, JoinTokenCommand, JoinTokens, RevokeJoinToken
-from nebula.levels import FIFTH
+from nebula.levels import JOIN_TOKEN_COMMANDS
 from nebula.model import NebulaError, NodeName, StartRefused
 
 FORMER = "former.pem"
@@ -365,7 +365,7 @@ class Invitations:
         await self._apply(RevokeJoinToken(token_id))
 
     async def _apply(self, command: JoinTokenCommand) -> None:
-        if self._view.finalized(FIFTH):
+        if self._view.finalized(JOIN_TOKEN_COMMANDS):
             result_or_raise(await self._view.submit(command))
         else:
             self._in_memory.apply(command)

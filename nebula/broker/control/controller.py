@@ -29,7 +29,7 @@ from nebula.cluster.mirrors import PromoteMirror, SetMirror
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.results import Result, refused
 from nebula.cluster.state import ClusterState
-from nebula.levels import FIFTH
+from nebula.levels import PROPAGATION
 from nebula.model import (
     Buffer,
     DecodeError,
@@ -319,7 +319,11 @@ class Controller:
         waiting = self._results.pop(offset, None)
         if waiting is None:
             return
-        if self.propagation is not None and self.state.finalized(FIFTH) and isinstance(command, ENFORCED_BY_EVERY_NODE):
+        if (
+            self.propagation is not None
+            and self.state.finalized(PROPAGATION)
+            and isinstance(command, ENFORCED_BY_EVERY_NODE)
+        ):
             self.propagation.wait(offset + 1).addCallback(lambda _none: waiting.callback(outcome))
         else:
             waiting.callback(outcome)

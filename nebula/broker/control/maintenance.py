@@ -8,7 +8,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.replicas.environment import ServeCall
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.commands import RecreatePartition, SetDrained
-from nebula.levels import FIFTH
+from nebula.levels import BLANK_REPLICA_CHECK
 from nebula.model import START, GroupID, NodeName
 
 ORDERS = {"drain": "Drain node", "undrain": "Undrain node", "recreate": "Recreate partition"}
@@ -46,7 +46,9 @@ class Maintenance:
         if topic is None or not number.isdecimal() or int(number) >= len(topic.partitions):
             raise UnknownTopic(f"There is no partition {partition}.")
         info = topic.partitions[int(number)]
-        for host in info.hosts if self._view.finalized(FIFTH) else ():  # below that level the controller refuses
+        for host in (
+            info.hosts if self._view.finalized(BLANK_REPLICA_CHECK) else ()
+        ):  # below that level the controller refuses
             if not await self._is_blank_at(host, info.group):
                 raise ClusterChangeRefused(
                     f"{host} may still have records of {partition}. Only a partition that has lost all its replicas can be recreated."

@@ -35,7 +35,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.cluster.commands import Command, FinishReassign, RegisterNode
 from nebula.cluster.results import Result
 from nebula.cluster.state import PARTITIONS_PER_PART, ClusterState, NodeInfo
-from nebula.levels import THIRD, Level
+from nebula.levels import RACKS, Level
 from nebula.model import TERMS, GroupID, NebulaError, NodeName, Offset, Position, Term, Voter
 
 BUSY_PAUSE_S = 0.2
@@ -540,7 +540,7 @@ class Registration:
         preferred = preferred_id(me.node)
         return RegisterNode(
             me.node, me.incarnation, host, port, at.client_addresses, preferred, at.raft_address, self._founded(),
-            self._rack if self._view.finalized(THIRD) else "",
+            self._rack if self._view.finalized(RACKS) else "",
         )  # fmt: skip
 
     def _registered(self, _outcome: object) -> None:

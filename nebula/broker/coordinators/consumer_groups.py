@@ -55,7 +55,7 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
 from nebula.cluster.groups.streams import StreamsGroup, StreamsGroupSettings
 from nebula.cluster.transactions import ProducerEpoch
-from nebula.levels import FIFTH, Level
+from nebula.levels import STORED_DOWNGRADES, Level
 from nebula.model import DecodeError, TopicPartition
 from nebula.wire import errors
 
@@ -222,7 +222,9 @@ class GroupShard(Shard):
             body = classic_record(group, self.wall_ms())
             made = self._begin(Group(group.name, self.settings, self), running=True)
             restore(made, body, self.now())
-            if self._owner.topics.finalized(FIFTH):  # an older coordinator would load it and never rebalance
+            if self._owner.topics.finalized(
+                STORED_DOWNGRADES
+            ):  # an older coordinator would load it and never rebalance
                 self.persist(made, lambda _refused: None)
             text = "no member uses the consumer protocol any more"
             made.prepare(Cause.OTHER, text, self.now())

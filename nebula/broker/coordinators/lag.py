@@ -32,7 +32,7 @@ from nebula.cluster.group_configs import in_effect, share_settings
 from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.shares import SharePartition
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
-from nebula.levels import FIFTH
+from nebula.levels import SHARE_SPANS
 from nebula.model import Buffer, InvalidBatch, NebulaError, NodeName, Offset, TopicPartition
 from nebula.records.batch import LOG_APPEND_TIME, Header, read_header
 from nebula.records.record import read_records
@@ -223,7 +223,7 @@ class LagWatch:
         """Add to share groups' rows their settled and delayed records after the log start, which is known only now."""
         shared = [row for row in rows if row[:3] in keys]
         asked = [(keys[row[:3]], row.start) for row in shared]
-        states = await self._states.describe(asked, 0.0, self._cluster.finalized(FIFTH)) if shared else []
+        states = await self._states.describe(asked, 0.0, self._cluster.finalized(SHARE_SPANS)) if shared else []
         known: dict[tuple[str, str, int], PartitionLag] = {}
         later: dict[NodeName, list[GroupPlace]] = {}
         for row, state in zip(shared, states, strict=True):

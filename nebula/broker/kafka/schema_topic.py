@@ -21,7 +21,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.admission import NAMED, RecordsRefused
 from nebula.cluster.topics import Topic
-from nebula.levels import CONTEXT_SETTINGS, FOURTH, Level
+from nebula.levels import CONTEXT_SETTINGS, HTTP_DATA, Level
 from nebula.model import InvalidBatch, NebulaError, NodeName, NotLeading, Offset, TopicPartition
 from nebula.raft import Overloaded
 from nebula.records.batch import walk
@@ -80,7 +80,7 @@ class SchemaTopic:
 
     def tick(self) -> None:
         """Called about once a second."""
-        if not self._following and (self._topic_id or self.topic is not None) and self._cluster.finalized(FOURTH):
+        if not self._following and (self._topic_id or self.topic is not None) and self._cluster.finalized(HTTP_DATA):
             self.catch_up(False)
 
     def catch_up(self, sure: bool = True) -> Deferred[bool]:

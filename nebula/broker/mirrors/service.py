@@ -47,7 +47,7 @@ from nebula.cluster.mirrors import (
 )
 from nebula.cluster.topics import Topic
 from nebula.errors.words import counted, span
-from nebula.levels import CHECKED_MIRRORS, FIFTH
+from nebula.levels import CHECKED_MIRRORS, MIRRORS
 from nebula.model import GroupID, NebulaError, NodeName, NotLeading, TopicPartition
 
 if TYPE_CHECKING:
@@ -189,7 +189,7 @@ class Mirrors:
         fields = _fields(value)
         name = fields["name"]
         accepted = checked_acceptance(fields.get("accept", []))
-        if not self._cluster.finalized(CHECKED_MIRRORS if accepted else FIFTH):
+        if not self._cluster.finalized(CHECKED_MIRRORS if accepted else MIRRORS):
             result_or_raise(OLDER_NODES)
         if order == "mirror-create":
             patterns = str(fields.get("topics", ".*")), str(fields.get("groups", ".*"))

@@ -29,7 +29,7 @@ from nebula.cluster.topics import Topic
 from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS_TOPIC
 from nebula.errors.permissions import user
 from nebula.errors.words import counted
-from nebula.levels import FIFTH
+from nebula.levels import DRAIN_ORDER
 from nebula.model import NodeName, Offset
 
 TIMEOUT_MS = 10_000
@@ -482,7 +482,7 @@ class NodeRemoval:
                 "Start another node first, or set `fewer` to lower the replication factor of these partitions.",
                 409,
             )
-        if doing and state.finalized(FIFTH):
+        if doing and state.finalized(DRAIN_ORDER):
             order = {"name": f"{ORDER}drain", "config_operation": 0, "value": name}
             me = {
                 "resource_type": BROKERS,

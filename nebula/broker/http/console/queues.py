@@ -19,7 +19,7 @@ from nebula.cluster.group_configs import LETTERS_TO
 from nebula.cluster.shares import RecordState, SharePartition, ShareRefused
 from nebula.cluster.shares.partition import GIVEN_UP
 from nebula.cluster.shares.records import UNKNOWN, ShareKey
-from nebula.levels import FIFTH
+from nebula.levels import QUEUE_REPORTS
 from nebula.model import NebulaError, NodeName, TopicPartition
 
 CALL = "queue"
@@ -88,7 +88,7 @@ async def queue_report(
     partitions: Sequence[GroupPartition],
 ) -> QueueReport | None:
     """The jobs of a share group in these partitions. None until all nodes know the peer call."""
-    if not cluster.finalized(FIFTH):
+    if not cluster.finalized(QUEUE_REPORTS):
         return None
     by_leader: dict[tuple[NodeName, str, str], list[int]] = {}
     for row in partitions[:MAX_PARTITIONS]:

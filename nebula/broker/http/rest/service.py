@@ -27,7 +27,7 @@ from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.environment import ServeCall
 from nebula.broker.settings import NodeSettings
-from nebula.levels import FIFTH, FOURTH
+from nebula.levels import HTTP_DATA, HTTP_DATA_OPT_IN
 from nebula.model import NebulaError
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.api import MAX_REQUEST_BYTES, RegistryRequest
@@ -121,7 +121,7 @@ class RestService:
             )
         if not cluster.caught_up or cluster.is_stale:
             raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
-        if not cluster.finalized(FOURTH):
+        if not cluster.finalized(HTTP_DATA):
             raise RecordRequestRefused(
                 501,
                 "Records and schemas are available over HTTP only after the cluster's upgrade is finalized. Run `nebula upgrade`.",
@@ -148,7 +148,7 @@ class RestService:
         """Once the cluster's state is known, keep serving a registry that was used under 0.2.0, and log the decision."""
         if self._examined_insecure or not self._cluster.caught_up or not self._depends_on_history():
             return
-        if not self._cluster.finalized(FIFTH) and self._cluster.topic(SCHEMAS_TOPIC) is not None:
+        if not self._cluster.finalized(HTTP_DATA_OPT_IN) and self._cluster.topic(SCHEMAS_TOPIC) is not None:
             try:
                 self._identity.keep_http_data()
             except OSError:  # the disk is full, so the next call tries again

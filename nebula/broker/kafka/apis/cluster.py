@@ -32,7 +32,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.commands import UnregisterNode
-from nebula.levels import CONSUMER_PROTOCOL, FIRST, NEWEST, SHARE_GROUPS, THIRD
+from nebula.levels import CONSUMER_PROTOCOL, FIRST, NEWEST, SHARE_GROUPS, THIRD, TRANSACTIONS
 from nebula.model import GroupID, NebulaError, NodeName, Voter
 from nebula.wire import bodies, errors
 
@@ -300,7 +300,7 @@ class CoordinatorApi:
     def _coordinators(self, kind: int) -> CoordinatedTopic[Any] | None:
         if kind == TRANSACTION_KEY:  # earlier releases cannot store a partition's transaction state
             # A newly started node does not know yet.
-            known = self.cluster.finalized(THIRD) or not self.cluster.caught_up
+            known = self.cluster.finalized(TRANSACTIONS) or not self.cluster.caught_up
             return self.transactions if known else None
         return self.groups if kind == GROUP_KEY else None
 

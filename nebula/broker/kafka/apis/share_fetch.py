@@ -31,7 +31,7 @@ from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.shares import AcknowledgeType, ShareRefused
 from nebula.cluster.shares.partition import MAX_DELAY_MS, MemberAcknowledgements
 from nebula.cluster.shares.records import ShareKey
-from nebula.levels import FOURTH, SHARE_GROUPS
+from nebula.levels import DELAYED_RELEASES, SHARE_GROUPS
 from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import bodies, errors
 
@@ -377,7 +377,7 @@ class ShareApi:
         response = self._answer(caller, member, rows, outcomes)
         if body.get("last_tries"):
             response["last_try"] = attempts.last_try
-            response["delay_max_ms"] = MAX_DELAY_MS if self.cluster.finalized(FOURTH) else 0
+            response["delay_max_ms"] = MAX_DELAY_MS if self.cluster.finalized(DELAYED_RELEASES) else 0
             response["delivery_limit"] = self.shares.settings(member.group).deliveries
         return response
 
@@ -431,7 +431,7 @@ class ShareApi:
                 place = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
                 try:
                     acknowledgements = _acknowledgements(row["acknowledgement_batches"], renews)
-                    if any(each.delay_ms for each in acknowledgements) and not self.cluster.finalized(FOURTH):
+                    if any(each.delay_ms for each in acknowledgements) and not self.cluster.finalized(DELAYED_RELEASES):
                         raise CallRefused(
                             unsupported_code(self.cluster.caught_up, errors.NOT_LEADER_OR_FOLLOWER),
                             "Not all nodes of this cluster support delays yet. Finish the upgrade first.",

@@ -25,7 +25,7 @@ from nebula.cluster.groups.share import NewState, ShareGroup
 from nebula.cluster.shares.partition import OffsetRange, StoredSpan
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState, pack_spans, spans_before, unpack_spans
 from nebula.cluster.topics import Topic
-from nebula.levels import FIFTH, SHARE_GROUPS
+from nebula.levels import SHARE_GROUPS, SHARE_SPANS
 from nebula.model import DecodeError, NebulaError, Offset, TopicPartition
 from nebula.wire import bodies, errors
 
@@ -73,7 +73,7 @@ class ShareOffsetApi:
                 wanted = [(topic["topic_name"], topic["partitions"]) for topic in topics]
         except GroupError as refused:
             return {"group_id": name, "topics": [], "error_code": code_of(refused), "error_message": str(refused)}
-        with_spans = bool(asked.get("with_spans")) and self.cluster.finalized(FIFTH)
+        with_spans = bool(asked.get("with_spans")) and self.cluster.finalized(SHARE_SPANS)
         rows = [await self._topic(name, topic, numbers, caller, with_spans) for topic, numbers in wanted]
         return {"group_id": name, "topics": rows, "error_code": 0, "error_message": None, "with_spans": with_spans}
 
@@ -168,7 +168,7 @@ class ShareOffsetApi:
         """
         found: dict[TopicPartition, list[StoredSpan]] = {}
         codes: dict[TopicPartition, int] = {}
-        for asked in body["topics"] if self.cluster.finalized(FIFTH) else ():
+        for asked in body["topics"] if self.cluster.finalized(SHARE_SPANS) else ():
             topic = self.cluster.topic(asked["topic_name"])
             for row in asked["partitions"]:
                 if topic is None or not row.get("spans"):

@@ -24,7 +24,7 @@ from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC
 from nebula.cluster.topics import INTERNAL
 from nebula.cluster.transactions import ProducerEpoch, Transaction, TransactionPartition, TransactionStatus
-from nebula.levels import THIRD
+from nebula.levels import TRANSACTIONS
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
 
@@ -264,7 +264,7 @@ class TransactionApi:
 
     def _refusal(self, row: MarkerRow) -> int:
         """The error code that prevents writing a marker; 0 if it may be written."""
-        if not self.cluster.finalized(THIRD):
+        if not self.cluster.finalized(TRANSACTIONS):
             return unsupported_code(self.cluster.caught_up, errors.NOT_LEADER_OR_FOLLOWER)
         if row[2] < 0 or row[3] < 0:
             return errors.INVALID_REQUEST
