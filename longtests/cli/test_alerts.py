@@ -40,7 +40,6 @@ MADE_UP = {
     "NebulaElections": ("nebula_raft_elections_total", "0+10x{}"),
     "NebulaSlowDisk": ("nebula_fsync_seconds_bucket", "0+60x{}"),
     "NebulaDiskFull": ("nebula_disk_full", "1+0x{}"),
-    "NebulaGroupStalled": ("nebula_group_stalled_seconds", "0+60x{}"),
     "NebulaNodeUnfit": ("nebula_unfit", "1+0x{}"),
     "NebulaBitRot": ("nebula_log_damaged", "1+0x{}"),
 }
@@ -185,6 +184,9 @@ class AlertTests(SynchronousTestCase):
         for alert, (metric, values) in MADE_UP.items():
             slow = [name for name in well if name.startswith(metric + "{") and ('le="' not in name or "Inf" in name)]
             self.fire(well | dict.fromkeys(slow, values.format(MINUTES)), [alert], but_load)
+        # A scrape has the series only after a round of lag measurement, which may not have run yet.
+        stalled = 'nebula_group_stalled_seconds{job="nebula",instance="n1",group="billing",topic="orders"}'
+        self.fire(well | {stalled: f"301+60x{MINUTES}"}, ["NebulaGroupStalled"], but_load)
 
         client.publish("orders", "k", "v")
         self.store.kill()
