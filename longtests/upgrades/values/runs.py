@@ -160,10 +160,8 @@ def parsed(step: Step, text: str, media_type: str) -> Any:
     if media_type == "text/event-stream":
         return [line for line in text.split("\n") if line.startswith(("id:", "event:", "data:"))]
     try:
-        if "/api/records" in step.text:
-            return [
-                json.loads(line) for line in text.splitlines() if '"done":false' not in line
-            ]  # without progress reports
+        if "/api/records" in step.text:  # the number of progress reports depends on timing
+            return [json.loads(line) for line in text.splitlines() if '"done":false' not in line]
         if not step.name and RECORD_LINES.search(step.text) and media_type != "application/json":
             return [dict(members(line)) for line in text.splitlines()]
         if "json" in media_type or (" -o json" in step.text and " sql " not in step.text):
