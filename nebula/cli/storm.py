@@ -24,7 +24,11 @@ from nebula.platforms import require_linux
 @click.option(
     "--minutes", default=1.0, show_default=True, type=click.FloatRange(0.1, 10_000), help="Duration in minutes."
 )
-@click.option("--faults", help="Inject only these kinds of faults, such as kill,cut. An empty string disables faults.")
+@click.option(
+    "--faults",
+    help="Inject only these kinds of faults, such as kill,cut. The name partial selects the partial failures, "
+    "which are not injected by default. An empty string disables faults.",
+)
 @click.option(
     "--upgrade-from",
     type=click.Path(exists=True, file_okay=False, resolve_path=True),

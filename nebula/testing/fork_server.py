@@ -148,16 +148,25 @@ def fork_server() -> ForkServer:
     global _present
     with _lock:
         if _present is None or _present.owner != os.getpid():
-            ours, theirs = socket.socketpair()
-            with theirs:
-                command = [sys.executable, "-m", __name__, str(theirs.fileno())]
-                environ = {
-                    **os.environ,
-                    "PYTHONPATH": os.pathsep.join(sys.path),
-                }  # it finds whatever this process can import
-                process = subprocess.Popen(command, pass_fds=[theirs.fileno()], start_new_session=True, env=environ)
-            _present = ForkServer(ours, process.wait)
+            _present = _start_server(prepare, {})
         return _present
+
+
+def preload(library: str, prepare: Callable[[], object]) -> None:
+    """Give this process a fork server that has preloaded a shared library, and has called `prepare`."""
+    global _present
+    _present = _start_server(prepare, {"LD_PRELOAD": library})
+    atexit.register(_present.close)
+
+
+def _start_server(prepare: Callable[[], object], variables: Mapping[str, str]) -> ForkServer:
+    ours, theirs = socket.socketpair()
+    with theirs:
+        command = [sys.executable, "-m", __name__, str(theirs.fileno()), f"{prepare.__module__}:{prepare.__name__}"]
+        # It finds whatever this process can import.
+        environ = {**os.environ, **variables, "PYTHONPATH": os.pathsep.join(sys.path)}
+        process = subprocess.Popen(command, pass_fds=[theirs.fileno()], start_new_session=True, env=environ)
+    return ForkServer(ours, process.wait)
 
 
 def fork_from_here(prepare: Callable[[], object] = prepare) -> None:
@@ -238,5 +247,5 @@ def _become(calls: FunctionCalls, environ: dict[str, str], directory: str, log: 
 
 
 if __name__ == "__main__":
-    prepare()
+    resolve_name(sys.argv[2])()
     _serve(socket.socket(fileno=int(sys.argv[1])))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.storm.__main__ import read
-from nebula.testing.storm.faults import ALL, FAULTS, possible
+from nebula.testing.storm.faults import ALL, FAULTS, expanded, possible
 from nebula.testing.storm.plan import drawn
 from nebula.testing.storm.playing import tier_problem
 from nebula.testing.storm.shelter import Privileges
@@ -51,7 +51,19 @@ class PlanTests(SynchronousTestCase):
             allowed = possible(rights, before, tiered=bool(before))
             plans = [drawn(seed, 60, allowed, bool(before)) for seed in range(200)]
             self.assertEqual({kind for plan in plans for kind in plan.faults + plan.store_faults}, set(allowed))
-        self.assertEqual(set(allowed), set(FAULTS))
+        self.assertEqual(set(allowed), set(FAULTS) - set(expanded(["partial"])))
+
+    def test_partial_failures_are_opt_in(self) -> None:
+        """If this failed, a released seed would play other faults, or a partial failure would meet a topic without a majority."""
+        everything = Privileges(network=True, mounts=True)
+        self.assertEqual(
+            drawn(7, 60, possible(everything, "")).faults, ("truncate", "cut-one-way", "cut", "lost-partition")
+        )
+        partial = expanded(["partial", "delay"])
+        self.assertEqual(len(partial), 10)
+        self.assertIn("delay", possible(everything, "", with_partial=True))
+        self.assertEqual({drawn(seed, 60, partial).copies for seed in range(20)}, {(3,)})
+        self.assertIn("Remove --upgrade-from", tier_problem("", ("partial",), "/old"))
 
     def test_newer_programs_have_their_turn(self) -> None:
         """If this failed, no storm would have transactions, or a queue, or newer groups; or one would ask an earlier version for them."""
@@ -65,5 +77,5 @@ class PlanTests(SynchronousTestCase):
     def test_one_copy_is_too_few_where_disks_are_lost(self) -> None:
         """If this failed, a storm would destroy the only copy of a record and blame the cluster."""
         for name, fault in FAULTS.items():
-            self.assertEqual(1 in drawn(1, 60, [name]).copies, not fault.loses)
+            self.assertEqual(1 in drawn(1, 60, [name]).copies, not fault.loses and fault.symptoms is None)
             self.assertFalse(fault.loses and fault.nodes == ALL)

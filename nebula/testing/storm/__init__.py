@@ -14,6 +14,8 @@ records are read back, and the judge checks them.
     awaited.py      runs operations on threads that may block
     faults.py       the faults of nodes and networks, and how one is played
     disk_faults.py  the faults of disks
+    partial_faults.py  partial failures, with `delay_line.py`, `late_requests.py` and `disk_calls.c`
+    diagnosis.py    the checks that run while a partial failure lasts
     atlas.py        which nodes may have a fault at the same time
     tampering.py    what a node sees in its own process: slow disks, failing disks, wrong clocks
     topics.py       the topics of the moment, and what may be expected of each

@@ -9,7 +9,7 @@ import tempfile
 from collections.abc import Sequence
 
 from nebula.testing.storm import series
-from nebula.testing.storm.playing import Order, play, tier_problem
+from nebula.testing.storm.playing import Order, known_faults, play, tier_problem
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -28,7 +28,7 @@ def read(arguments: Sequence[str]) -> tuple[list[Order], int, str]:
     add("--seeds", default="1", help="one seed, or a range of seeds such as 1-200")
     add("--minutes", type=float, default=1.0, help="the duration of each storm")
     add("--jobs", type=int, default=1, help="the number of storms to run in parallel")
-    add("--faults", help="the kinds of faults to inject, separated by commas; default: all that are possible")
+    add("--faults", help="the kinds of faults to inject, separated by commas; default: all but the partial failures")
     add("--upgrade-from", default="", metavar="DIRECTORY", help="an earlier version, for the fault `upgrade`")
     add("--tier-server", default="", metavar="PROGRAM", help="minio or moto_server, for tiered topics")
     add("--directory", help="the directory for results and for the files of failed storms; default: a new directory")
@@ -36,6 +36,8 @@ def read(arguments: Sequence[str]) -> tuple[list[Order], int, str]:
     first, _, last = ask.seeds.partition("-")
     faults = tuple(filter(None, ask.faults.split(","))) if ask.faults is not None else None
     before = os.path.abspath(ask.upgrade_from) if ask.upgrade_from else ""
+    if unknown := sorted(set(faults or ()) - set(known_faults())):
+        parser.error(f"--faults: {unknown[0]!r} is not one of {', '.join(known_faults())}")
     if problem := tier_problem(ask.tier_server, faults, before):
         parser.error(problem)
     directory = os.path.abspath(ask.directory or tempfile.mkdtemp(prefix="nebula-storm-"))

@@ -100,7 +100,7 @@ def power_cut(world: World, names: Sequence[str], _dice: Random) -> Iterator[Non
 @contextmanager
 def wipe(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Replace a node's disk by an empty one."""
-    with _opened(world, names) as name:
+    with opened(world, names) as name:
         world.cluster.wipe(name)
         shutil.rmtree(_copy(world, name), ignore_errors=True)
     yield
@@ -110,7 +110,7 @@ def wipe(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
 @contextmanager
 def rollback(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Restore a node's disk from a copy that was made some time ago. The first time only the copy is made."""
-    with _opened(world, names) as name:
+    with opened(world, names) as name:
         data, copy = world.cluster.data_dir(name), _copy(world, name)
         if os.path.exists(copy):
             world.timeline.note(f"   the files of {name} are rolled back to an earlier copy")
@@ -125,7 +125,7 @@ def rollback(world: World, names: Sequence[str], dice: Random) -> Iterator[None]
 @contextmanager
 def truncate(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Cut a file of a log somewhere."""
-    with _opened(world, names) as name:
+    with opened(world, names) as name:
         for files in _chosen(world, name, dice, 1):
             path = files.path(dice.choice(files.bases))
             size = dice.randrange(os.path.getsize(path) + 1)
@@ -138,7 +138,7 @@ def truncate(world: World, names: Sequence[str], dice: Random) -> Iterator[None]
 @contextmanager
 def lost_partition(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Delete the directory of one partition."""
-    with _opened(world, names) as name:
+    with opened(world, names) as name:
         for files in _chosen(world, name, dice, 1):
             world.timeline.note(f"   {files.directory} is deleted")
             shutil.rmtree(files.directory)
@@ -172,9 +172,13 @@ def _flip(world: World, files: PartitionFiles, dice: Random) -> None:
     batches = [batch for _file, batch in files.batches(check=False)]
     batch = dice.choice(batches)
     base = max(base for base in files.bases if base <= batch.before)
-    at = batch.at + dice.randrange(batch.header.size)
-    world.timeline.note(f"   byte {at} of {files.path(base)} changes")
-    with open(files.path(base), "r+b") as file:
+    flip_bit(world, files.path(base), batch.at + dice.randrange(batch.header.size), dice)
+
+
+def flip_bit(world: World, path: str, at: int, dice: Random) -> None:
+    """Flip one bit of a byte."""
+    world.timeline.note(f"   byte {at} of {path} changes")
+    with open(path, "r+b") as file:
         file.seek(at)
         (byte,) = file.read(1)
         file.seek(at)
@@ -199,7 +203,7 @@ def _chosen(world: World, name: str, dice: Random, most: int) -> list[PartitionF
 
 
 @contextmanager
-def _opened(world: World, names: Sequence[str]) -> Iterator[str]:
+def opened(world: World, names: Sequence[str]) -> Iterator[str]:
     """End a node, and wait until the others have all records. Then its disk may lose them."""
     (name,) = names
     world.end(name, signal.SIGKILL)

@@ -8,20 +8,26 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from itertools import product
 from random import Random
 from typing import NamedTuple
 
 from nebula.testing.processes import ClusterFailed, eventually
 from nebula.testing.storm import disk_faults as disks
+from nebula.testing.storm import partial_faults as partial
+from nebula.testing.storm.diagnosis import Diagnosis, Symptoms
 from nebula.testing.storm.machines import CLIENTS, Way
 from nebula.testing.storm.shelter import Privileges
+from nebula.testing.storm.tampering import has_compiler
 from nebula.testing.storm.world import READY_S, World
 
 Break = Callable[[World, Sequence[str], Random], AbstractContextManager[object]]
 ALL = 1000
 """More nodes than a cluster has: all of them."""
+PARTIAL = "partial"
+"""The name for all partial failures."""
+UNREACHABLE = r"network|reach|link|connect|respond|contact|cut off"
 
 
 class Fault(NamedTuple):
@@ -40,6 +46,10 @@ class Fault(NamedTuple):
     """Whether the fault needs the storm's own disks."""
     reported: bool = False
     """Nodes report it as an error of their disk."""
+    symptoms: Symptoms | None = None
+    """Set for a partial failure, which is played only on request, and lasts until the checks of `diagnosis.py` have ended."""
+    compiler: bool = False
+    """Whether the fault needs a C compiler, for `disk_calls.c`."""
 
 
 @contextmanager
@@ -154,15 +164,37 @@ FAULTS: dict[str, Fault] = {
     "truncate": Fault(disks.truncate, loses=True, longest_s=1.0, reported=True),
     "lost-partition": Fault(disks.lost_partition, loses=True, longest_s=1.0, reported=True),
     "rot": Fault(disks.rot, loses=True, longest_s=1.0, reported=True),
+    "isolate": Fault(partial.isolate, network=True, symptoms=Symptoms(UNREACHABLE, unready=True)),
+    "cut-link": Fault(partial.cut_link, 2, network=True, symptoms=Symptoms(UNREACHABLE)),
+    "firewall": Fault(partial.firewall, network=True, symptoms=Symptoms(UNREACHABLE, unready=True)),
+    "large-packets": Fault(
+        partial.large_packets, network=True, symptoms=Symptoms(r"packet|MTU|commit|replicat|behind", unready=True)
+    ),
+    "delay": Fault(partial.delay, network=True, symptoms=Symptoms()),
+    "hung-sync": Fault(
+        partial.hung_sync, compiler=True, reported=True, symptoms=Symptoms(r"disk|sync\b|respond", unready=True)
+    ),
+    "read-error": Fault(partial.read_error, loses=True, compiler=True, reported=True, symptoms=Symptoms()),
+    "truncate-file": Fault(partial.truncate_file, loses=True, reported=True, symptoms=Symptoms()),
+    "flip-file": Fault(partial.flip_file, loses=True, reported=True, symptoms=Symptoms()),
+    "late-request": Fault(partial.late_requests, ALL, symptoms=Symptoms()),
 }
 """The faults, by their names on the command line."""
 
 
-def possible(privileges: Privileges, before: str, tiered: bool = False) -> list[str]:
+def expanded(names: Sequence[str]) -> list[str]:
+    """The same kinds of faults, with all partial failures in the place of `PARTIAL`."""
+    partials = [name for name, each in FAULTS.items() if each.symptoms is not None]
+    return list(dict.fromkeys(each for name in names for each in (partials if name == PARTIAL else [name])))
+
+
+def possible(privileges: Privileges, before: str, tiered: bool = False, with_partial: bool = False) -> list[str]:
     """The faults that these privileges suffice for. An upgrade also needs an earlier version, and a store's fault a tier."""
     found = [
         name for name, each in FAULTS.items() if each.network <= privileges.network and each.mounts <= privileges.mounts
     ]
+    found = [name for name in found if with_partial or FAULTS[name].symptoms is None]
+    found = [name for name in found if not FAULTS[name].compiler or has_compiler()]
     return [name for name in found if (before or name != "upgrade") and (tiered or FAULTS[name].nodes)]
 
 
@@ -185,13 +217,19 @@ def play_store_fault(world: World, kind: str, dice: Random) -> None:
 def play(world: World, kind: str, dice: Random) -> bool:
     """Play one fault from its beginning until the nodes are well again. False if the atlas allows none of this kind now."""
     fault = FAULTS[kind]
-    names = world.atlas.take(dice, fault.nodes, loses=fault.loses)
+    names = world.atlas.take(dice, fault.nodes, loses=fault.loses, exclusive=fault.symptoms is not None)
     if not names:
         return False
     hold = dice.uniform(0.2, fault.longest_s)
+    checks = nullcontext() if fault.symptoms is None else Diagnosis(world, kind, names, fault.symptoms)
     try:
-        with world.timeline.doing(kind, " ".join(names)), fault.play(world, names, dice):
-            time.sleep(hold)
+        with checks as diagnosis, world.timeline.doing(kind, " ".join(names)) as deed, fault.play(world, names, dice):
+            until = time.monotonic() + hold
+            if diagnosis is not None:
+                diagnosis.check(dice)
+            time.sleep(max(0.0, until - time.monotonic()))
+        if diagnosis is not None and not deed.done:
+            world.timeline.failed.append(f"{kind} {' '.join(names)} could not be played; the time line says why")
         for name in names:
             eventually(f"{name} answers", lambda: world.answers(name), READY_S)
     except ClusterFailed as failed:

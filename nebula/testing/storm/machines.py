@@ -16,7 +16,7 @@ from nebula.testing import fork_server
 from nebula.testing.processes import ProcessCluster
 from nebula.testing.s3_server import S3Process
 from nebula.testing.storm.shelter import Privileges, enter_network
-from nebula.testing.storm.tampering import Tampering, obey, prepare_nodes
+from nebula.testing.storm.tampering import Tampering, allow_late_requests, build_disk_calls, obey, prepare_nodes
 
 BRIDGE, SUBNET = "storm", "10.77.0"
 """All cables end in one bridge, where the clients are too. Only this storm sees either."""
@@ -32,6 +32,8 @@ CLIENTS = "clients"
 """The name of the clients' end of a connection, beside the names of the nodes."""
 Way = tuple[str, str]
 """One direction of a link: (source, destination)."""
+Drop = tuple[str, str, str]
+"""A way, and an expression of nft(8) for the packets that are dropped on it; empty for all."""
 
 
 class Machines(ProcessCluster):
@@ -46,16 +48,24 @@ class Machines(ProcessCluster):
         images: bool,
         before: str = "",
         tier_server: str = "",
+        *,
+        disk_calls: bool = False,
+        late_requests: bool = False,
     ) -> None:
         """Make it before the storm has threads. With `images` each node has a disk that can lose its power.
 
         `before` is a directory with an earlier version of this package. The nodes begin with that one. `tier_server`
-        is the program of an S3 server, which becomes the cluster's tier. It runs where the clients are.
+        is the program of an S3 server, which becomes the cluster's tier. It runs where the clients are. `disk_calls` and
+        `late_requests` prepare the nodes for faults in `tampering.py` that need it.
         """
         self.privileges = privileges
-        fork_server.fork_from_here(prepare_nodes)
+        if disk_calls:
+            fork_server.preload(build_disk_calls(directory), prepare_nodes)
+        else:
+            fork_server.fork_from_here(prepare_nodes)
+        self._late_requests = late_requests
         self._before = before
-        self._cuts: list[frozenset[Way]] = []
+        self._cuts: list[frozenset[Drop]] = []
         self._cutting = Lock()
         """Held from a change of the cuts until Linux has applied it. Otherwise an earlier state could be applied last, and stay."""
         # The cluster is open, and beyond this machine as far as a node can tell. An earlier version ignores a variable
@@ -105,6 +115,7 @@ class Machines(ProcessCluster):
     def _first(self, name: str) -> fork_server.FunctionCalls:
         inside = [(enter_network, self._network(name))] if self.privileges.network else []
         calls = [*inside, (obey, os.path.join(self.directory, f"{name}.orders"))]
+        calls += [(allow_late_requests, "")] if self._late_requests else []
         return [(f"{call.__module__}:{call.__name__}", argument) for call, argument in calls]
 
     def _forks(self, name: str) -> bool:
@@ -152,15 +163,15 @@ class Machines(ProcessCluster):
             raise answer[0]
         return answer[0]
 
-    def cut(self, ways: Iterable[Way]) -> frozenset[Way]:
-        """Drop everything that goes these ways, until `restore_links` gets what this returns."""
-        dropped = frozenset(ways)
+    def cut(self, ways: Iterable[Way], match: str = "") -> frozenset[Drop]:
+        """Drop everything that goes these ways, or what `match` selects, until `restore_links` gets what this returns."""
+        dropped = frozenset((source, destination, match) for source, destination in ways)
         with self._cutting:
             self._cuts.append(dropped)
             self._filter()
         return dropped
 
-    def restore_links(self, dropped: frozenset[Way]) -> None:
+    def restore_links(self, dropped: frozenset[Drop]) -> None:
         """Undo one `cut`."""
         with self._cutting:
             self._cuts.remove(dropped)
@@ -169,9 +180,9 @@ class Machines(ProcessCluster):
     def _filter(self) -> None:
         ways = sorted({way for dropped in self._cuts for way in dropped})
         rules = {
-            "forward": [f'iifname "{a}" oifname "{b}" drop;' for a, b in ways if CLIENTS not in (a, b)],
-            "input": [f'iifname "{a}" drop;' for a, b in ways if b == CLIENTS],
-            "output": [f'oifname "{b}" drop;' for a, b in ways if a == CLIENTS],
+            "forward": [f'iifname "{a}" oifname "{b}" {match} drop;' for a, b, match in ways if CLIENTS not in (a, b)],
+            "input": [f'iifname "{a}" {match} drop;' for a, b, match in ways if b == CLIENTS],
+            "output": [f'oifname "{b}" {match} drop;' for a, b, match in ways if a == CLIENTS],
         }
         text = "table bridge storm\ndelete table bridge storm\n" + TABLE.format_map(
             {hook: " ".join(drops) for hook, drops in rules.items()}

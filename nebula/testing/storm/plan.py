@@ -49,7 +49,12 @@ class Plan:
     @property
     def copies(self) -> tuple[int, ...]:
         """How many replicas a new topic may have."""
-        return (3,) if any(FAULTS[name].loses for name in self.faults) else (1, 3, 3)
+        return (3,) if self.partial or any(FAULTS[name].loses for name in self.faults) else (1, 3, 3)
+
+    @property
+    def partial(self) -> bool:
+        """Whether some fault is a partial failure."""
+        return any(FAULTS[name].symptoms is not None for name in self.faults)
 
     @property
     def kept_partitions(self) -> int:

@@ -22,7 +22,7 @@ class Order:
     seconds: float
     directory: str
     faults: tuple[str, ...] | None = None
-    """Only these kinds of faults. None: whatever the machine allows."""
+    """Only these kinds of faults. None: whatever the machine allows, except partial failures."""
     before: str = ""
     """A directory with an earlier version, which some storms begin with."""
     tier_server: str = ""
@@ -36,8 +36,10 @@ def play(order: Order) -> int:
 
 def tier_problem(tier_server: str, faults: tuple[str, ...] | None, before: str) -> str:
     """The reason why these options of a storm cannot be combined; empty if they can."""
-    from nebula.testing.storm.faults import FAULTS
+    from nebula.testing.storm.faults import FAULTS, PARTIAL, expanded
 
+    if before and set(expanded(faults or ())) & set(expanded([PARTIAL])):
+        return "Earlier releases do not handle partial failures. Remove --upgrade-from, or choose other --faults"
     if not tier_server:
         needy = [name for name in faults or () if name in FAULTS and not FAULTS[name].nodes]
         return f"The fault {needy[0]} needs an object store. Add --tier-server" if needy else ""
@@ -50,33 +52,37 @@ def tier_problem(tier_server: str, faults: tuple[str, ...] | None, before: str) 
 
 def known_faults() -> list[str]:
     """The names of all kinds of faults."""
-    from nebula.testing.storm.faults import FAULTS
+    from nebula.testing.storm.faults import FAULTS, PARTIAL
 
-    return list(FAULTS)
+    return [*FAULTS, PARTIAL]
 
 
 def _play(order: Order, privileges: Privileges) -> int:
-    from nebula.testing.storm.faults import possible
+    from nebula.testing.storm.faults import FAULTS, expanded, possible
     from nebula.testing.storm.machines import Machines
     from nebula.testing.storm.plan import drawn
     from nebula.testing.storm.report import lines, summary
     from nebula.testing.storm.storm import Storm
 
     tiered = bool(order.tier_server)
-    wanted = order.faults if order.faults is not None else possible(Privileges(True, True), order.before, tiered)
-    allowed = [name for name in possible(privileges, order.before, tiered) if name in wanted]
+    usual = possible(Privileges(True, True), order.before, tiered)
+    wanted = usual if order.faults is None else expanded(order.faults)
+    allowed = [name for name in possible(privileges, order.before, tiered, with_partial=True) if name in wanted]
     plan = drawn(order.seed, order.seconds, allowed, tiered)
     kinds = ", ".join(plan.faults + plan.store_faults) or "no faults"
     _print(f"Storm {plan.seed}: {plan.nodes} nodes, {plan.seconds:.0f} s of {kinds}")
-    if len(allowed) < len(wanted):
-        _print(f"  Skipped, because {_lacking(privileges)}: {', '.join(sorted(set(wanted) - set(allowed)))}")
+    skipped = sorted(set(wanted) - set(allowed))
+    for why, needs_compiler in ((_lacking(privileges), False), ("there is no C compiler", True)):
+        if names := [name for name in skipped if FAULTS[name].compiler == needs_compiler]:
+            _print(f"  Skipped, because {why}: {', '.join(names)}")
     _print(f"  Writers use {' and '.join(plan.producers)}. Timeline, in seconds:")
     said = os.path.join(order.directory, "clients.log")  # the client libraries' log
     logging.basicConfig(filename=said, level=logging.WARNING, format="%(asctime)s %(name)s %(message)s")
     before = order.before if "upgrade" in plan.faults else ""
     with Machines(
-        plan.nodes, order.directory, plan.settings, privileges, plan.images, before, order.tier_server
-    ) as cluster:
+        plan.nodes, order.directory, plan.settings, privileges, plan.images, before, order.tier_server,
+        disk_calls=any(FAULTS[name].compiler for name in plan.faults), late_requests="late-request" in plan.faults,
+    ) as cluster:  # fmt: skip
         outcome = Storm(plan, cluster, lambda at, text: _print(f"{at:7.1f}  {text}")).run()
     _print("\n".join(lines(outcome)))
     with open(os.path.join(order.directory, "outcome.json"), "w") as file:

@@ -25,6 +25,7 @@ from nebula.testing.processes import eventually
 from nebula.testing.storm import faults, nodes, operations
 from nebula.testing.storm.atlas import Atlas
 from nebula.testing.storm.awaited import finished
+from nebula.testing.storm.diagnosis import create_probe_topic
 from nebula.testing.storm.machines import Machines
 from nebula.testing.storm.operations import create, create_kept
 from nebula.testing.storm.outcome import Outcome
@@ -95,6 +96,8 @@ class Storm:
         dice = self._dice("first topics")
         for make in (create_kept, create):
             finished(make(self._world, dice))
+        if self._plan.partial:
+            create_probe_topic(self._world)
         for programs in self._programs:
             programs.begin(self._world)
         outcome = Outcome(self._plan, self._world.cluster.directory)
@@ -164,6 +167,7 @@ class Storm:
         faults.finish_upgrade(self._world)  # while clients continue
         self._hush()
         found = [Violation("operation failed", "cluster", text) for text in self._timeline.failed]
+        found += self._world.violations
         for writing in self._writing:
             writing.join(DELIVERY_S + 60)
             if self._plan.faults:
@@ -213,7 +217,11 @@ class Storm:
             Violation("exit code", name, f"{code} at the end") for name in cluster.names if (code := cluster.stop(name))
         ]
         found += [Violation("exit code", "cluster", text) for text in self._world.exits]
-        return [*found, *nodes.from_logs(cluster, self._plan.reported), *nodes.from_files(cluster, replicas)]
+        return [
+            *found,
+            *nodes.from_logs(cluster, self._plan.reported, self._plan.partial),
+            *nodes.from_files(cluster, replicas),
+        ]
 
 
 # The operations of a storm that need real processes. Those that every cluster knows are in `operations.py`.

@@ -1,32 +1,49 @@
 """Faults that a node sees in its own process: a disk that is slow or fails, and a clock that jumps.
 
 The node's process replaces some functions of `os` and `time`. The storm controls them through a few bytes of shared memory.
+Faults that the C extension must see too are in `disk_calls.c`, which a storm with such faults preloads.
 """
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import mmap
 import os
 import struct
+import subprocess
 import time
 from collections.abc import Callable
+from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple
 
+from nebula.native.builder import compilers
 from nebula.testing import fork_server
 
-_LAYOUT = struct.Struct("d?q")
+_LAYOUT = struct.Struct("qqqqd?q?")
+_LATE_COUNT = struct.Struct("q")
+"""It follows the orders, and the node writes it."""
+_SIZE = _LAYOUT.size + _LATE_COUNT.size
 
 
 class Orders(NamedTuple):
-    """The tampering that applies to a node's functions."""
+    """The tampering that applies to a node's functions. `disk_calls.c` reads the first four fields."""
 
+    hang: int = 0
+    """No sync returns."""
+    sync_delay_us: int = 0
+    bad_inode: int = 0
+    """The file with an unreadable sector."""
+    bad_sector: int = 0
     wait_s: float = 0.0
     """The extra time that each sync takes."""
     fail: bool = False
     """Each sync fails."""
     ahead_s: int = 0
     """The offset of the wall clock."""
+    late_requests: bool = False
+    """Some requests arrive after their retry."""
 
 
 _given: mmap.mmap | None = None
@@ -52,6 +69,37 @@ def obey(path: str) -> None:
     """Apply the faults that the file specifies to this process from now on."""
     global _given
     _given = _open(path)
+    if preloaded := getattr(ctypes.CDLL(None), "storm_obey", None):
+        preloaded(ctypes.byref(ctypes.c_char.from_buffer(_given)))
+
+
+def allow_late_requests(_argument: object) -> None:
+    """Let the node of this process delay requests when that is ordered."""
+    from nebula.broker.node import NebulaNode
+    from nebula.testing.storm.late_requests import LateRequests
+
+    start = NebulaNode.startService
+
+    def start_service(node: NebulaNode) -> None:
+        start(node)
+        LateRequests(node, lambda: _orders().late_requests, partial(_count_late, _given)).tick()
+
+    NebulaNode.startService = start_service  # type: ignore[assignment]
+
+
+def _count_late(shared: Any, more: int) -> None:
+    _LATE_COUNT.pack_into(shared, _LAYOUT.size, _LATE_COUNT.unpack_from(shared, _LAYOUT.size)[0] + more)
+
+
+def has_compiler() -> bool:
+    return next(compilers(), None) is not None
+
+
+def build_disk_calls(directory: str) -> str:
+    """Compile `disk_calls.c`, and return the library's path."""
+    source, library = Path(__file__).with_name("disk_calls.c"), os.path.join(directory, "disk_calls.so")
+    subprocess.run([*next(compilers()), "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    return library
 
 
 class Tampering:
@@ -59,21 +107,25 @@ class Tampering:
 
     def __init__(self, path: str) -> None:
         with open(path, "wb") as file:
-            file.write(bytes(_LAYOUT.size))
+            file.write(bytes(_SIZE))
         self._orders = _open(path)
 
     def order(self, **changes: Any) -> None:
         """Change some of the `Orders`."""
-        self._orders[:] = _LAYOUT.pack(*Orders(*_LAYOUT.unpack(self._orders))._replace(**changes))
+        self._orders[: _LAYOUT.size] = _LAYOUT.pack(*Orders(*_LAYOUT.unpack_from(self._orders))._replace(**changes))
+
+    def late_count(self) -> int:
+        """How many requests have arrived after their retry."""
+        return int(_LATE_COUNT.unpack_from(self._orders, _LAYOUT.size)[0])
 
 
 def _open(path: str) -> mmap.mmap:
     with open(path, "r+b") as file:
-        return mmap.mmap(file.fileno(), _LAYOUT.size)
+        return mmap.mmap(file.fileno(), _SIZE)
 
 
 def _orders() -> Orders:
-    return Orders(*_LAYOUT.unpack(_given)) if _given is not None else Orders()
+    return Orders(*_LAYOUT.unpack_from(_given)) if _given is not None else Orders()
 
 
 def _sync(real: Callable[[int], None]) -> Callable[[Any], None]:

@@ -9,6 +9,7 @@ from typing import Any
 
 from nebula.client import NebulaClient
 from nebula.ports import Ports
+from nebula.testing.history.judge import Violation
 from nebula.testing.history.recorder import History
 from nebula.testing.processes import eventually
 from nebula.testing.storm.atlas import Atlas
@@ -40,6 +41,8 @@ class World:
     kept_partitions: int = 3
     exits: list[str] = field(default_factory=list)
     """Nodes that ended by themselves, or with a wrong exit code."""
+    violations: list[Violation] = field(default_factory=list)
+    """What the checks found while partial failures lasted."""
     most_partitions: int = 8
     smaller: int = 1
     admin: AwaitedClient = field(init=False)

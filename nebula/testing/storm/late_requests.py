@@ -1,0 +1,61 @@
+"""Requests that arrive after their retry, in the process of a storm's node. The fault itself is that of the test broker."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+from nebula.broker.node import NebulaNode
+from nebula.testing.faults.injector import FaultInjector, PendingFault
+from nebula.testing.faults.kinds import ANY, GROUP, TOPIC, TRANSACTIONAL_ID, FaultTarget, RequestFault
+
+EVERY_S = 0.25
+RETRY_S = 3.0
+"""A request whose retry has not reached this node by then is lost."""
+MAX_DELAYS_S = {
+    FaultTarget(TOPIC, ANY): 2.0,
+    FaultTarget(TRANSACTIONAL_ID, "nebula transactor"): 2.0,
+    FaultTarget(TRANSACTIONAL_ID, ANY): 0.0,
+    FaultTarget(GROUP, ANY): 0.0,
+}
+"""How long after its retry a request may arrive. Kafka's protocol does not protect a group's next commit against a late one, nor the
+next transaction of a client without KIP-890."""
+
+
+class LateRequests:
+    """While `is_ordered`, delays one request after the other for each target. `count` is told how many have arrived late."""
+
+    def __init__(self, node: NebulaNode, is_ordered: Callable[[], bool], count: Callable[[int], None]) -> None:
+        self._node = node
+        self._is_ordered = is_ordered
+        self._count = count
+        self._injector: FaultInjector | None = None
+        self._held_since: dict[PendingFault, float] = {}
+        self._random = Random()
+
+    def tick(self) -> None:
+        if not self._node.running:
+            return
+        self._node.reactor.callLater(EVERY_S, self.tick)
+        if self._injector is None and self._is_ordered():
+            self._injector = FaultInjector(self._node.reactor)
+            self._injector.attach(self._node)
+        if self._injector is None:
+            return
+        self._count(len(self._injector.injected))
+        self._injector.injected.clear()
+        self._injector.seen.clear()
+        if self._is_ordered():
+            self._renew(self._injector)
+        else:
+            self._injector.detach(self._node)
+            self._injector = None
+
+    def _renew(self, injector: FaultInjector) -> None:
+        now = self._node.clock.seconds()
+        self._held_since = {each: self._held_since.get(each, now) for each in injector.pending if each.request}
+        injector.pending = [each for each in injector.pending if now - self._held_since.get(each, now) < RETRY_S]
+        for target, max_delay_s in MAX_DELAYS_S.items():
+            if all(each.fault.target != target for each in injector.pending):
+                nth, seconds = self._random.randint(1, 10), self._random.uniform(0, max_delay_s)
+                injector.add(RequestFault("delay_request", target, nth, seconds))

@@ -1,0 +1,174 @@
+"""Partial failures: a node or a link that half works. Each is a context manager, and `diagnosis.py` checks the cluster while it lasts."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from glob import glob
+from itertools import product
+from random import Random
+
+from nebula.ports import Ports
+from nebula.testing.processes import eventually
+from nebula.testing.storm import disk_faults
+from nebula.testing.storm.delay_line import forwarded_late
+from nebula.testing.storm.diagnosis import PROBE
+from nebula.testing.storm.machines import Way
+from nebula.testing.storm.world import READY_S, World
+
+MAX_PACKET_BYTES = 1400
+SECTOR_BYTES = 4096
+NOT_DATA = ("lock", "ballast")
+REFUSAL = re.compile(r"NEB-1[23]\d\d")
+
+
+def _links(world: World, name: str) -> tuple[list[Way], list[Way]]:
+    """The ways from a node to the others, and those back."""
+    others = [each for each in world.cluster.names if each != name]
+    return list(product([name], others)), list(product(others, [name]))
+
+
+@contextmanager
+def _dropped(world: World, ways: Sequence[Way], match: str = "") -> Iterator[None]:
+    dropped = world.cluster.cut(ways, match)
+    try:
+        yield
+    finally:
+        world.cluster.restore_links(dropped)
+
+
+def isolate(world: World, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
+    """Cut a node off from the others. Clients still reach it."""
+    outgoing, incoming = _links(world, names[0])
+    return _dropped(world, outgoing + incoming)
+
+
+def cut_link(world: World, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
+    """Cut the link between two nodes. Both reach all others."""
+    first, second = names
+    return _dropped(world, [(first, second), (second, first)])
+
+
+def firewall(world: World, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+    """Block the connections that a node opens to the others, or those that they open to it. The other direction works."""
+    is_outgoing = dice.random() < 0.5
+    world.timeline.note(f"   the {'outgoing' if is_outgoing else 'incoming'} connections of {names[0]} are blocked")
+    ports = [Ports.of(world.cluster.port(name)) for name in world.cluster.names]
+    listening = ", ".join(f"{each.gossip}, {each.raft}" for each in ports)
+    match = f"meta l4proto {{ tcp, udp }} th dport {{ {listening} }}"
+    return _dropped(world, _links(world, names[0])[0 if is_outgoing else 1], match)
+
+
+def large_packets(world: World, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
+    """Lose the large packets between a node and the others, as with a wrong MTU."""
+    outgoing, incoming = _links(world, names[0])
+    return _dropped(world, outgoing + incoming, f"meta length > {MAX_PACKET_BYTES}")
+
+
+@contextmanager
+def delay(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+    """Delay all packets between a node and the others."""
+    seconds = dice.choice((0.02, 0.1, 0.3))
+    world.timeline.note(f"   the packets of {names[0]} take {seconds:g} s in each direction")
+    addresses = {name: world.cluster.address(name) for name in world.cluster.names}
+    outgoing, incoming = _links(world, names[0])
+    with _dropped(world, outgoing + incoming, "ether type ip"), forwarded_late(names[0], addresses, seconds):
+        yield
+
+
+@contextmanager
+def _ordered(world: World, names: Sequence[str], **orders: int) -> Iterator[None]:
+    for name in names:
+        world.cluster.tampering[name].order(**orders)
+    try:
+        yield
+    finally:
+        for name in names:
+            world.cluster.tampering[name].order(**dict.fromkeys(orders, 0))
+
+
+def hung_sync(world: World, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+    """Let no sync return. In half of the cases the disk is slow first, so that the node syncs on a thread and keeps responding."""
+    if dice.random() < 0.5:
+        world.timeline.note(f"   the disk of {names[0]} is slow before it hangs")
+        with _ordered(world, names, sync_delay_us=50_000):
+            time.sleep(3)
+    return _ordered(world, names, hang=1)
+
+
+@contextmanager
+def read_error(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+    """Let the reads of a sector fail with EIO until it is written again. It is in a segment that the probe reads."""
+    (name,) = names
+    segments = glob(os.path.join(world.cluster.data_dir(name), "partitions", f"*-{PROBE}-*", "*.log"))
+    path = dice.choice(sorted(each for each in segments if os.path.getsize(each) > SECTOR_BYTES))
+    world.timeline.note(f"   the first sector of {path} cannot be read")
+    with _ordered(world, names, bad_inode=os.stat(path).st_ino, bad_sector=0):
+        yield
+
+
+@contextmanager
+def late_requests(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
+    """Let some requests of clients arrive after their retry."""
+
+    def count() -> int:
+        return sum(world.cluster.tampering[name].late_count() for name in names)
+
+    before = count()
+    with _ordered(world, names, late_requests=1):
+        yield
+    world.timeline.note(f"   {count() - before} requests have arrived after their retry")
+
+
+def truncate_file(world: World, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+    """Cut any file of a node that is down, and start the node."""
+
+    def damage(path: str) -> None:
+        size = dice.randrange(_used_bytes(path))
+        world.timeline.note(f"   {path} is truncated at byte {size}")
+        os.truncate(path, size)
+
+    return _damaged(world, names, dice, damage)
+
+
+def flip_file(world: World, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+    """Flip a bit in any file of a node that is down, and start the node."""
+    return _damaged(
+        world, names, dice, lambda path: disk_faults.flip_bit(world, path, dice.randrange(_used_bytes(path)), dice)
+    )
+
+
+def _used_bytes(path: str) -> int:
+    """The size of a file without its preallocated end."""
+    with open(path, "rb") as file:
+        return len(file.read().rstrip(b"\0"))
+
+
+@contextmanager
+def _damaged(world: World, names: Sequence[str], dice: Random, damage: Callable[[str], None]) -> Iterator[None]:
+    """Each kind of file is equally likely. A node that refuses to start with an error code gets an empty disk."""
+    with disk_faults.opened(world, names) as name:
+        by_kind: dict[str, list[str]] = {}
+        for folder, _folders, files in os.walk(world.cluster.data_dir(name)):
+            for file in set(files) - set(NOT_DATA):
+                if _used_bytes(path := os.path.join(folder, file)):
+                    by_kind.setdefault(file.rpartition(".")[2], []).append(path)
+        damage(dice.choice(sorted(by_kind[dice.choice(sorted(by_kind))])))
+    logged = len(world.cluster.log(name))
+    world.cluster.spawn(name)
+    process = world.cluster.processes[name]
+    eventually(
+        f"{name} starts or ends", lambda: process.poll() is not None or world.cluster.page(name, "healthz"), READY_S
+    )
+    ended_by_itself = process.poll() is not None
+    yield
+    if ended_by_itself or process.poll() == disk_faults.FAILED:
+        said = world.cluster.log(name)[logged:]
+        if not REFUSAL.search(said):
+            world.exits.append(f"{name} exited with status {process.returncode} and no error code: {said[-500:]}")
+        world.timeline.note(f"   {name} does not run with this file, so its disk is replaced")
+        world.cluster.wipe(name)
+        world.cluster.spawn(name)
