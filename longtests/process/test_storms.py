@@ -40,8 +40,8 @@ class StormTests(SynchronousTestCase):
         self.temporary = environ["TMPDIR"]
         return subprocess.Popen(argv, env=environ, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
-    def storm(self, seed: int, faults: str, *options: str) -> str:
-        process = self.begin(seed, 25, faults, *options)
+    def storm(self, seed: int, faults: str, *options: str, seconds: int = 25) -> str:
+        process = self.begin(seed, seconds, faults, *options)
         said, _ = process.communicate(timeout=600)
         self.assertEqual(process.returncode, 0, said)
         self.assertIn(f"Storm {seed}: nothing was broken", said)
@@ -61,6 +61,13 @@ class StormTests(SynchronousTestCase):
         said = self.storm(14, "kill,cut,kill-store,freeze-store", "--tier-server", str(s3_server_program()))
         self.assertRegex(said, r"faults .*freeze-store \d.*kill-store \d")
         self.assertRegex(said, r"tier +[1-9][\d,]* offsets were read back from the bucket")
+
+    def test_partial_failures(self) -> None:
+        """If this failed, clients would stall behind a hung disk or a firewall, or `doctor` would not say so."""
+        for fault in ("hung-sync", "firewall"):
+            said = self.storm(1, fault, seconds=15)
+            for check in ("clients make progress", "doctor names the fault", "/readyz fails"):
+                self.assertRegex(said, rf"within [\d.]+ s, {check}")
 
     def test_the_end_of_a_storm_is_the_end_of_all(self) -> None:
         """If this failed, an interrupted storm would leave nodes, mounts or loop devices behind."""

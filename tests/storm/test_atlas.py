@@ -12,6 +12,24 @@ from nebula.testing.storm.atlas import Atlas
 NODES = ("n1", "n2", "n3", "n4")
 
 
+class ExclusiveTests(SynchronousTestCase):
+    def test_a_partial_failure_is_alone(self) -> None:
+        """If this failed, a storm would demand progress while a second fault leaves no healthy majority."""
+        atlas, dice = Atlas(["n1", "n2", "n3", "n4"]), Random(1)
+        other = atlas.take(dice)
+        self.assertEqual(atlas.take(dice, exclusive=True), ())
+        atlas.give(other)
+        (name,) = atlas.take(dice, loses=True, exclusive=True)
+        atlas.lost()
+        stopped = next(each for each in ("n1", "n2") if atlas.take_this(each))
+        atlas.give([stopped])
+        self.assertEqual(atlas.take(dice), ())
+        atlas.give([name])
+        self.assertEqual(atlas.take(dice, exclusive=True), ())
+        atlas.whole(name)
+        self.assertEqual(len(atlas.take(dice, exclusive=True)), 1)
+
+
 class AtlasTests(SynchronousTestCase):
     """Four nodes."""
 

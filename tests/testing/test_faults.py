@@ -16,6 +16,7 @@ from nebula.testing import Broker, ExternalBroker
 from nebula.testing.consumed import NotConsumed
 from nebula.testing.faults.kinds import FaultNotInjected
 from nebula.testing.processes import eventually
+from nebula.testing.storm.late_requests import LateRequests
 
 IN_A_SUBPROCESS = """
 import sys, confluent_kafka
@@ -293,3 +294,15 @@ class ClockTests(BrokerCase):
     def test_the_client_knows_the_registry(self):
         """Broken: each test of serialization would have to pass the registry's URL."""
         self.assertEqual(self.client.serializer("t-value", '"string"')("a"), b"\0\0\0\0\1\2a")
+
+
+class StormTests(BrokerCase):
+    def test_late_requests(self):
+        """Broken: the storm's fault would delay no request, or go on after it is healed."""
+        ordered, counts, node = [True], [], self.broker.cluster.node
+        self.broker._call(LateRequests(node, lambda: ordered[0], counts.append).tick)
+        plain = self.broker.client(idempotence=False)
+        eventually("a request is late", lambda: self.publish("a", plain) or sum(counts))
+        ordered[0] = False
+        eventually("the fault is healed", lambda: node.server.dispatch == node.broker.calls.dispatch)
+        self.assertIs(node.server.produce_shortcut, node.broker.produce_shortcut)

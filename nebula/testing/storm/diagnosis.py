@@ -123,7 +123,8 @@ class Diagnosis:
         """Run all checks. The fault has just begun."""
         self._began = time.monotonic()
         findings = self._watch()
-        if self._probe.began_at < self._began:
+        # A fault may take some seconds to have an effect, so one round at its beginning does not suffice.
+        if self._probe.began_at < self._began or not self._probe.succeeds_after(time.monotonic()):
             return self._violation("no progress", f"for {LIMIT_S:g} s: {self._probe.error}")
         self._stop_a_safe_node(findings, dice)
 
@@ -136,7 +137,7 @@ class Diagnosis:
         while waiting and asked < self._began + LIMIT_S:
             asked, findings = time.monotonic(), self._doctor()
             failing_s = asked - max(self._probe.ended_at, self._began)
-            if findings and findings[0]["status"] == "ok" and failing_s > NOTICED_S:
+            if findings and _says_it_works(findings[0]) and failing_s > NOTICED_S:
                 self._violation(
                     "false health",
                     f"{findings[0]['text']} Clients had failed for {failing_s:.0f} s: {self._probe.error}",
@@ -213,6 +214,10 @@ class Diagnosis:
     def _violation(self, rule: str, text: str) -> None:
         self._world.timeline.note(f"VIOLATION, {rule}: {text}")
         self._world.violations.append(Violation(rule, self._where, text))
+
+
+def _says_it_works(verdict: dict[str, Any]) -> bool:
+    return verdict["status"] == "ok" or "Everything works" in verdict["text"]
 
 
 def _problems(findings: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:

@@ -57,5 +57,5 @@ class LateRequests:
         injector.pending = [each for each in injector.pending if now - self._held_since.get(each, now) < RETRY_S]
         for target, max_delay_s in MAX_DELAYS_S.items():
             if all(each.fault.target != target for each in injector.pending):
-                nth, seconds = self._random.randint(1, 10), self._random.uniform(0, max_delay_s)
+                nth, seconds = self._random.randint(1, 4), self._random.uniform(0, max_delay_s)
                 injector.add(RequestFault("delay_request", target, nth, seconds))

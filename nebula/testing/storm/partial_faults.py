@@ -101,13 +101,21 @@ def hung_sync(world: World, names: Sequence[str], dice: Random) -> AbstractConte
 
 @contextmanager
 def read_error(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
-    """Let the reads of a sector fail with EIO until it is written again. It is in a segment that the probe reads."""
+    """Let the reads of a sector fail with EIO until it is written again. It is in a segment that the probe reads, and must be repaired."""
     (name,) = names
     segments = glob(os.path.join(world.cluster.data_dir(name), "partitions", f"*-{PROBE}-*", "*.log"))
-    path = dice.choice(sorted(each for each in segments if os.path.getsize(each) > SECTOR_BYTES))
+    segments = sorted(each for each in segments if os.path.getsize(each) > SECTOR_BYTES)
+    led = [index for index in range(len(world.cluster.names)) if world.cluster.leader_of(PROBE, index) == name]
+    path = dice.choice([each for each in segments if any(f"-{PROBE}-{index}/" in each for index in led)] or segments)
+    inode, tampering = os.stat(path).st_ino, world.cluster.tampering[name]
+
+    def is_repaired() -> bool:
+        return not tampering.orders().bad_inode or not os.path.exists(path) or os.stat(path).st_ino != inode
+
     world.timeline.note(f"   the first sector of {path} cannot be read")
-    with _ordered(world, names, bad_inode=os.stat(path).st_ino, bad_sector=0):
+    with _ordered(world, names, bad_inode=inode, bad_sector=0):
         yield
+        eventually(f"{path} is repaired", is_repaired, READY_S)
 
 
 @contextmanager
@@ -120,6 +128,7 @@ def late_requests(world: World, names: Sequence[str], _dice: Random) -> Iterator
     before = count()
     with _ordered(world, names, late_requests=1):
         yield
+        eventually("a request arrives after its retry", lambda: count() > before)
     world.timeline.note(f"   {count() - before} requests have arrived after their retry")
 
 

@@ -73,7 +73,7 @@ def obey(path: str) -> None:
         preloaded(ctypes.byref(ctypes.c_char.from_buffer(_given)))
 
 
-def allow_late_requests(_argument: object) -> None:
+def allow_late_requests(_argument: str) -> None:
     """Let the node of this process delay requests when that is ordered."""
     from nebula.broker.node import NebulaNode
     from nebula.testing.storm.late_requests import LateRequests
@@ -112,7 +112,11 @@ class Tampering:
 
     def order(self, **changes: Any) -> None:
         """Change some of the `Orders`."""
-        self._orders[: _LAYOUT.size] = _LAYOUT.pack(*Orders(*_LAYOUT.unpack_from(self._orders))._replace(**changes))
+        self._orders[: _LAYOUT.size] = _LAYOUT.pack(*self.orders()._replace(**changes))
+
+    def orders(self) -> Orders:
+        """The current orders. The node withdraws a bad sector when it writes to it."""
+        return Orders(*_LAYOUT.unpack_from(self._orders))
 
     def late_count(self) -> int:
         """How many requests have arrived after their retry."""
