@@ -72,8 +72,9 @@ class ConfluentKafka(Library):
 
     @property
     def config(self):
+        """librdkafka 2.16 can hang in a transaction after it has lost its only broker and has bootstrapped again."""
         backoffs = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 100}
-        return {"bootstrap.servers": self.bootstrap, "log_level": 0, **backoffs}
+        return {"bootstrap.servers": self.bootstrap, "log_level": 0, "metadata.recovery.strategy": "none", **backoffs}
 
     def open_producer(self, idempotence=True, transactional_id=None):
         settings = {"transactional.id": transactional_id} if transactional_id else {"enable.idempotence": idempotence}
