@@ -52,7 +52,7 @@ def create_probe_topic(world: World) -> None:
     world.client.create_topic(PROBE, len(world.cluster.names), 3, timeout=PATIENCE_S)
 
 
-class Probe(Thread):
+class ClientProbe(Thread):
     """Does again and again what applications do, each time with new clients."""
 
     def __init__(self, world: World) -> None:
@@ -105,7 +105,7 @@ class Diagnosis:
         self._where = f"{kind} {' '.join(names)}"
         self._names = names
         self._symptoms = symptoms
-        self._probe = Probe(world)
+        self._probe = ClientProbe(world)
         self._began = 0.0
 
     def __enter__(self) -> Diagnosis:

@@ -7,7 +7,7 @@ import os
 import shutil
 import subprocess
 import urllib.request
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from threading import Lock, Thread
 from typing import Self
 
@@ -114,7 +114,10 @@ class Machines(ProcessCluster):
 
     def _first(self, name: str) -> fork_server.FunctionCalls:
         inside = [(enter_network, self._network(name))] if self.privileges.network else []
-        calls = [*inside, (obey, os.path.join(self.directory, f"{name}.orders"))]
+        calls: list[tuple[Callable[[str], None], str]] = [
+            *inside,
+            (obey, os.path.join(self.directory, f"{name}.orders")),
+        ]
         calls += [(allow_late_requests, "")] if self._late_requests else []
         return [(f"{call.__module__}:{call.__name__}", argument) for call, argument in calls]
 
