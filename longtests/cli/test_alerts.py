@@ -40,7 +40,6 @@ MADE_UP = {
     "NebulaElections": ("nebula_raft_elections_total", "0+10x{}"),
     "NebulaSlowDisk": ("nebula_fsync_seconds_bucket", "0+60x{}"),
     "NebulaDiskFull": ("nebula_disk_full", "1+0x{}"),
-    "NebulaNodeUnfit": ("nebula_unfit", "1+0x{}"),
     "NebulaBitRot": ("nebula_log_damaged", "1+0x{}"),
 }
 """Alerts that are played with real series and made-up values. `longtests.process` has these faults, and takes minutes for them."""
@@ -187,6 +186,8 @@ class AlertTests(SynchronousTestCase):
         # A scrape has the series only after a round of lag measurement, which may not have run yet.
         stalled = 'nebula_group_stalled_seconds{job="nebula",instance="n1",group="billing",topic="orders"}'
         self.fire(well | {stalled: f"301+60x{MINUTES}"}, ["NebulaGroupStalled"], but_load)
+        unfit = 'nebula_trouble{kind="fitness",about="n1",job="nebula",instance="n1"}'  # `test_fitness` has real ones
+        self.fire(well | {unfit: f"1+0x{MINUTES}"}, ["NebulaNodeUnfit"], but_load)
 
         client.publish("orders", "k", "v")
         self.store.kill()
@@ -214,7 +215,7 @@ class AlertTests(SynchronousTestCase):
             cluster.tell("n1", "rejects", 1)
             cluster.tell("n3", "computes", 0.7)
             cluster.page("n3", "/healthz")
-            for kind in set(get_args(ProblemKind)) - {"replica", "fitness"}:  # their alerts are among `MADE_UP`
+            for kind in set(get_args(ProblemKind)) - {"replica", "fitness"}:  # their alerts were played above
                 eventually(f"a trouble: {kind}", lambda kind=kind: kind in [each["kind"] for each in self.troubles()])
             eventually(
                 "one wrong clock",
