@@ -302,7 +302,7 @@ class NebulaNode(MultiService):
             lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
             self.tiers.health,
             others=[lambda: rejected_peers(self.foreign_peers.problems()), self.mirrors.problems],
-            unfit=self.fitness.findings,
+            unfit=self.fitness.problems,
         )  # fmt: skip
         self.health = Health(
             self.view,

@@ -8,7 +8,15 @@ from twisted.logger import Logger
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.data_directory import DataDirectory
-from nebula.broker.fitness.checks import CHECKS, COMMITS, DEAD_DISK_S, MAX_COMMIT_WAIT_S, FitnessCheck, Observations
+from nebula.broker.fitness.checks import (
+    CHECKS,
+    COMMITS,
+    DEAD_DISK_S,
+    LINKS,
+    MAX_COMMIT_WAIT_S,
+    FitnessCheck,
+    Observations,
+)
 from nebula.broker.fitness.handover import ClusterFitness, Handover
 from nebula.broker.network.link_monitor import LinkMonitor, NodeStatus
 from nebula.broker.network.peers import Peers
@@ -84,6 +92,14 @@ class NodeFitness:
         """The finding and the advice of each failed check that has no report of its own."""
         return [(text, check.advice.format(node=self._me)) for check, text in self.failed.items() if check.advice]
 
+    def problems(self) -> Iterator[tuple[NodeName, str, str]]:
+        """The node, finding and advice of this node's failed checks, and of the peers with faulty links to it."""
+        for text, advice in self.findings():
+            yield self._me, text, advice
+        for name, status in self.links.statuses.items():
+            if status.link_fault and self._me in self._cuts().get(name, ()):
+                yield name, status.link_fault, LINKS.advice
+
     @property
     def is_persisting(self) -> bool:
         """Whether this node's replicas count towards their quorums."""
@@ -106,6 +122,7 @@ class NodeFitness:
             controller is not None and controller.replica.members.has_live_leader,
             self.links.unanswered,
             self.links.cut,
+            self.failed.get(LINKS, ""),
         )
 
     # ── one round ───────────────────────────────────────────────────────────────────────────────────────────────────

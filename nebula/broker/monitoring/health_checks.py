@@ -120,10 +120,10 @@ class HealthChecks:
         room: Callable[[], tuple[int, int]],
         tiers: TierHealth,
         others: Sequence[Callable[[], Iterable[HealthProblem]]] = (),
-        unfit: Callable[[], Iterable[tuple[str, str]]] = list,
+        unfit: Callable[[], Iterable[tuple[str, str, str]]] = list,
     ) -> None:
         """`room` returns the disk's free and total bytes. `others` are the checks of higher layers, one for each kind. `unfit` returns the
-        findings and advice of the failed fitness checks."""
+        nodes, findings and advice of the failed fitness checks."""
         self._unfit = unfit
         self._others = others
         self._clock = clock
@@ -217,7 +217,7 @@ class HealthChecks:
     # ── the kinds ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _fitness(self) -> Iterator[HealthProblem]:
-        return (_problem("fitness", self._me, text, advice) for text, advice in self._unfit())
+        return (_problem("fitness", *each) for each in self._unfit())
 
     def _ending(self) -> Iterator[HealthProblem]:
         now = self._now()

@@ -43,9 +43,11 @@ class NodeStatus(NamedTuple):
     """The peers that have missed a probe."""
     cut: list[NodeName]
     """The peers to which its links are cut."""
+    link_fault: str
+    """Its finding about its own links, if any. Its health report may be too large to cross them."""
 
 
-STATUS_FORM = (str, [str], int, bool, [str], [str])
+STATUS_FORM = (str, [str], int, bool, [str], [str], str)
 _is_status = checker(STATUS_FORM)
 
 

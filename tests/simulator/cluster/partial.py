@@ -184,7 +184,7 @@ class PartialFailureWorld(Scene):
 
     def lost_large_packets(self, victim: Member, _other: Member) -> Fault:
         self.network.small_packets |= self._paths(victim) | {path[::-1] for path in self._paths(victim)}
-        return Fault((victim.name,), is_silent=True)
+        return Fault((victim.name,))
 
     def hung_syncs(self, victim: Member, _other: Member) -> Fault:
         """After a slow sync, the next ones run on a thread, so the node keeps sending heartbeats."""
