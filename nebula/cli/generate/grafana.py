@@ -81,6 +81,7 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
     Panel("Requests on the fast path", "reqps", (
         (_rate("nebula_lane_publishes_total", "instance"), "produce, {{instance}}"),
         (_rate("nebula_fast_path_fetches_total", "instance"), "fetch, {{instance}}"),
+        (_rate("nebula_fast_path_submissions_total", "instance"), "writes from Python, {{instance}}"),
     ), "Under steady traffic the C extension handles nearly all produce and fetch requests."),
     Panel("Replicas on the fast path", "short", (
         ("nebula_fast_path_replicas", "attached, {{instance}}"),
@@ -94,6 +95,8 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
           "Records after the group's committed offset."),
     Panel("Consumer lag (time)", "s", ((f"max by (group, topic) (nebula_group_lag_seconds{{{GROUP},{TOPIC}}})", "{{group}} {{topic}}"),),
           "If this grows, the group is consuming more slowly than producers are writing."),
+    Panel("Stalled offsets", "s", ((f"max by (group, topic) (nebula_group_stalled_seconds{{{GROUP},{TOPIC}}})", "{{group}} {{topic}}"),),
+          "Time for which a committed offset has not moved, although the group has members and records are waiting."),
     Panel("Rebalances", "short", ((f"sum by (cause) (increase(nebula_group_rebalances_total{{{NODE}}}[$__rate_interval]))", "{{cause}}"),),
           "During a rebalance, some or all members of the group stop consuming."),
     Panel("Share group records by outcome", "cps", (
@@ -142,6 +145,10 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
         (_quantile("0.5", "nebula_fsync_seconds", "what"), "p50: {{what}}"),
         (_quantile("0.99", "nebula_fsync_seconds", "what"), "p99: {{what}}"),
     ), "Every produce request waits for the fsyncs of a quorum."),
+    Panel("Unfinished fsyncs", "s", ((f"nebula_fsync_age_seconds{{{NODE}}}", "{{instance}}"),),
+          "Age of the oldest fsync that has not returned. It keeps rising while a disk hangs."),
+    Panel("Failed fitness checks", "short", ((f"nebula_unfit{{{NODE}}} > 0 or vector(0)", "{{instance}} {{check}}"),),
+          "A node that fails a check hands its leaderships to fitter nodes. `nebula doctor` names the fault."),
     Panel("Free disk space", "bytes", (
         (f"nebula_disk_free_bytes{{{NODE}}}", "free: {{instance}}"), (f"nebula_disk_size_bytes{{{NODE}}}", "total: {{instance}}"),
     ), "A node with a full disk rejects produce requests."),

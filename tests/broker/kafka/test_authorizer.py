@@ -22,7 +22,7 @@ class AuthorizerTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.state = ClusterState("c")
-        parts: Any = SimpleNamespace(state=self.state, auth="on", super_users="")
+        parts: Any = SimpleNamespace(state=self.state, auth="on", super_users="", is_stale=False)
         self.authorizer = Authorizer(parts, parts, parts, parts)
         self.alice: Any = SimpleNamespace(principal="User:alice", host="/10.0.0.1")
         self.judged = 0

@@ -153,6 +153,8 @@ class SocketCase(SynchronousTestCase):
 
     def commit(self) -> None:
         """All that was read is written, and the followers have it."""
+        if self.fast_path.partitions.submitted:
+            self.turn()
         self.leader.run()
         self.leader.acknowledge()
         self.turn()

@@ -22,11 +22,13 @@ NEVER_ANSWERED = {
     # A client's bytes that do not decode: its connection is closed.
     "DecodeError", "UnsupportedVersion", "UnexpectedHTTP",
     # They stop a replica or a node.
-    "InvariantBroken", "StartRefused", "UnsafePath",
+    "InvariantBroken", "StartRefused", "AddressUnavailable", "UnsafePath",
     # Between nodes: a peer hears the text, and what asked it gets a PeerGone.
     "ChangeRefused", "UnknownPeerCall",
     # A mirror's: they appear in its status, or as the text of a refused order.
     "MirrorRefused", "Diverged",
+    # The text of a refused order about tiered storage.
+    "TierRefused",
     # The console's: answered over HTTP.
     "BadRequest", "LeaderMoving", "CredentialsRequired", "NotHere", "RecordRequestRefused", "ForeignRequest", "IncompleteDownload",
     "TopicRecreated",

@@ -37,7 +37,9 @@ class GrowthTests(SynchronousTestCase):
     def row(self, group: object, lags: list[PartitionLag]) -> Callable[[], None]:
         """What makes the row of a group."""
         shard = SimpleNamespace(groups={"g": group})
-        watch = SimpleNamespace(settled=lambda _seconds: succeed(None), rows=lambda: lags, measured_at=0.0)
+        watch = SimpleNamespace(
+            settled=lambda _seconds: succeed(None), rows=lambda: lags, measured_at=0.0, measured_ms=0
+        )
         reports = GroupReports(SimpleNamespace(shards=lambda: [shard], now=float), watch, int)
 
         def make() -> None:
