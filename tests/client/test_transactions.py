@@ -124,6 +124,24 @@ class CoreTests(Case):
         commit(world)
         self.assertEqual(server.committed, [("stars", b"d")])
 
+    def test_an_abort_that_times_out_waiting_for_a_batch(self) -> None:
+        """If this failed, the next transaction would commit the stored records of the aborted one."""
+        world, server = self.world_with()
+        transactions = world.core.producer.transactions
+        begin(world)
+        publish(world, "stored")
+        world.run(0.5)
+        world.on_request = lambda _link, request: request.api_key == PRODUCE
+        publish(world, "unanswered")
+        world.run(0.5)
+        world.call(transactions.abort(world.core.publisher, None, world.core.deadline(1.0)))
+        world.on_request = lambda _link, _request: False
+        world.run(60.0)
+        begin(world)
+        world.core.producer.publish("stars", None, "next", partition=1)
+        commit(world)
+        self.assertEqual(server.committed, [("stars", b"next")])
+
     def test_empty(self) -> None:
         """Broken: a loop that finds nothing to do would fail, or cost requests."""
         world, server = self.world_with()

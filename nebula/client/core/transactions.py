@@ -288,7 +288,7 @@ class ClientTransactions:
 
     async def abort(self, publisher: Flushes, reader: GroupConsumer | None, deadline: float) -> None:
         """Abort the open transaction. `reader` gives its records to the program again."""
-        self.phase = TransactionPhase.ENDING
+        self.phase, identity = TransactionPhase.ENDING, self._identity
         self._owner.drop(TransactionAborted("it was aborted before the record was stored"))
         try:
             # Wait for in-flight batches: one that arrived after EndTxn would wait for the timeout.
@@ -296,11 +296,12 @@ class ClientTransactions:
             if self._asking is not None:
                 await self._asking
             if self._begun and self.over is None:
-                self._renew_first = True
                 await self._cluster.retried("aborting a transaction", lambda: self._end(False, deadline), deadline)
         except ClientError:
             pass  # the next transaction ends this one first, and the cluster does after its timeout
         finally:
+            if self._begun and self._identity == identity:  # rule 3, also if the wait for the batches has failed
+                self._renew_first = True
             self._begun, self.phase = False, TransactionPhase.NONE
             self._places = set()
             if reader is not None:
