@@ -21,6 +21,8 @@ REPORTED = re.compile(r"(?!.*(?:Unhandled|Traceback)).*NEB-13(?:01|03|04|06)")
 """Lines about a disk that fails, is full or has lost something."""
 EXPLAINED = re.compile(r"(?!.*(?:Unhandled|Traceback|NEB-130[257])).*NEB-1[23]\d\d")
 """Lines with which a node may report a partial failure, or refuse to start with a damaged file."""
+UNFIT = re.compile(r"(?!.*(?:Unhandled|Traceback)).*NEB-1320")
+"""Lines about a failed fitness check."""
 LONG_TURN = re.compile(r"(?:event-loop stall: .* sampled|a long turn: .* seen at work) (\d+) times")
 """A stall in the log of this or an earlier release. The number of samples counts, not the time: a paused VM is sampled once."""
 ReplicaNames = Mapping[str, list[str]]
@@ -65,15 +67,19 @@ class NodeWatch(Thread):
                 pass
 
 
-def from_logs(cluster: ProcessCluster, reported: bool, partial: bool = False) -> Iterator[Violation]:
+def from_logs(
+    cluster: ProcessCluster, reported: bool, partial: bool = False, network: bool = False
+) -> Iterator[Violation]:
     """Find lines that report faults. Only the first of each kind is returned. With `reported`, disks had faults.
 
-    With `partial`, there were partial failures. A hung sync may then have stalled a node.
+    With `partial`, there were partial failures. A hung sync may then have stalled a node. With `network`, links had faults.
     """
     for name in cluster.names:
         seen: dict[str, int] = {}
         for line in cluster.log(name).splitlines():
             if partial and (EXPLAINED.match(line) or (reported and LONG_TURN.search(line))):
+                continue
+            if (reported or network) and UNFIT.match(line):
                 continue
             turn = LONG_TURN.search(line)
             is_long = turn is not None and int(turn[1]) > LONG_S / STEP_S + 1

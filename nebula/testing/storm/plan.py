@@ -74,6 +74,11 @@ class Plan:
         return any(FAULTS[name].mounts for name in self.faults)
 
     @property
+    def network(self) -> bool:
+        """Whether some fault affects the links between nodes."""
+        return any(FAULTS[name].network for name in self.faults)
+
+    @property
     def reported(self) -> bool:
         """Whether nodes are expected to report disk errors."""
         return any(FAULTS[name].reported for name in self.faults)
