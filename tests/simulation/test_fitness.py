@@ -173,6 +173,7 @@ class LimitTests(SynchronousTestCase):
             for _ in range(40):
                 scene.run_for(0.25)
                 self.assertEqual([failed(each) for each in scene.members.values()], [[], [], []])
+                self.assertEqual([each.node.fitness.links.cut for each in scene.members.values()], [[], [], []])
 
 
 class CutLinkTests(SynchronousTestCase):

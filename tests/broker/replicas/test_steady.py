@@ -264,7 +264,7 @@ class LeaderFaultTests(SteadyCase):
 
     def test_paused(self) -> None:
         """If this failed, a leader would serve reads after a pause that was long enough for its followers to replace it."""
-        self.world.now += 1.3 * TIMEOUT
+        self.world.now += 1.1 * TIMEOUT
         self.n1.replicas.step_down_after_pause()
         self.assertFalse(self.leader.serving)
 
