@@ -10,6 +10,8 @@ from tests.simulator.cluster.bucket import FAULTS
 from tests.simulator.kinds import WORLDS
 
 SEEDS = 4
+MORE_SEEDS = {"tiers": (16,)}
+"""Seeds with a fault of the store that the others lack."""
 
 
 class TierTests(SynchronousTestCase):
@@ -17,7 +19,7 @@ class TierTests(SynchronousTestCase):
         """Some order of outages, lost responses, late uploads, corrupt objects and crashes would break a tier rule."""
         seen = Counter()
         for number, kind in enumerate(("tiers", "transactions in tiers", "queues in tiers")):
-            for seed in range(number, 3 * SEEDS, 3):
+            for seed in (*range(number, 3 * SEEDS, 3), *MORE_SEEDS.get(kind, ())):
                 world = WORLDS[kind](seed)
                 world.run()
                 seen += world.seen + world.bucket.faults + world.bucket.requests
