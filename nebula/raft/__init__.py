@@ -16,7 +16,7 @@ The log
 =======
 
 The Raft log *is* the partition's log: Kafka record batches, as the producer sent them. There is no index of entries
-beside the offsets of records. A place in the log is a `Position`: an end offset and the term of the last entry before it,
+beside the offsets of records. A `Position` in the log is an end offset and the term of the last entry before it,
 written offset@term. Positions are compared by term, then offset, which is exactly the paper's "more up-to-date" (§5.4.1).
 
 An entry is one batch. A *data batch* of n records covers n offsets. A *membership change* is a control batch and covers one
@@ -26,7 +26,7 @@ then batches that each move the end; so no two entries of all history end at the
 wherever the paper has (index, term): in the consistency check, the vote, the commit rule. A second zero-width entry in
 one term would break this; there is none.
 
-Four places in one log matter. `start` is where it begins. What lay before was deleted; the start record keeps what is
+Four positions in one log matter. `start` is where it begins. What lay before was deleted; the start record keeps what is
 still needed of it (the terms, the voters in force, the producers, group 0's snapshot). Everything up to `commit` is final:
 no failure that Raft survives can lose or change it. `end` is where the log ends; what lies between commit and end may still
 be cut off. `persisted_end` is how much of the log is on this node's disk.
@@ -103,14 +103,14 @@ A *run* is the batches of one append. Before a follower accepts any of it, it ch
 batches continue its log. It refuses a corrupt run. The leader then checks its own bytes: if they are the cause, its replica
 stops; otherwise it sends the run again after a pause that doubles each time.
 
-If the follower does not have the place that a run continues, it rejects the run, and says where its own entries of that
-term, or of the nearest earlier one, end. The leader goes back to that place, or to the end of that term in its own log: one
+If the follower does not have the position that a run continues, it rejects the run, and says where its own entries of that
+term, or of the nearest earlier one, end. The leader goes back to that position, or to the end of that term in its own log: one
 round trip per term in dispute, however long the tail. The follower cuts off what contradicts the leader. A cut below the
 commit is an `InvariantBroken`, which stops the replica. The exception is a topic with `write.caching`, where an
 acknowledgement never meant more than a page cache: there the loss is reported.
 
 A follower whose log ends before the leader's start gets an `Install`: the start record, and then batches from there. If it
-has that place after all, it keeps what follows (§7). The start itself travels on heartbeats, and only grows.
+has that position after all, it keeps what follows (§7). The start itself travels on heartbeats, and only grows.
 
 Commit
 ======

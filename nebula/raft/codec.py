@@ -1,7 +1,7 @@
 """Raft messages as bytes: a fixed head per kind, then a run's batches uncopied.
 
 Nodes of the first release do not say how far their logs are compacted, and do not understand whoever does. What their leaders say in that
-place means less: that every replica has the log so far, not that it is compacted.
+field means less: that every replica has the log so far, not that it is compacted.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from nebula.records.entries import Run, StartRecord
 
 HEAD = struct.Struct(">BIq")
 """Kind, group, term."""
-PLACE = struct.Struct(">qq")
+POSITION = struct.Struct(">qq")
 GRANT = struct.Struct(">B")
 IF_UNANIMOUS = 2
 """In place of 1 for a vote that is granted. Releases up to 0.3.0 count it as any other, as they do their own votes of this kind."""
@@ -52,12 +52,12 @@ def encode(group: GroupID, message: RaftMessage, level: Level = NEWEST) -> list[
         else:
             reply = BEAT_REPLY.pack(*message.match, message.round, message.start, message.compacted)
         return [HEAD.pack(HEARTBEAT_REPLY, group, message.term) + reply]
-    return [_rare(group, message)]
+    return [_encode_other(group, message)]
 
 
-def _rare(group: GroupID, message: RaftMessage) -> bytes:
+def _encode_other(group: GroupID, message: RaftMessage) -> bytes:
     if isinstance(message, (m.PreVote, m.Vote)):
-        return HEAD.pack(_LASTS[type(message)], group, message.term) + PLACE.pack(*message.last)
+        return HEAD.pack(_LASTS[type(message)], group, message.term) + POSITION.pack(*message.last)
     if isinstance(message, (m.PreVoteReply, m.VoteReply)):
         grant = IF_UNANIMOUS if message.granted and message.if_unanimous else message.granted
         return HEAD.pack(_GRANTS[type(message)], group, message.term) + GRANT.pack(grant)
@@ -79,18 +79,18 @@ def decode(view: memoryview, level: Level = NEWEST) -> tuple[GroupID, RaftMessag
         if kind == APPEND_:
             pt, po, ct, co, et, eo, round_ = APPEND.unpack_from(view, HEAD.size)
             data = view[HEAD.size + APPEND.size :]
-            run = Run((data,) if len(data) else (), _place(et, eo), len(data))
-            return group, m.Append(term, _place(pt, po), run, _place(ct, co), round_)
+            run = Run((data,) if len(data) else (), _checked_position(et, eo), len(data))
+            return group, m.Append(term, _checked_position(pt, po), run, _checked_position(ct, co), round_)
         if kind == REPLY:
             t, o, round_ = ROUND.unpack(view[HEAD.size :])
-            return group, m.AppendReply(term, _place(t, o), round_)
-        return group, _decode(kind, term, view[HEAD.size :], level)
+            return group, m.AppendReply(term, _checked_position(t, o), round_)
+        return group, _decode_other(kind, term, view[HEAD.size :], level)
     except (struct.error, KeyError) as bad:
         raise DecodeError(f"not a Raft message: {bad}") from bad
 
 
-def _place(term: Term, offset: Offset) -> Position:
-    """A place that a log can have. :raises DecodeError: no log can."""
+def _checked_position(term: Term, offset: Offset) -> Position:
+    """Return the position. :raises DecodeError: its term or offset is out of range."""
     if term not in TERMS or offset not in OFFSETS:
         raise DecodeError(f"the position {offset}@{term}")
     return Position(term, offset)
@@ -98,28 +98,32 @@ def _place(term: Term, offset: Offset) -> Position:
 
 def _install(term: Term, start: StartRecord) -> RaftMessage:
     """The log that is installed must leave room for the leader's own term, and for what it appends."""
-    if _place(*start.position).term > term or start.visible >= OFFSETS.stop:
+    if _checked_position(*start.position).term > term or start.visible >= OFFSETS.stop:
         raise DecodeError(f"in term {term}, a log that begins at {start.position}, for consumers at {start.visible}")
-    for place in start.terms:
-        _place(*place)
+    for position in start.terms:
+        _checked_position(*position)
     return m.Install(term, start)
 
 
-def _decode(kind: int, term: int, body: memoryview, level: Level) -> RaftMessage:
+def _decode_other(kind: int, term: int, body: memoryview, level: Level) -> RaftMessage:
     if kind == REJECT:
         t, o, round_, pt, po = REJECTION.unpack(body)
         prev = Position(pt, po)
-        return m.AppendReject(term, _place(t, o), round_, prev if prev == m.NO_PLACE else _place(*prev))
+        return m.AppendReject(
+            term, _checked_position(t, o), round_, prev if prev == m.NO_POSITION else _checked_position(*prev)
+        )
     if kind == HEARTBEAT:
         t, o, round_, start, settled = BEAT.unpack(body)
-        return m.Heartbeat(term, _place(t, o), round_, _place(0, start).offset, 0 if level == FIRST else settled)
+        return m.Heartbeat(
+            term, _checked_position(t, o), round_, _checked_position(0, start).offset, 0 if level == FIRST else settled
+        )
     if kind == HEARTBEAT_REPLY:
         t, o, round_, start, compacted = (
             BEAT_REPLY.unpack(body) if level > FIRST else (*FIRST_BEAT_REPLY.unpack(body), 0)
         )
-        return m.HeartbeatReply(term, _place(t, o), round_, _place(0, start).offset, compacted)
+        return m.HeartbeatReply(term, _checked_position(t, o), round_, _checked_position(0, start).offset, compacted)
     if kind in (PREVOTE, VOTE):
-        last = _place(*PLACE.unpack(body))
+        last = _checked_position(*POSITION.unpack(body))
         return m.PreVote(term, last) if kind == PREVOTE else m.Vote(term, last)
     if kind in (PREVOTE_REPLY, VOTE_REPLY):
         grant = GRANT.unpack(body)[0]

@@ -48,10 +48,10 @@ class PlannedChange(NamedTuple):
 class Campaign:
     """One attempt to be elected. It exists from the first pre-vote until it is won or given up."""
 
-    __slots__ = ("asking", "if_unanimous", "voters")
+    __slots__ = ("if_unanimous", "is_pre_vote", "voters")
 
-    def __init__(self, asking: bool, voters: set[Voter]) -> None:
-        self.asking = asking
+    def __init__(self, is_pre_vote: bool, voters: set[Voter]) -> None:
+        self.is_pre_vote = is_pre_vote
         """True while it collects pre-votes; False once it collects the votes of its term."""
         self.voters = voters
         """The voters that have granted their vote."""
@@ -86,22 +86,22 @@ class LeaderElector:
     def tick(self, now: float) -> None:
         """Campaign if the election timer has expired. Called while this node is not the leader."""
         if now >= self._deadline:
-            self._try_again_later()
-            self._ask()
+            self._schedule_retry()
+            self._request_pre_votes()
 
-    def _try_again_later(self) -> None:
+    def _schedule_retry(self) -> None:
         """Set the time of the next attempt, in case the one that begins now fails (rule 4)."""
-        self.wait(*RETRY) if self._evident else self.wait()
+        self.wait(*RETRY) if self._suspects_leader else self.wait()
 
     @property
-    def _evident(self) -> bool:
+    def _suspects_leader(self) -> bool:
         return self._raft.now - self._suspected_at < self._raft.settings.election_timeout
 
     @property
     def is_calm(self) -> bool:
         """Whether a leader is known, there is no evidence against it, and no election is due before several heartbeats are missed."""
         raft = self._raft
-        soon = self._evident or self._deadline < raft.now + raft.settings.election_timeout / 4
+        soon = self._suspects_leader or self._deadline < raft.now + raft.settings.election_timeout / 4
         return raft.serving if raft.lead is not None else raft.leader is not None and not soon
 
     @property
@@ -124,7 +124,7 @@ class LeaderElector:
         """Evidence, not proof, that the leader's process is gone (rule 3)."""
         raft = self._raft
         self._suspected_at = raft.now
-        turn = self._turn() + self._rng.uniform(0.0, 0.5)
+        turn = self._rank() + self._rng.uniform(0.0, 0.5)
         self._deadline = min(self._deadline, raft.now + turn * raft.settings.heartbeat / 2)
 
     def allow_pre_votes(self) -> None:
@@ -132,7 +132,7 @@ class LeaderElector:
         self._suspected_at = self._raft.now
         self.wait()
 
-    def _turn(self) -> int:
+    def _rank(self) -> int:
         """This voter's rank among the remaining ones. It depends on the group, so that no node campaigns first in all groups."""
         raft = self._raft
         left = [voter for voter in raft.members.voters if voter != raft.leader]
@@ -151,14 +151,14 @@ class LeaderElector:
         return raft.me in raft.members.voters and (raft.quarantine is None or raft.end() >= raft.quarantine)
 
     @property
-    def _reached(self) -> Position:
+    def _furthest_end(self) -> Position:
         """The furthest position that this node's log has reached, even if corruption has truncated it since. It votes
         only for logs as long.
         """
         end, before = self._raft.end(), self._raft.quarantine
         return end if before is None else max(end, before)
 
-    def _ask(self) -> None:
+    def _request_pre_votes(self) -> None:
         raft = self._raft
         if not self.eligible:
             return
@@ -178,7 +178,7 @@ class LeaderElector:
         raft.take_ballot(Ballot(raft.term + 1, raft.me))
         raft.following = None
         self.campaign = Campaign(False, set())
-        self._try_again_later()
+        self._schedule_retry()
         for voter in raft.members.voters:
             if voter != raft.me:
                 raft.promise(voter, m.Vote(raft.term, raft.end()))
@@ -197,13 +197,13 @@ class LeaderElector:
         It lapses with its election. Before any later term, another node may have led and changed the members.
         """
         planned = self._planned
-        if planned is None or self.campaign is None or self.campaign.asking:
+        if planned is None or self.campaign is None or self.campaign.is_pre_vote:
             return None
         return planned if planned.term == self._raft.term else None
 
     def ballot_persisted(self) -> None:
         """The current ballot is on disk. If this node stands, its own vote counts from now on."""
-        if self.campaign is not None and not self.campaign.asking:
+        if self.campaign is not None and not self.campaign.is_pre_vote:
             self._count(self._raft.me, self._raft.former_end_unknown)
 
     def _won(self) -> bool:
@@ -219,12 +219,12 @@ class LeaderElector:
 
     def _count(self, voter: Voter, if_unanimous: bool) -> None:
         assert self.campaign is not None
-        asking = self.campaign.asking
+        is_pre_vote = self.campaign.is_pre_vote
         self.campaign.voters.add(voter)
         if if_unanimous:
             self.campaign.if_unanimous.add(voter)
         if self._won():
-            self.stand() if asking else self._raft.lead_now()
+            self.stand() if is_pre_vote else self._raft.lead_now()
 
     # ── messages ────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -237,11 +237,11 @@ class LeaderElector:
         quiet = self.silence >= timeout
         granted = (
             message.term > raft.term
-            and message.last >= self._reached
+            and message.last >= self._furthest_end
             and raft.lead is None
-            and (quiet or self._evident or sender == raft.leader)
+            and (quiet or self._suspects_leader or sender == raft.leader)
         )
-        if self._evident and self.campaign is None and message.last < self._reached:
+        if self._suspects_leader and self.campaign is None and message.last < self._furthest_end:
             self.pre_vote_soon()  # the leader is gone, and the sender's log is too short to replace it
         raft.promise(
             sender, m.PreVoteReply(message.term if granted else raft.term, granted, granted and raft.former_end_unknown)
@@ -251,7 +251,12 @@ class LeaderElector:
         raft = self._raft
         if not message.granted and message.term > raft.term:
             return raft.become_follower(message.term, None)
-        if self.campaign is not None and self.campaign.asking and message.granted and message.term == raft.term + 1:
+        if (
+            self.campaign is not None
+            and self.campaign.is_pre_vote
+            and message.granted
+            and message.term == raft.term + 1
+        ):
             self._count(sender, message.if_unanimous)
 
     def vote(self, sender: Voter, message: m.Vote) -> None:
@@ -261,7 +266,7 @@ class LeaderElector:
             message.term == raft.term
             and raft.ballot.voted_for in (None, sender)
             and raft.lead is None
-            and message.last >= self._reached
+            and message.last >= self._furthest_end
         )
         if granted:
             if raft.ballot.voted_for != sender:
@@ -271,7 +276,7 @@ class LeaderElector:
 
     def vote_reply(self, sender: Voter, message: m.VoteReply) -> None:
         campaign = self.campaign
-        if campaign is not None and not campaign.asking and message.granted and message.term == self._raft.term:
+        if campaign is not None and not campaign.is_pre_vote and message.granted and message.term == self._raft.term:
             self._count(sender, message.if_unanimous)
 
     def timeout_now(self, sender: Voter, message: m.TimeoutNow) -> None:

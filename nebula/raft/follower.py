@@ -44,8 +44,9 @@ class Follower:
         except InvalidBatch:
             # Naming `prev` itself means: the position exists, but the run was corrupt.
             return self._reject(prev, message)
-        self._take(prev, entries)
-        raft.bound_quarantine(message.commit)  # a leader never sends from before the place that it counts for this node
+        self._append_entries(prev, entries)
+        # A leader never sends from before the position that it counts for this node.
+        raft.bound_quarantine(message.commit)
         self.verified = max(self.verified, message.run.end)
         self._commit(message.commit)
         self._round = max(self._round, message.round)
@@ -56,37 +57,37 @@ class Follower:
         assert self.leader is not None
         self._raft.promise(self.leader, m.AppendReject(self._raft.term, common, message.round, message.prev))
 
-    def _take(self, place: Position, entries: list[Entry]) -> None:
+    def _append_entries(self, position: Position, entries: list[Entry]) -> None:
         """Append the new entries. First cut off what an earlier leader left here and this leader contradicts."""
         raft, tail = self._raft, self._raft.tail
         for entry in entries:
-            if place != tail.end() and not tail.contains(entry.end):
-                place, entry = tail.meet(place, entry)
-                if place != tail.end():
-                    self._cut(place)
-            if place == tail.end():
+            if position != tail.end() and not tail.contains(entry.end):
+                position, entry = tail.meet(position, entry)
+                if position != tail.end():
+                    self._cut(position)
+            if position == tail.end():
                 raft.add(entry)
-            place = entry.end
+            position = entry.end
 
-    def _cut(self, place: Position) -> None:
+    def _cut(self, position: Position) -> None:
         raft = self._raft
-        if place < raft.commit:
+        if position < raft.commit:
             if not raft.may_lose:
                 raise InvariantBroken(
-                    f"group {raft.group}: the leader contradicts the log at {place}, below the commit {raft.commit}"
+                    f"group {raft.group}: the leader contradicts the log at {position}, below the commit {raft.commit}"
                 )
-            raft.regressed = (raft.regressed[0] if raft.regressed is not None else raft.commit), place
-            raft.commit = place
+            raft.regressed = (raft.regressed[0] if raft.regressed is not None else raft.commit), position
+            raft.commit = position
         raft.cuts += 1
-        raft.tail.truncate(place)
-        raft.members.cut(place)
-        raft.persisted_end = min(raft.persisted_end, place)
-        self.verified = min(self.verified, place)
+        raft.tail.truncate(position)
+        raft.members.cut(position)
+        raft.persisted_end = min(raft.persisted_end, position)
+        self.verified = min(self.verified, position)
 
     def _commit(self, commit: Position) -> None:
-        place = min(commit, self.verified)
-        if place > self._raft.commit:
-            self._raft.set_commit(place)
+        position = min(commit, self.verified)
+        if position > self._raft.commit:
+            self._raft.set_commit(position)
 
     def heartbeat(self, message: m.Heartbeat) -> None:
         raft = self._raft
@@ -107,17 +108,17 @@ class Follower:
         self._commit(commit)
         self._raft.follow_start(start)
 
-    def holds(self, place: Position) -> bool:
-        """Whether this log reaches `place`, where the leader's log begins, so that nothing needs to be installed.
+    def holds(self, position: Position) -> bool:
+        """Whether this log reaches `position`, where the leader's log begins, so that nothing needs to be installed.
 
         Then both logs are equal up to there (log matching). What follows is kept, because a leader may have counted it. As
         in figure 13 (§7): "retain log entries following it and reply".
         """
         raft = self._raft
-        if place > raft.commit and not raft.tail.contains(place):
+        if position > raft.commit and not raft.tail.contains(position):
             return False
-        self.verified = max(self.verified, place)
-        self._commit(place)
+        self.verified = max(self.verified, position)
+        self._commit(position)
         self.reply_due = True
         return True
 

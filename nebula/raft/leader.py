@@ -29,7 +29,7 @@ class Leader:
         self.check_at = now + raft.settings.election_timeout
         self.target: Voter | None = None
         self.give_up_at = 0.0
-        self._began = raft.end().offset
+        self._first_offset = raft.end().offset
         self.beat_now = True
         self.feed_now = False
         """Whether a peer that has not been sent everything has responded, so that more may be sent now."""
@@ -51,31 +51,31 @@ class Leader:
     @property
     def unused(self) -> bool:
         """Whether this leader has appended nothing but its term marker."""
-        return self.raft.end().offset == self._began
+        return self.raft.end().offset == self._first_offset
 
     def append_run(self, start: Position, entry: Entry) -> None:
         """Append batches that were stamped in this term as if they had been proposed one by one, from `start` on."""
         tail = self.raft.tail
         if entry.end.term != self.raft.term or start != tail.end():
             raise InvariantBroken(f"group {self.raft.group}: batches for {start} in a log that ends at {tail.end()}")
-        self.placed(entry.end, len(entry.data))
+        self.track_uncommitted(entry.end, len(entry.data))
         tail.append(entry)
 
-    def placed(self, end: Position, size: int) -> None:
+    def track_uncommitted(self, end: Position, size: int) -> None:
         """A batch of `size` bytes was proposed up to `end`."""
         self.uncommitted += size
         self._proposed.append((end, size))
 
-    def withdraw(self, place: Position) -> None:
-        """Forget the batches that were proposed after `place`."""
+    def withdraw(self, position: Position) -> None:
+        """Forget the batches that were proposed after `position`."""
         proposed = self._proposed
-        while proposed and proposed[-1][0] > place:
+        while proposed and proposed[-1][0] > position:
             self.uncommitted -= proposed.pop()[1]
 
-    def committed(self, place: Position) -> None:
-        """Everything up to `place` has a majority."""
+    def committed(self, position: Position) -> None:
+        """Everything up to `position` has a majority."""
         proposed = self._proposed
-        while proposed and proposed[0][0] <= place:
+        while proposed and proposed[0][0] <= position:
             self.uncommitted -= proposed.popleft()[1]
 
     @property
@@ -137,7 +137,7 @@ class Leader:
         return [voter for voter, progress in self.peers.items() if progress.match < end]
 
     def durable(self, count: int) -> Position:
-        """The place up to which at least `count` voters have the log on disk; the start of all logs if there are fewer voters."""
+        """The position up to which at least `count` voters have the log on disk; the start of all logs if there are fewer voters."""
         raft = self.raft
         matches = [raft.persisted_end if v == raft.me else self.peers[v].match for v in raft.members.voters]
         return sorted(matches)[-count] if count <= len(matches) else Position(0, 0)
@@ -175,28 +175,28 @@ class Leader:
         if progress is None:
             return
         progress.heard = self.raft.now
-        # One without a place answers an earlier term of this leader, which counted other rounds.
-        latest = message.prev != m.NO_PLACE and message.round >= progress.round
+        # One without a position answers an earlier term of this leader, which counted other rounds.
+        latest = message.prev != m.NO_POSITION and message.round >= progress.round
         if latest:
             progress.round = message.round
-        if progress.probing and message.prev not in (progress.next, m.NO_PLACE):
+        if progress.probing and message.prev not in (progress.next, m.NO_POSITION):
             # After one lost append, the follower rejects all later ones that were in flight. The first rejection
             # started a probe. If each of the others started another, and each response a new stream, they would
             # multiply.
             return
-        place, tail = message.last_common, self.raft.tail
+        position, tail = message.last_common, self.raft.tail
         # The peer refused the run: check whether the local copy is corrupt.
-        if place == message.prev and place >= tail.start():
-            tail.check(place, self.raft.settings.run_bytes)
-            return progress.refused(place, self.raft.now)
+        if position == message.prev and position >= tail.start():
+            tail.check(position, self.raft.settings.run_bytes)
+            return progress.refused(position, self.raft.now)
         # Before our start: its log may agree with ours only where ours is gone, and `_feed` installs the start.
-        if place >= tail.start() and not tail.contains(place):
-            place = tail.last_in_term(place.term) if place.term < self.raft.term else tail.start()
+        if position >= tail.start() and not tail.contains(position):
+            position = tail.last_in_term(position.term) if position.term < self.raft.term else tail.start()
         if latest:
             # This may be less than the peer had on its disk, after bit rot or a lost page cache: then it is sent again. An
             # outdated answer would be of an earlier round.
-            progress.match = min(progress.match, place)
-        progress.probe(place)
+            progress.match = min(progress.match, position)
+        progress.probe(position)
 
     def count(self) -> None:
         """Commit what a majority has on disk, if it is of this term (acknowledgement rule 1; §5.4.2)."""
@@ -204,9 +204,9 @@ class Leader:
         if not raft.members.voters:
             return
         matches = [raft.persisted_end if v == raft.me else self.peers[v].match for v in raft.members.voters]
-        place = agreed(matches)
-        if place.term == raft.ballot.term and place > raft.commit:
-            raft.set_commit(place)
+        position = agreed(matches)
+        if position.term == raft.ballot.term and position > raft.commit:
+            raft.set_commit(position)
             if raft.announce_commits:
                 self.beat_now = True
 

@@ -51,14 +51,14 @@ class Membership:
         """Whether `continue_without` was called, and the log does not record that yet."""
         return self.voters != self._configs[-1][1]
 
-    def cut(self, place: Position) -> None:
-        """The log was cut back to `place`: changes behind it are undone."""
-        self._configs = [config for config in self._configs if config[0] <= place] or self._configs[:1]
+    def cut(self, position: Position) -> None:
+        """The log was cut back to `position`: changes behind it are undone."""
+        self._configs = [config for config in self._configs if config[0] <= position] or self._configs[:1]
         self._adopt()
 
-    def at(self, place: Position) -> GroupMembers:
-        """The configuration in force at `place`."""
-        return next((config for config in reversed(self._configs) if config[0] <= place), self._configs[0])
+    def at(self, position: Position) -> GroupMembers:
+        """The configuration in force at `position`."""
+        return next((config for config in reversed(self._configs) if config[0] <= position), self._configs[0])
 
     def forget(self, start: Position) -> None:
         """The log begins at `start` now: configurations that were replaced before it can never come back."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from nebula.model import Offset, Position, Term, Voter
 from nebula.records.entries import Run, StartRecord
 
-NO_PLACE = Position(-1, -1)
+NO_POSITION = Position(-1, -1)
 """Stands in a rejection that is about the sender's term, not about an append."""
 
 
@@ -78,13 +78,13 @@ class AppendReply:
 class AppendReject:
     """The sender's log lacks `prev`; the two logs may agree up to `last_common`.
 
-    If the two are equal, the sender does have that place, and the run behind it arrived corrupt.
+    If the two are equal, the sender does have that position, and the run behind it arrived corrupt.
     """
 
     term: Term
     last_common: Position
     round: int
-    prev: Position = NO_PLACE
+    prev: Position = NO_POSITION
     """The `prev` of the append that is rejected."""
 
 

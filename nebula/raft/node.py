@@ -76,7 +76,7 @@ class Ready:
     entries: list[Entry]
     commit: Position
     lost: tuple[Position, Position] | None
-    """The commit went back from the first place to the second; only possible with `may_lose`."""
+    """The commit went back from the first position to the second; only possible with `may_lose`."""
 
 
 class RaftNode:
@@ -128,7 +128,7 @@ class RaftNode:
         """Messages that wait until the current ballot is on disk."""
         self._reset: StartRecord | None = None
         self.cuts = 0
-        """How often a part of the log was cut off. After a cut, the same place may have been written a second time."""
+        """How often a part of the log was cut off. After a cut, the same position may have been written a second time."""
         self.may_lose = False
         """With `write.caching`, what counts as persisted may be in a page cache only: so a leader may lack committed entries."""
         self.regressed: tuple[Position, Position] | None = None
@@ -156,7 +156,7 @@ class RaftNode:
             return "leader"
         campaign = self.elector.campaign
         if campaign is not None:
-            return "precandidate" if campaign.asking else "candidate"
+            return "precandidate" if campaign.is_pre_vote else "candidate"
         return "follower" if self.me in self.members.voters or not self.members.voters else "learner"
 
     @property
@@ -219,7 +219,7 @@ class RaftNode:
         before = self.tail.end()
         stamp(buf, before.offset, self.term)
         end = Position(self.term, before.offset + width)
-        self.lead.placed(end, len(buf))
+        self.lead.track_uncommitted(end, len(buf))
         self.add(Entry(end, buf, kind))
         return end
 
@@ -228,14 +228,14 @@ class RaftNode:
 
         The leader's own marker must be committed first (the correction of 2015). A new voter must have all that is committed.
 
-        :param in_marker: take no offset (membership rule 4). This node stands for the next term, and the result is the place of
+        :param in_marker: take no offset (membership rule 4). This node stands for the next term, and the result is the position of
             that term's marker. The change is dropped if the node loses that election.
         :raises NotLeading, ChangeRefused: not now, or more than one voter at a time.
         """
-        takes_marker_back = self.lead is not None and self.changing_in_marker and self._takes_back(voters)
-        if not self.serving and not takes_marker_back:
+        reverts_marker = self.lead is not None and self.changing_in_marker and self._reverts_to_one_voter(voters)
+        if not self.serving and not reverts_marker:
             raise NotLeading("the membership can be changed only by a leader whose term marker is committed")
-        if self.members.since > self.commit and not self._takes_back(voters):
+        if self.members.since > self.commit and not self._reverts_to_one_voter(voters):
             raise ChangeRefused("a membership change is in progress")
         if len(set(voters) ^ set(self.voters)) > 1 or not voters:
             raise ChangeRefused("only one voter can be changed at a time")
@@ -248,7 +248,7 @@ class RaftNode:
         self.elector.stand_to_change(voters, learners)
         return Position(self.term, self.end().offset)
 
-    def _takes_back(self, voters: tuple[Voter, ...]) -> bool:
+    def _reverts_to_one_voter(self, voters: tuple[Voter, ...]) -> bool:
         """Whether this change reverts from two voters to this one, which was the only voter at the commit.
 
         That is allowed even if the second voter never confirmed that it votes. Every majority of the two includes this node, so no
@@ -352,7 +352,7 @@ class RaftNode:
             return
         if term > self.term:
             self.become_follower(term, leader)
-        self._hear(leader).learn(commit, start)
+        self._accept_leader(leader).learn(commit, start)
 
     def compacted_everywhere(self, offset: Offset) -> None:
         """The leader reports, without a heartbeat, that every replica has compacted its log up to `offset`."""
@@ -377,7 +377,7 @@ class RaftNode:
         if end <= self.persisted_end or not (end == self.tail.base or self.tail.contains(end)):
             return
         self.persisted_end = end
-        self._repaired()
+        self._end_quarantine_if_repaired()
         if self.lead is not None:
             self.lead.count()
             self.lead.hand_over()
@@ -397,13 +397,13 @@ class RaftNode:
         """The log has started over from `start`."""
         self.members.replace(self.tail.log.configs())
         self.persisted_end = start.position
-        self._repaired()
+        self._end_quarantine_if_repaired()
         self.commit = max(self.commit, start.position)
         self.follow_start(start.log_start)
         if self.following is not None:
             self.following.verified, self.following.reply_due = start.position, True
 
-    def _repaired(self) -> None:
+    def _end_quarantine_if_repaired(self) -> None:
         """End the quarantine once everything that bit rot destroyed is on disk again."""
         if self.quarantine is not None and self.persisted_end >= self.quarantine and not self.former_end_unknown:
             self.quarantine = None
@@ -514,7 +514,7 @@ class RaftNode:
         if self.former_end_unknown:
             self.former_end_unknown = False
             self.quarantine = max(self.quarantine or commit, commit, Position(self.term, 0))
-            self._repaired()
+            self._end_quarantine_if_repaired()
 
     def lead_now(self) -> None:
         """This node was elected."""
@@ -522,15 +522,15 @@ class RaftNode:
         self.elector.campaign = None
         self.bound_quarantine(self.commit)
         self.lead = Leader(self, self.now)
-        place = self.end()
+        end = self.end()
         # The marker covers no offset and is its term's first entry. With it older entries commit without new data (§5.4.2).
         if change is not None:
-            data = control.members_marker(self.term, place.offset, change.voters, change.learners)
+            data = control.members_marker(self.term, end.offset, change.voters, change.learners)
         elif self.members.outlived and self._alone_in_marker:
-            data = control.members_marker(self.term, place.offset, self.voters, self.learners)
+            data = control.members_marker(self.term, end.offset, self.voters, self.learners)
         else:
-            data = control.marker(self.term, place.offset, int(self.now * 1000))
-        self.add(Entry(Position(self.term, place.offset), data, MARKER))
+            data = control.marker(self.term, end.offset, int(self.now * 1000))
+        self.add(Entry(Position(self.term, end.offset), data, MARKER))
         if self.members.outlived:
             self.propose(control.voters_batch(self.voters, self.learners, 0), 1, VOTERS)
 
@@ -549,9 +549,9 @@ class RaftNode:
         if self.lead is not None:
             self.lead.committed(place)
             if self.me not in self.members.voters and self.members.since <= place:
-                self._retire()
+                self._step_down_after_removal()
 
-    def _retire(self) -> None:
+    def _step_down_after_removal(self) -> None:
         """The change that removed this leader is committed: the voter with the most complete log succeeds it (dissertation §4.2.2)."""
         self.promise(max(self.members.voters, key=self.progress), m.TimeoutNow(self.term))
         self.become_follower(self.term, None)
@@ -569,7 +569,7 @@ class RaftNode:
 
     # ── steps ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _hear(self, sender: Voter) -> Follower:
+    def _accept_leader(self, sender: Voter) -> Follower:
         """`sender` has sent a message that only this term's leader sends: follow it."""
         if self.lead is not None:
             raise InvariantBroken(f"group {self.group}: two leaders in term {self.term}: {self.me} and {sender}")
@@ -582,19 +582,19 @@ class RaftNode:
     def _on_append(self, sender: Voter, message: m.Append) -> None:
         if message.term < self.term:
             return self.promise(sender, m.AppendReject(self.term, self.commit, message.round))
-        following = self._hear(sender)
+        following = self._accept_leader(sender)
         if self._reset is None:
             following.append(message)
 
     def _on_heartbeat(self, sender: Voter, message: m.Heartbeat) -> None:
         if message.term < self.term:
             return self.promise(sender, m.AppendReject(self.term, self.commit, message.round))
-        self._hear(sender).heartbeat(message)
+        self._accept_leader(sender).heartbeat(message)
 
     def _on_install(self, sender: Voter, message: m.Install) -> None:
         if message.term < self.term:
             return
-        following = self._hear(sender)
+        following = self._accept_leader(sender)
         if self._reset is not None or following.holds(message.start.position):
             return
         self._reset = message.start

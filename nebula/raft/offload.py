@@ -73,7 +73,7 @@ def _lead(raft: RaftNode, lead: Leader, end: Position, progress: OffloadedProgre
     if progress.nbytes:
         _sent(raft, lead, raft.tail.base, end, progress.nbytes, progress)
         raft.tail.wrote(end)
-        lead.placed(end, progress.nbytes)
+        lead.track_uncommitted(end, progress.nbytes)
     for voter, match, heartbeat_round in progress.replies:
         _require(voter in progress.sent_to and match <= end.offset, raft, "a peer has what it was not sent", progress)
         peer = lead.peers[voter]

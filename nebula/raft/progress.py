@@ -119,10 +119,10 @@ class Progress:
             self.next = self.match
         self.next = max(self.next, self.match)
 
-    def probe(self, place: Position) -> None:
-        """Start over at `place`."""
+    def probe(self, position: Position) -> None:
+        """Start over at `position`."""
         self._enter(PROBE_DUE)
-        self.next = max(place, self.match)
+        self.next = max(position, self.match)
         self.unacked.clear()
         self.in_flight = 0
         self.stalled = None
@@ -138,9 +138,9 @@ class Progress:
             self.stalled = self.match, now
         return now - self.stalled[1] >= timeout
 
-    def refused(self, place: Position, now: float) -> None:
-        """The peer has `place`, and the run behind it arrived corrupt: try again after a pause."""
-        self.probe(place)
+    def refused(self, position: Position, now: float) -> None:
+        """The peer has `position`, and the run behind it arrived corrupt: try again after a pause."""
+        self.probe(position)
         self._enter(PROBE_SENT)
         self.moved = now
         self.failures += 1

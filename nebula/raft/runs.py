@@ -19,31 +19,31 @@ def entries_of(run: Run, prev: Position, *, together: bool = False) -> list[Entr
     :raises InvalidBatch: a bad checksum, a gap, or a term that does not begin with its marker.
     """
     entries: list[Entry] = []
-    place = prev
+    position = prev
     for chunk in run.chunks:
         if together:
-            entry, size = follow_entry(chunk, place)
+            entry, size = follow_entry(chunk, position)
             if entry is not None:
                 entries.append(entry)
-                place = entry.end
+                position = entry.end
                 if size == len(chunk):
                     continue
                 chunk = memoryview(chunk)[size:]
         try:
-            place = _take_apart(memoryview(chunk), place, entries)
+            position = _split_batches(memoryview(chunk), position, entries)
         except struct.error as short:
-            raise InvalidBatch(f"the run is truncated in a batch after {place}") from short
-    if place != run.end:
-        raise InvalidBatch(f"a run that ends at {place}, not {run.end}")
+            raise InvalidBatch(f"the run is truncated in a batch after {position}") from short
+    if position != run.end:
+        raise InvalidBatch(f"a run that ends at {position}, not {run.end}")
     return entries
 
 
-def _take_apart(view: memoryview, place: Position, entries: list[Entry]) -> Position:
+def _split_batches(view: memoryview, position: Position, entries: list[Entry]) -> Position:
     """Add the batches of one chunk to `entries`, and return where they end.
 
     It is one loop without calls, because there may be a thousand small batches.
     """
-    term, offset = place
+    term, offset = position
     at, size = 0, len(view)
     while at < size:
         base, length, epoch, magic, crc, attributes, delta = PLACE.unpack_from(view, at)
@@ -55,11 +55,11 @@ def _take_apart(view: memoryview, place: Position, entries: list[Entry]) -> Posi
         if base != offset or epoch < term or (epoch > term) != marker or (delta < 0 and not marker):
             raise InvalidBatch(f"a batch at {base}@{epoch} cannot follow {offset}@{term}")
         term, offset = epoch, base + delta + 1
-        place = Position(term, offset)
+        position = Position(term, offset)
         data = view[at:end]
-        entries.append(Entry(place, data, _kind(data, marker) if control else DATA))
+        entries.append(Entry(position, data, _kind(data, marker) if control else DATA))
         at = end
-    return place
+    return position
 
 
 def _kind(data: Buffer, marker: bool) -> int:

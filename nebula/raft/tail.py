@@ -16,14 +16,14 @@ class LogView(Protocol):
 
     def start(self) -> Position: ...
     def end(self) -> Position: ...
-    def contains(self, place: Position) -> bool:
-        """Whether `place` is in the closed offset range of its term in this log. This is the consistency check of §5.3."""
+    def contains(self, position: Position) -> bool:
+        """Whether `position` is in the closed offset range of its term in this log. This is the consistency check of §5.3."""
 
     def last_in_term(self, term: Term) -> Position:
         """Where the entries of `term`, or of the nearest earlier term, end. With it one round trip repairs a follower."""
 
-    def read(self, place: Position, max_bytes: int) -> Run:
-        """Whole batches from `place` on; at least one if there is any."""
+    def read(self, position: Position, max_bytes: int) -> Run:
+        """Whole batches from `position` on; at least one if there is any."""
 
     def report_corruption(self, what: str) -> NoReturn:
         """Report that durable bytes of this log are corrupt. Always raises, and that exception stops the replica."""
@@ -65,11 +65,11 @@ class Tail:
     def start(self) -> Position:
         return self.log.start()
 
-    def contains(self, place: Position) -> bool:
+    def contains(self, position: Position) -> bool:
         for term, low, high in self._terms:
-            if term == place.term and low <= place.offset <= high:
+            if term == position.term and low <= position.offset <= high:
                 return True
-        return place <= self._base and (place == self._base or self.log.contains(place))
+        return position <= self._base and (position == self._base or self.log.contains(position))
 
     def last_in_term(self, term: Term) -> Position:
         for have, _low, high in reversed(self._terms):
@@ -95,45 +95,45 @@ class Tail:
         """An entry is in the log already, and ends there. Nothing was pending before it."""
         self._base = end
 
-    def meet(self, place: Position, entry: Entry) -> tuple[Position, Entry]:
-        """How far this log agrees with `entry`, and the part of `entry` behind that place.
+    def meet(self, position: Position, entry: Entry) -> tuple[Position, Entry]:
+        """How far this log agrees with `entry`, and the part of `entry` behind that position.
 
-        `entry` begins at `place`, and this log lacks the place where it ends. Only a filler can agree in part: compaction made
+        `entry` begins at `position`, and this log lacks the position where it ends. Only a filler can agree in part: compaction made
         it of entries of one term, some of which are still here. Both logs have that term in common up to where this one leaves
         it (log matching), so the rest of the filler continues there.
         """
         common, header = self.last_in_term(entry.end.term), read_header(entry.data)
-        if is_filler(header) and common.term == entry.end.term and place < common < entry.end:
+        if is_filler(header) and common.term == entry.end.term and position < common < entry.end:
             return common, Entry(entry.end, rest(header, common.offset), entry.kind)
-        return place, entry
+        return position, entry
 
-    def truncate(self, place: Position) -> None:
-        """Cut off everything behind `place`, which this log contains."""
-        if place <= self._base:
-            self._cut = self._cut or place < self._base
-            self._base, kept = place, []
+    def truncate(self, position: Position) -> None:
+        """Cut off everything behind `position`, which this log contains."""
+        if position <= self._base:
+            self._cut = self._cut or position < self._base
+            self._base, kept = position, []
         else:
-            self._part(place)
-            kept = [entry for entry in self.entries if entry.end <= place]
+            self._split_at(position)
+            kept = [entry for entry in self.entries if entry.end <= position]
         self.entries, self._terms, self.pending_bytes = [], [], 0
         for entry in kept:
             self.append(entry)
 
-    def _part(self, place: Position) -> None:
-        """Take the entry apart in which `place` is a boundary between two batches, if there is one."""
+    def _split_at(self, position: Position) -> None:
+        """Take the entry apart in which `position` is a boundary between two batches, if there is one."""
         before = self._base
         for number, entry in enumerate(self.entries):
-            if entry.end >= place:
-                if before < place < entry.end:
+            if entry.end >= position:
+                if before < position < entry.end:
                     run = Run((entry.data,), entry.end, len(entry.data))
                     self.entries[number : number + 1] = entries_of(run, before)
                 return
             before = entry.end
 
-    def reset(self, place: Position) -> None:
-        """The log starts over at `place`."""
+    def reset(self, position: Position) -> None:
+        """The log starts over at `position`."""
         self.entries, self._terms, self.pending_bytes = [], [], 0
-        self._base, self._cut = place, False
+        self._base, self._cut = position, False
 
     def take(self, write: bool = True) -> tuple[Position | None, list[Entry]]:
         """Where the drain must cut the log, and which entries it must write. From here on both count as done.
@@ -157,14 +157,14 @@ class Tail:
             if entry.end > self._base:
                 self.append(entry)
 
-    def run(self, place: Position, max_bytes: int) -> Run:
-        """Batches from `place` on, either from the log or from what is pending."""
-        if place < self._base:
-            return self.log.read(place, max_bytes)
-        self._part(place)
-        chunks, size, end = [], 0, place
+    def run(self, position: Position, max_bytes: int) -> Run:
+        """Batches from `position` on, either from the log or from what is pending."""
+        if position < self._base:
+            return self.log.read(position, max_bytes)
+        self._split_at(position)
+        chunks, size, end = [], 0, position
         for entry in self.entries:
-            if entry.end <= place:
+            if entry.end <= position:
                 continue
             if size and size + len(entry.data) > max_bytes:
                 break
@@ -173,9 +173,9 @@ class Tail:
             end = entry.end
         return Run(tuple(chunks), end, size)
 
-    def check(self, place: Position, max_bytes: int) -> None:
-        """Check the bytes that a peer refused as corrupt, from `place` on. If they are corrupt here too, `report_corruption` raises."""
+    def check(self, position: Position, max_bytes: int) -> None:
+        """Check the bytes that a peer refused as corrupt, from `position` on. If they are corrupt here too, `report_corruption` raises."""
         try:
-            entries_of(self.run(place, max_bytes), place)
+            entries_of(self.run(position, max_bytes), position)
         except InvalidBatch as bad:
             self.log.report_corruption(str(bad))

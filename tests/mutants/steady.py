@@ -84,7 +84,7 @@ STEADY = (
            ElectionQueue._enter, "-replica.appended_at", "0.0",
            _by("ManyGroupsTests.test_elections_in_the_order_of_the_latest_append")),
     Mutant("a voter that refuses a shorter log waits for its timer",
-           LeaderElector.pre_vote, "self._evident and self.campaign is None", "False",
+           LeaderElector.pre_vote, "self._suspects_leader and self.campaign is None", "False",
            _by("LeaderFaultTests.test_killed_and_the_first_candidate_is_behind")),
     Mutant("a leader that needs all replicas becomes steady under traffic",
            Dormancy.propose_sleep, "idle or not replica.is_strict", "True",

@@ -244,7 +244,7 @@ class PeersTests(SynchronousTestCase):
         nameless = {name: value for name, value in good.items() if name != "cluster"}
         frames = [b"H" + json.dumps({**good, "raft": wrong}).encode() for wrong in ("x", 0, 70_000, None)]
         frames += [b"H" + json.dumps(nameless).encode(), b'Q{"id": 1}', b'Q{"id": 1, "method": "lags"}', b"R\0\0"]
-        vote = codec.HEAD.pack(codec.VOTE, 1, 1 << 31) + codec.PLACE.pack(1, 1)  # no batch could say this term
+        vote = codec.HEAD.pack(codec.VOTE, 1, 1 << 31) + codec.POSITION.pack(1, 1)  # no batch could say this term
         frames.append(b"R" + len(vote).to_bytes(4, "big") + vote)
         for data in frames:
             protocol = PeerProtocol(self.peers, None)

@@ -111,7 +111,7 @@ class ForgottenVote(Plot):
         raft = self.replica("n1").raft
         campaign = raft.elector.campaign
         return raft.lead is not None or (
-            campaign is not None and not campaign.asking and self.voters[1] in campaign.voters
+            campaign is not None and not campaign.is_pre_vote and self.voters[1] in campaign.voters
         )
 
 
