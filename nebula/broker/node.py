@@ -14,7 +14,7 @@ from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from nebula import native
+from nebula import native, wire
 from nebula.addresses import text_of
 from nebula.broker.cluster_secret.node_security import NodeSecurity, secure_start
 from nebula.broker.control.cluster_formation import hello
@@ -34,11 +34,8 @@ from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.console import Console
 from nebula.broker.http.console.console_users import ConsoleUsers, caller
 from nebula.broker.http.console.event_archive import EventArchive, led_by
-from nebula.broker.http.console.group_reports import GroupReports
 from nebula.broker.http.console.groups import open_here
-from nebula.broker.http.console.node_report import PRODUCE, Gauges, NodeReporter, about
 from nebula.broker.http.console.partition_search import PartitionSearcher
-from nebula.broker.http.console.traffic_history import STEP_S, TrafficHistory
 from nebula.broker.http.rest.service import RestService
 from nebula.broker.kafka.auth.passwords import read_password
 from nebula.broker.kafka.connection import Caller
@@ -46,9 +43,13 @@ from nebula.broker.kafka.connection_limits import finish
 from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.mirrors.service import MIRROR_ORDERS, Mirrors
 from nebula.broker.monitoring.clocks import ClusterClock
+from nebula.broker.monitoring.group_reports import GroupReports
 from nebula.broker.monitoring.health import Health, ends
 from nebula.broker.monitoring.health_checks import HealthChecks, rejected_peers
+from nebula.broker.monitoring.node_report import NodeReporter
+from nebula.broker.monitoring.node_status import Gauges, about
 from nebula.broker.monitoring.observer import Observer
+from nebula.broker.monitoring.traffic_history import STEP_S, TrafficHistory
 from nebula.broker.network.duplicate_names import DuplicateNames
 from nebula.broker.network.foreign_peers import ForeignPeers
 from nebula.broker.network.gossip import GossipProtocol, gossip_cluster, gossip_seal
@@ -343,12 +344,13 @@ class NebulaNode(MultiService):
             NodeLayout(self.data.path).events, self.observer.events, self.data.background, self.searches,
             partial(led_by, self.replicas), self.system.time,
         )  # fmt: skip
+        acks = self.server.timings[wire.NUMBERS["Produce"]]
         gauges = Gauges(
-            self.view, self.data, self.server, self.stalls, self.peers, self.gossip, self.health_checks, self.fitness
-        )
+            self.view, self.data, self.server.connections, acks, self.stalls, self.peers, self.gossip, self.health_checks, self.fitness,
+        )  # fmt: skip
         known = about(self.settings, list(map(text_of, self.listeners.client_addresses or ())), self.fast_path_status)
         group_reports = GroupReports(self.coordinators, self.lag, self.wall_ms)
-        traffic = TrafficHistory(self.replicas, self.server.timings[PRODUCE])
+        traffic = TrafficHistory(self.replicas, acks)
         reporter = NodeReporter(
             self.replicas,
             self.reactor,

@@ -14,7 +14,7 @@ from typing import Any
 from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console.node_report import about
+from nebula.broker.monitoring.node_status import about
 from nebula.broker.settings import ALIASES, NodeSettings, load_settings
 from nebula.model import StartRefused
 from nebula.tap import Options

@@ -14,7 +14,7 @@ from nebula.assignors import ASSIGNORS, SERVER_ASSIGNORS, TopicSubscription
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import PartitionLag
 from nebula.broker.coordinators.led_share_partitions import FetchLimits, RecordCollector
-from nebula.broker.http.console.group_reports import GroupReports
+from nebula.broker.monitoring.group_reports import GroupReports
 from nebula.cluster.groups import Committed
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat
 from nebula.cluster.groups.offsets import GroupOffsets

@@ -6,7 +6,7 @@ from nebula.broker.control.view import UnreachableNodes
 from nebula.broker.disk.probe import DiskProbe
 from nebula.broker.fitness import checks
 from nebula.broker.fitness.handover import Handover
-from nebula.broker.http.console.partition_health import PartitionHealth
+from nebula.broker.monitoring.partition_health import PartitionHealth
 from nebula.broker.network.link_monitor import LinkMonitor
 from nebula.broker.network.peers import Peers
 from tests.mutants.catchers import Test

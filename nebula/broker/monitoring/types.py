@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Annotated, Literal, Protocol, TypedDict
 
+from nebula.model import NodeName, Offset
+
 if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
 
@@ -83,3 +85,110 @@ class NodeSource(Protocol):
 
     def listen(self, listener: Callable[[Event], None]) -> Callable[[], None]:
         """Every event from now on, until what this returns is called."""
+
+
+NodeState = Literal["up", "silent", "away"]
+
+
+class Verdict(TypedDict):
+    """The cluster's health, in one sentence."""
+
+    status: Annotated[VerdictStatus, "`warn` means that the cluster is available but needs attention"]
+    text: Annotated[str, "a one-sentence summary"]
+    todo: Annotated[str | None, "the recommended action, if any"]
+    command: Annotated[str, "a command that shows details"]
+
+
+class LostPartition(TypedDict):
+    """A partition that cannot elect a leader, because too many of its nodes have new disks."""
+
+    name: Annotated[str, "a partition such as `orders-3`, or `controller`"]
+    new_disks: Annotated[list[NodeName], "the nodes whose replicas are lost"]
+    empty: Annotated[bool, "whether no replica is left, so that `nebula topic recreate` applies"]
+
+
+class TrafficSeries(TypedDict):
+    """The traffic of the last hour, newest value last. A value is null if no node recorded it."""
+
+    step_s: Annotated[int, "the interval between values"]
+    published_per_s: Annotated[list[float | None], "records produced"]
+    read_per_s: Annotated[list[float | None], "records fetched"]
+    ack_ms: Annotated[list[float | None], "produce latency"]
+
+
+class StopResponse(TypedDict):
+    """Whether these nodes can all be stopped now."""
+
+    nodes: Annotated[list[NodeName], "the nodes in the request"]
+    ok: Annotated[bool, "whether all partitions keep their quorum"]
+    text: Annotated[str, "the result as a sentence"]
+    first: Annotated[str | None, "the recommended action before stopping them"]
+    partitions: Annotated[list[str], "partitions that would become unavailable, at most 100"]
+
+
+PartitionState = Literal["ok", "behind", "silent", "moving", "leaderless", "disputed"]
+"""A partition's states, from the least urgent to the most urgent."""
+
+
+LagTrend = Literal["rising", "falling", "steady"]
+
+
+class LagForecast(TypedDict):
+    """The trend of a group's lag."""
+
+    trend: Annotated[LagTrend | None, "the trend over the last few minutes"]
+    caught_up_in_s: Annotated[float | None, "the estimated time until the group catches up"]
+
+
+class MemberReads(TypedDict):
+    """The partitions of one topic that a member reads."""
+
+    topic: Annotated[str, "the topic"]
+    partitions: Annotated[list[int], "the partition numbers"]
+
+
+class MemberRow(TypedDict):
+    """A member of a group."""
+
+    member: Annotated[str, "the member id"]
+    client: Annotated[str, "the client id"]
+    host: Annotated[str, "the client's address"]
+    instance: Annotated[str | None, "its `group.instance.id`"]
+    reads: Annotated[list[MemberReads], "its assignment"]
+    lag: Annotated[int | None, "its lag in records"]
+    heard_s: Annotated[float, "the time since its last heartbeat"]
+    connected: Annotated[bool | None, "whether its connection is open"]
+    given_up_in_s: Annotated[float | None, "the time until its session expires"]
+    joining: Annotated[bool, "whether it is waiting for a rebalance"]
+    epoch: Annotated[int | None, "the member epoch; null in a classic group"]
+
+
+class GroupPartition(TypedDict):
+    """A partition that a group consumes."""
+
+    topic: Annotated[str, "the topic"]
+    partition: Annotated[int, "the partition number"]
+    committed: Annotated[Offset | None, "the committed offset"]
+    end: Annotated[Offset | None, "the partition's end offset"]
+    lag: Annotated[int | None, "the lag in records"]
+    seconds: Annotated[float | None, "the age of the oldest uncommitted record"]
+    member: Annotated[str | None, "the member that it is assigned to"]
+
+
+class RebalanceRow(TypedDict):
+    """A rebalance."""
+
+    at: Annotated[float, "the start time"]
+    seconds: Annotated[float | None, "the duration; null while it is in progress"]
+    cause: Annotated[str, "the cause, as a keyword"]
+    text: Annotated[str, "the cause, as text"]
+    notes: Annotated[list[str], "other events during the rebalance"]
+    members: Annotated[int, "the number of members before"]
+    members_after: Annotated[int | None, "the number of members after"]
+
+
+class LagSeries(TypedDict):
+    """The lag of the last hour, newest value last. A value is null if it was not measured."""
+
+    step_s: Annotated[int, "the interval between values"]
+    lag: Annotated[list[int | None], "the lag in records"]

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 
 from nebula.broker.coordinators.lag import ROUND_S, LagWatch
-from nebula.broker.http.console.group_reports import _held_up
+from nebula.broker.monitoring.group_reports import _held_up
 from nebula.broker.network.outgoing_calls import PeerGone
 from nebula.cluster.groups import Committed
 from nebula.records.batch import CONTROL

@@ -6,7 +6,7 @@ from typing import Any
 
 from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.coordinators.led_share_partitions import IDLE_S
-from nebula.broker.http.console.group_reports import GroupReports
+from nebula.broker.monitoring.group_reports import GroupReports
 from nebula.cluster.commands import DeleteTopic
 from nebula.levels import SECOND
 from nebula.model import TopicPartition

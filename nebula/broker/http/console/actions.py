@@ -8,10 +8,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
 from nebula.broker.http.console.chaos import Chaos
-from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.groups import GroupDetails, LocalTransactions, open_everywhere
 from nebula.broker.http.console.internal_calls import InternalCalls, offsets_of
-from nebula.broker.http.console.partition_health import partitions_in_words
 from nebula.broker.http.console.permissions import operation_of, principal_of, resource_of, words
 from nebula.broker.http.console.record_actions import RecordActions
 from nebula.broker.http.console.responses.changes import ActionResponse, ChangedValue
@@ -19,7 +17,9 @@ from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequ
 from nebula.broker.http.console.topics import no_topic
 from nebula.broker.kafka.apis.configs import BROKERS, ORDER
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.monitoring.health_checks import HANGS_S
+from nebula.broker.monitoring.partition_health import partitions_in_words
 from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, describe_rule
 from nebula.cluster.config_deletions import deletion_warning, lowered
 from nebula.cluster.config_units import plain_number

@@ -1,7 +1,7 @@
 """Console: serves the data of the whole cluster from any node.
 
-It keeps a snapshot of the cluster up to date while there are requests (`report_rounds.py`). Responses are built from memory, and long
-ones in slices.
+It keeps a snapshot of the cluster up to date while there are requests (`monitoring/report_rounds.py`). Responses are built from
+memory, and long ones in slices.
 """
 
 from __future__ import annotations
@@ -25,21 +25,16 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.http.console.actions import Actions, Granter, NodeRemoval, TransactionAborter
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.cluster import ClusterHandlers
-from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.console_users import ConsoleUsers
 from nebula.broker.http.console.event_archive import ArchivedPeriod
-from nebula.broker.http.console.group_reports import GroupReports
 from nebula.broker.http.console.groups import GroupDetails, GroupHandlers, transactions
 from nebula.broker.http.console.internal_calls import FORM as ERRAND
 from nebula.broker.http.console.internal_calls import InternalCalls, with_retries
 from nebula.broker.http.console.merged_events import Bundle, MergedEvents, bundled, recent_changes
-from nebula.broker.http.console.node_report import FORM, NodeReporter
-from nebula.broker.http.console.partition_health import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, partitions_in_words
 from nebula.broker.http.console.partition_search import LOOK, RAW, SPAN, PartitionSearcher, RecordFilter, SearchedPiece
 from nebula.broker.http.console.permissions import AclHandlers, needed
-from nebula.broker.http.console.raft import RaftHandlers
+from nebula.broker.http.console.raft import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, RaftHandlers
 from nebula.broker.http.console.record_actions import RecordActions
-from nebula.broker.http.console.report_rounds import ReportRounds
 from nebula.broker.http.console.responses.changes import ActionResponse
 from nebula.broker.http.console.responses.cluster import (
     ClusterResponse,
@@ -59,13 +54,19 @@ from nebula.broker.http.console.tables import ROWS, BadRequest, moment, near, nu
 from nebula.broker.http.console.tiers import CALL as TIER_CALL
 from nebula.broker.http.console.tiers import TierHandlers
 from nebula.broker.http.console.topics import TopicHandlers, no_topic
-from nebula.broker.http.console.traffic_history import joined
 from nebula.broker.http.source import Query, Tell
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.mirrors.types import MirrorStatus
+from nebula.broker.monitoring.cluster_health import ClusterAssessment
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.broker.monitoring.group_reports import GroupReports
+from nebula.broker.monitoring.node_report import FORM, NodeReporter
+from nebula.broker.monitoring.partition_health import partitions_in_words
+from nebula.broker.monitoring.report_rounds import ReportRounds
+from nebula.broker.monitoring.traffic_history import joined
 from nebula.broker.monitoring.types import Event
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.process.clock import within
@@ -374,14 +375,15 @@ class PathHandlers:
         self._readers = readers
         self._identity, self._wall_ms = identity, wall_ms
         self._groups = GroupHandlers(snapshot, lambda node, group: ask(node, "group", group), group_details)
-        self._cluster = ClusterHandlers(snapshot, links, events.gone)
+        health = ClusterAssessment(snapshot, links, events.gone)
+        self._cluster = ClusterHandlers(snapshot, health)
         pace = partial(Pace, turns)
         self._topics = TopicHandlers(snapshot, lambda: self._groups.readers(pace()))
         history, raft = HistoryHandlers(snapshot, past, time.time), RaftHandlers(snapshot)
         self._pages: ApiPages = {
             "cluster": lambda _query, reader: self._overview(reader),
             "me": lambda _query, reader: me(reader),
-            "stop": lambda query, _reader: self._cluster.stop(self._nodes(query)),
+            "stop": lambda query, _reader: health.stop(self._nodes(query)),
             "nodes": lambda _query, _reader: self._cluster.nodes(),
             "map": lambda query, _reader: raft.map(query, pace()),
             "raft": lambda query, _reader: raft.rows(query),

@@ -13,9 +13,6 @@ from twisted.internet.defer import Deferred, TimeoutError, gatherResults
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import usual_configs
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
-from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.http.console.group_reports import OLD_S
-from nebula.broker.http.console.node_report import GroupPortrait, GroupReport
 from nebula.broker.http.console.queues import queue_report
 from nebula.broker.http.console.responses.cluster import WorstLag
 from nebula.broker.http.console.responses.groups import (
@@ -29,7 +26,10 @@ from nebula.broker.http.console.responses.topics import ConfigRow, TopicReader
 from nebula.broker.http.console.tables import BadRequest, near, table
 from nebula.broker.http.console.topics import config_rows
 from nebula.broker.http.source import Query
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.broker.monitoring.group_reports import OLD_S
 from nebula.broker.monitoring.health_checks import HANGS_S, HealthChecks
+from nebula.broker.monitoring.report_types import GroupPortrait, GroupReport
 from nebula.broker.process.turns import Pace
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.group_configs import GROUPS, in_effect

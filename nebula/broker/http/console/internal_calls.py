@@ -12,11 +12,11 @@ from nebula import wire
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.broker.http.console.console_users import caller
-from nebula.broker.http.console.node_report import GroupPortrait
 from nebula.broker.http.console.partition_search import NotHere
 from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.monitoring.report_types import GroupPortrait
 from nebula.broker.network.outgoing_calls import PeerGone
 from nebula.broker.process.clock import Clock, pause, within
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC

@@ -10,14 +10,14 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
-from nebula.broker.http.console.partition_health import partitions_in_words
 from nebula.broker.http.console.responses.cluster import RecentChange
 from nebula.broker.http.console.responses.events import EventGap
+from nebula.broker.monitoring.partition_health import partitions_in_words
 from nebula.broker.monitoring.types import Event
 from nebula.model import NodeName
 
 if TYPE_CHECKING:  # `nebula raft` imports this module, also where the broker cannot be imported
-    from nebula.broker.http.console.node_report import NodeReport
+    from nebula.broker.monitoring.report_types import NodeReport
 
 KEPT = 5_000
 

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from twisted.internet.defer import Deferred, gatherResults
 
-from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.responses.access import (
     AccessCheckResponse,
     AclsResponse,
@@ -21,6 +20,7 @@ from nebula.broker.http.console.tables import BadRequest, near, one, table
 from nebula.broker.http.source import Query
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Pace
 from nebula.cluster.access.acls import (

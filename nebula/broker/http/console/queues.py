@@ -11,7 +11,8 @@ from twisted.internet.defer import Deferred, TimeoutError, gatherResults
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
-from nebula.broker.http.console.responses.groups import GroupPartition, QueuePartition, QueueReport
+from nebula.broker.http.console.responses.groups import QueuePartition, QueueReport
+from nebula.broker.monitoring.types import GroupPartition
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import cast
 
-from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.http.console.node_report import ReplicaRow
-from nebula.broker.http.console.partition_health import PartitionHealth, letters
 from nebula.broker.http.console.responses.partitions import (
     LeaderClaim,
     MapResponse,
@@ -20,10 +18,26 @@ from nebula.broker.http.console.responses.partitions import (
 )  # fmt: skip
 from nebula.broker.http.console.tables import one, page_of, table
 from nebula.broker.http.source import Query
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.broker.monitoring.partition_health import PartitionHealth
+from nebula.broker.monitoring.report_types import ReplicaRow
+from nebula.broker.monitoring.types import PartitionState
 from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import INTERNAL
 from nebula.model import NodeName
 
+LETTERS: dict[PartitionState, str] = {
+    "ok": "+",
+    "behind": ".",
+    "silent": "-",
+    "moving": "~",
+    "leaderless": "!",
+    "disputed": "x",
+}
+"""The letter of each state in the map."""
+NOBODY, UNHEARD, SEVERAL = "!", "?", "x"
+DIGITS = "123456789abcdefghijklmnopqrstuvwyz"
+"""The map's letters for the nodes, in order. There is no x among them."""
 UNKNOWN = cast(ReplicaReport, dict.fromkeys(ReplicaReport.__annotations__))
 """The placeholder report of a replica whose node is unreachable."""
 
@@ -125,3 +139,14 @@ def _head(health: PartitionHealth) -> PartitionRow:
         "name": place.name, "topic": place.topic, "partition": place.partition, "group": place.group, "state": health.state,
         "leader": health.leader, "term": health.term, "commit": health.commit, "start": health.start,
     }  # fmt: skip
+
+
+def letters(health: PartitionHealth, nodes: Mapping[NodeName, int]) -> tuple[str, str]:
+    """The partition's two letters in the map: its leader and its state. `nodes` maps names to their indices."""
+    if len(health.claims) > 1:
+        leads = SEVERAL
+    elif health.leader is None:
+        leads = NOBODY if health.state == "leaderless" else UNHEARD
+    else:
+        leads = DIGITS[nodes.get(health.leader, 0) % len(DIGITS)]
+    return leads, LETTERS[health.state]

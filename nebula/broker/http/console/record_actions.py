@@ -9,13 +9,13 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.partition_search import RAW, SearchedPiece
 from nebula.broker.http.console.responses.records import RecordPart, RecordRow
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, text
 from nebula.broker.http.console.topics import no_topic
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.publish import InProcessPublisher
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.errors.words import counted

@@ -7,7 +7,6 @@ from contextlib import suppress
 
 from twisted.internet.defer import Deferred, TimeoutError, gatherResults
 
-from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
 from nebula.broker.http.console.responses.tiers import (
     TieredPartitionRow,
     TieredTopicResponse,
@@ -18,6 +17,7 @@ from nebula.broker.http.console.responses.tiers import (
 from nebula.broker.http.console.tables import BadRequest, table
 from nebula.broker.http.console.topics import no_topic
 from nebula.broker.http.source import Query
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.process.turns import Pace
 from nebula.broker.tiers.partition import PartitionTierStatus
 from nebula.cluster.configs import effective, is_tiered

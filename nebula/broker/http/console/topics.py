@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from typing import get_args
 
-from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot, per_s
-from nebula.broker.http.console.partition_health import LETTERS, PartitionHealth
-from nebula.broker.http.console.responses.partitions import PartitionState
 from nebula.broker.http.console.responses.topics import (
     ConfigRow,
     TopicPartitionRow,
@@ -17,12 +15,15 @@ from nebula.broker.http.console.responses.topics import (
 )
 from nebula.broker.http.console.tables import BadRequest, near, one, page_of, table
 from nebula.broker.http.source import Query
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot, per_s
+from nebula.broker.monitoring.partition_health import PartitionHealth
+from nebula.broker.monitoring.types import PartitionState
 from nebula.broker.process.turns import Pace
 from nebula.cluster.config_units import in_words
 from nebula.cluster.configs import DEFINITIONS, Definition
 from nebula.cluster.topics import INTERNAL, Topic
 
-STATES = tuple(LETTERS)
+STATES = get_args(PartitionState)
 
 
 def worst(health: list[PartitionHealth]) -> PartitionState:

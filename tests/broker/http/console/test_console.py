@@ -15,24 +15,27 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula import wire
 from nebula.broker.control.controller import ControllerUnreachable
 from nebula.broker.coordinators.lag import LagWatch
-from nebula.broker.http.console import node_report, search
+from nebula.broker.http.console import search
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.console import Console
 from nebula.broker.http.console.console_users import ConsoleUsers, CredentialsRequired
 from nebula.broker.http.console.event_archive import EventArchive, led_by
-from nebula.broker.http.console.group_reports import GroupReports, series, trend
 from nebula.broker.http.console.groups import GroupHandlers
-from nebula.broker.http.console.node_report import PRODUCE, NodeReporter, about
 from nebula.broker.http.console.partition_search import PartitionSearcher
 from nebula.broker.http.console.responses.changes import ACTIONS, ActionResponse
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.console.tables import BadRequest
-from nebula.broker.http.console.traffic_history import TrafficHistory, TrafficSample, joined
 from nebula.broker.kafka.auth.authentication import EACH, PERIOD_S
 from nebula.broker.kafka.auth.passwords import credential
+from nebula.broker.monitoring import node_report
+from nebula.broker.monitoring.group_reports import GroupReports, series, trend
+from nebula.broker.monitoring.node_report import NodeReporter
+from nebula.broker.monitoring.node_status import about
 from nebula.broker.monitoring.observer import EventLog
+from nebula.broker.monitoring.traffic_history import TrafficHistory, TrafficSample, joined
 from nebula.broker.process.turns import Pace
 from nebula.cluster.access.acls import CLUSTER_NAME, AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.model import TopicPartition
@@ -55,7 +58,7 @@ class ConsoleCase(SynchronousTestCase):
         self.events = EventLog("n1")
         lag = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
         group_reports = GroupReports(node.groups, lag, node.clock.wall_ms)
-        self.traffic = TrafficHistory(node.replicas, node.server.timings[PRODUCE])
+        self.traffic = TrafficHistory(node.replicas, node.server.timings[wire.NUMBERS["Produce"]])
         gauges = {
             "at": 1.0, "ready": True, "clients": 1, "stall_ms": 1.0, "disk_free": 50, "disk_size": 100, "disk_full": False,
             "memory": 1, "histograms": {"sync": [0, 9], "ack": [0, 9]}, "links": {},

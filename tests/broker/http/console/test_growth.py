@@ -13,11 +13,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators import lag
 from nebula.broker.coordinators.lag import PartitionLag
-from nebula.broker.http.console.group_reports import GroupReports
-from nebula.broker.http.console.node_report import ROWS, VersionedRows
 from nebula.broker.http.console.search import Search, asked
 from nebula.broker.http.console.tables import near
+from nebula.broker.monitoring.group_reports import GroupReports
 from nebula.broker.monitoring.metrics import SLICE, MetricsSnapshot
+from nebula.broker.monitoring.node_report import ROWS, VersionedRows
 from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.groups import Group, GroupSettings
 from nebula.cluster.groups.consumer import TopicIdPartition

@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, TypedDict
 
-from nebula.broker.monitoring.types import HealthProblem, VerdictStatus
+from nebula.broker.monitoring.types import (
+    HealthProblem,
+    LostPartition,
+    NodeState,
+    TrafficSeries,
+    Verdict,
+)
 from nebula.model import NodeName
-
-NodeState = Literal["up", "silent", "away"]
-
-
-class Verdict(TypedDict):
-    """The cluster's health, in one sentence."""
-
-    status: Annotated[VerdictStatus, "`warn` means that the cluster is available but needs attention"]
-    text: Annotated[str, "a one-sentence summary"]
-    todo: Annotated[str | None, "the recommended action, if any"]
-    command: Annotated[str, "a command that shows details"]
 
 
 class NodeNumbers(TypedDict):
@@ -91,14 +86,6 @@ class PartitionCounts(TypedDict):
     moving: Annotated[int, "partitions that are being reassigned"]
 
 
-class LostPartition(TypedDict):
-    """A partition that cannot elect a leader, because too many of its nodes have new disks."""
-
-    name: Annotated[str, "a partition such as `orders-3`, or `controller`"]
-    new_disks: Annotated[list[NodeName], "the nodes whose replicas are lost"]
-    empty: Annotated[bool, "whether no replica is left, so that `nebula topic recreate` applies"]
-
-
 class ClusterRates(TypedDict):
     """The current traffic. The values are null for the first few seconds."""
 
@@ -107,15 +94,6 @@ class ClusterRates(TypedDict):
     read_per_s: Annotated[float | None, "records fetched"]
     read_bytes_per_s: Annotated[float | None, "bytes of those records"]
     ack_ms: Annotated[float | None, "p99 produce latency"]
-
-
-class TrafficSeries(TypedDict):
-    """The traffic of the last hour, newest value last. A value is null if no node recorded it."""
-
-    step_s: Annotated[int, "the interval between values"]
-    published_per_s: Annotated[list[float | None], "records produced"]
-    read_per_s: Annotated[list[float | None], "records fetched"]
-    ack_ms: Annotated[list[float | None], "produce latency"]
 
 
 class WorstLag(TypedDict):
@@ -177,16 +155,6 @@ class ClusterResponse(ClusterHealth):
     groups_incomplete: Annotated[str | None, "why some groups or lags are unknown; null if all are known"]
     lately: Annotated[list[RecentChange], "recent changes, newest first"]
     console: Annotated[ConsolePermissions, "your permissions in this console"]
-
-
-class StopResponse(TypedDict):
-    """Whether these nodes can all be stopped now."""
-
-    nodes: Annotated[list[NodeName], "the nodes in the request"]
-    ok: Annotated[bool, "whether all partitions keep their quorum"]
-    text: Annotated[str, "the result as a sentence"]
-    first: Annotated[str | None, "the recommended action before stopping them"]
-    partitions: Annotated[list[str], "partitions that would become unavailable, at most 100"]
 
 
 class TimelineEntry(TypedDict):

@@ -2,20 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, TypedDict
 
 from nebula.broker.http.console.responses.lists import PageNumbers
 from nebula.broker.http.console.responses.topics import ConfigRow
-from nebula.model import NodeName, Offset
-
-LagTrend = Literal["rising", "falling", "steady"]
-
-
-class LagForecast(TypedDict):
-    """The trend of a group's lag."""
-
-    trend: Annotated[LagTrend | None, "the trend over the last few minutes"]
-    caught_up_in_s: Annotated[float | None, "the estimated time until the group catches up"]
+from nebula.broker.monitoring.types import GroupPartition, LagForecast, LagSeries, MemberRow, RebalanceRow
+from nebula.model import NodeName
 
 
 class GroupSummary(LagForecast):
@@ -46,60 +38,6 @@ class GroupsResponse(PageNumbers):
 
     rows: Annotated[list[ConsumerGroupRow], "sorted by name, unless `sort` is given"]
     incomplete: Annotated[str | None, "why the list may be incomplete; null if it is complete"]
-
-
-class MemberReads(TypedDict):
-    """The partitions of one topic that a member reads."""
-
-    topic: Annotated[str, "the topic"]
-    partitions: Annotated[list[int], "the partition numbers"]
-
-
-class MemberRow(TypedDict):
-    """A member of a group."""
-
-    member: Annotated[str, "the member id"]
-    client: Annotated[str, "the client id"]
-    host: Annotated[str, "the client's address"]
-    instance: Annotated[str | None, "its `group.instance.id`"]
-    reads: Annotated[list[MemberReads], "its assignment"]
-    lag: Annotated[int | None, "its lag in records"]
-    heard_s: Annotated[float, "the time since its last heartbeat"]
-    connected: Annotated[bool | None, "whether its connection is open"]
-    given_up_in_s: Annotated[float | None, "the time until its session expires"]
-    joining: Annotated[bool, "whether it is waiting for a rebalance"]
-    epoch: Annotated[int | None, "the member epoch; null in a classic group"]
-
-
-class GroupPartition(TypedDict):
-    """A partition that a group consumes."""
-
-    topic: Annotated[str, "the topic"]
-    partition: Annotated[int, "the partition number"]
-    committed: Annotated[Offset | None, "the committed offset"]
-    end: Annotated[Offset | None, "the partition's end offset"]
-    lag: Annotated[int | None, "the lag in records"]
-    seconds: Annotated[float | None, "the age of the oldest uncommitted record"]
-    member: Annotated[str | None, "the member that it is assigned to"]
-
-
-class RebalanceRow(TypedDict):
-    """A rebalance."""
-
-    at: Annotated[float, "the start time"]
-    seconds: Annotated[float | None, "the duration; null while it is in progress"]
-    cause: Annotated[str, "the cause, as a keyword"]
-    text: Annotated[str, "the cause, as text"]
-    notes: Annotated[list[str], "other events during the rebalance"]
-    members: Annotated[int, "the number of members before"]
-    members_after: Annotated[int | None, "the number of members after"]
-
-
-class LagSeries(TypedDict):
-    """The lag of the last hour, newest value last. A value is null if it was not measured."""
-
-    step_s: Annotated[int, "the interval between values"]
-    lag: Annotated[list[int | None], "the lag in records"]
 
 
 class QueueCounts(TypedDict):

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, TypedDict
 
 from nebula.broker.http.console.responses.lists import PageNumbers
-from nebula.broker.monitoring.types import Event
+from nebula.broker.monitoring.types import Event, PartitionState
 from nebula.model import GroupID, NodeName, Offset, Term
-
-PartitionState = Literal["ok", "behind", "silent", "moving", "leaderless", "disputed"]
 
 
 class TopicLetters(TypedDict):

@@ -11,7 +11,6 @@ from nebula.broker.http.console.responses.cluster import (
     ClusterResponse,
     NodesResponse,
     ReaderResponse,
-    StopResponse,
     TimelineResponse,
 )
 from nebula.broker.http.console.responses.events import EventsResponse
@@ -21,6 +20,7 @@ from nebula.broker.http.console.responses.partitions import HistoryResponse, Map
 from nebula.broker.http.console.responses.tiers import TieredTopicResponse, TiersResponse
 from nebula.broker.http.console.responses.topics import TopicResponse, TopicsResponse
 from nebula.broker.http.source import Query
+from nebula.broker.monitoring.types import StopResponse
 
 A = TypeVar("A")
 PageResponse = Callable[[Query, Any], A | Awaitable[A]]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Annotated, TypedDict
 
 from nebula.broker.http.console.responses.lists import PageNumbers
-from nebula.broker.http.console.responses.partitions import PartitionState
+from nebula.broker.monitoring.types import PartitionState
 from nebula.model import NodeName, Offset
 
 

@@ -1,31 +1,16 @@
-"""PartitionHealth: how one partition is, judged by what each of its replicas tells."""
+"""PartitionHealth: the health of one partition, according to the reports of its replicas."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from nebula.broker.http.console.responses.partitions import PartitionState
+from nebula.broker.monitoring.report_types import ReplicaRow
+from nebula.broker.monitoring.types import PartitionState
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import counted
 from nebula.model import GroupID, NodeName, Offset, Term
-
-if TYPE_CHECKING:  # `nebula raft` imports this module, also where the broker cannot be imported
-    from nebula.broker.http.console.node_report import ReplicaRow
-
-LETTERS: dict[PartitionState, str] = {
-    "ok": "+",
-    "behind": ".",
-    "silent": "-",
-    "moving": "~",
-    "leaderless": "!",
-    "disputed": "x",
-}
-"""Each state, the last the most urgent, and its letter in the map."""
-NOBODY, UNHEARD, SEVERAL = "!", "?", "x"
-DIGITS = "123456789abcdefghijklmnopqrstuvwyz"
-"""The places of nodes, as the map's letters. There is no x among them."""
 
 
 class ExpectedPartition(NamedTuple):
@@ -207,17 +192,6 @@ def _state(
     if any(name not in heard for name in place.hosts):
         return "silent"
     return "ok" if isr.issuperset(place.hosts) else "behind"
-
-
-def letters(health: PartitionHealth, nodes: Mapping[NodeName, int]) -> tuple[str, str]:
-    """The partition's two letters in the map: its leader and its state. `nodes` maps names to their indices."""
-    if len(health.claims) > 1:
-        leads = SEVERAL
-    elif health.leader is None:
-        leads = NOBODY if health.state == "leaderless" else UNHEARD
-    else:
-        leads = DIGITS[nodes.get(health.leader, 0) % len(DIGITS)]
-    return leads, LETTERS[health.state]
 
 
 # Partition words: how many partitions, in words. Those of the cluster's own topics are counted apart, for lists do not show them.

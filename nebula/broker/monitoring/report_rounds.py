@@ -8,8 +8,9 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.http.console.node_report import FRESH_S, NodeReport
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.broker.monitoring.node_report import FRESH_S
+from nebula.broker.monitoring.report_types import NodeReport
 from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.model import NebulaError, NodeName

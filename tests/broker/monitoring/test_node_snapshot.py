@@ -8,11 +8,11 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.lag import PartitionLag
-from nebula.broker.http.console.cluster_snapshot import NodeSnapshot, Rate
-from nebula.broker.http.console.group_reports import _newer, _partition
 from nebula.broker.http.console.merged_events import MergedEvents, recent_changes
-from nebula.broker.http.console.node_report import VersionedRows
 from nebula.broker.http.console.tables import BadRequest, patch, table
+from nebula.broker.monitoring.cluster_snapshot import NodeSnapshot, Rate
+from nebula.broker.monitoring.group_reports import _newer, _partition
+from nebula.broker.monitoring.node_report import VersionedRows
 
 
 class VersionedRowsTests(SynchronousTestCase):

@@ -10,17 +10,18 @@ from typing import Any, cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console.cluster import ClusterHandlers, NodeSeen, lost_partition, may_stop, remedy, verdict
-from nebula.broker.http.console.node_report import ReplicaRow
-from nebula.broker.http.console.partition_health import (
+from nebula.broker.http.console.raft import letters
+from nebula.broker.monitoring.cluster_health import ClusterAssessment
+from nebula.broker.monitoring.health_checks import filling
+from nebula.broker.monitoring.partition_health import (
     ExpectedPartition,
     PartitionHealth,
     Totals,
     assess_health,
-    letters,
     partitions_in_words,
 )
-from nebula.broker.monitoring.health_checks import filling
+from nebula.broker.monitoring.report_types import ReplicaRow
+from nebula.broker.monitoring.verdict import NodeSeen, lost_partition, may_stop, remedy, verdict
 
 NODES = ("n1", "n2", "n3")
 PLACES = {name: place for place, name in enumerate(NODES)}
@@ -178,8 +179,7 @@ class VerdictTests(SynchronousTestCase):
             cut_from=lambda _name: None,
         )
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 1.0)
-        answers = ClusterHandlers(snapshot, links, lambda _name: 1766223594.0)
-        self.patch(answers, "_problems", list)
+        answers = ClusterAssessment(snapshot, links, lambda _name: 1766223594.0)
         _status, text, todo = self.said([*answers.seen(), *UP[1:]], controller)
         self.assertIn("One more failure would stop the controller: n1 is unreachable", text)
         self.assertIn("Or remove n1, which has no replicas: nebula members remove n1.", str(todo))
@@ -251,7 +251,7 @@ class VerdictTests(SynchronousTestCase):
             age=lambda _name: 9999.0,
         )
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 60.0)
-        answers = ClusterHandlers(snapshot, links, lambda _name: None)
+        answers = ClusterAssessment(snapshot, links, lambda _name: None)
         (seen,) = answers.seen()
         self.assertLess(abs(time.time() - 60 - cast(float, seen.since)), 30)
         links.silence = lambda _name: float("inf")  # its process has ended, and gossip has not said so yet
@@ -274,7 +274,7 @@ class VerdictTests(SynchronousTestCase):
             links: Any = SimpleNamespace(
                 up=lambda _name: False, ended=lambda _name, it=refuses: it, silence=lambda _name: 1.0
             )
-            (seen,) = ClusterHandlers(snapshot, links, lambda _name: 5.0).seen()
+            (seen,) = ClusterAssessment(snapshot, links, lambda _name: 5.0).seen()
             self.assertEqual(remedy([seen._replace(empty=False)]), said)
 
     def test_disks(self) -> None:

@@ -10,9 +10,9 @@ from typing import Any
 
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.lag import ROUND_S, LagWatch, PartitionLag
-from nebula.broker.http.console.node_report import GroupNumbers, GroupPortrait, GroupReport
-from nebula.broker.http.console.responses.groups import GroupPartition, LagForecast, LagSeries, MemberReads, MemberRow
 from nebula.broker.monitoring.health_checks import unread
+from nebula.broker.monitoring.report_types import GroupNumbers, GroupPortrait, GroupReport
+from nebula.broker.monitoring.types import GroupPartition, LagForecast, LagSeries, MemberReads, MemberRow
 from nebula.broker.process.turns import Pace
 from nebula.cluster.groups.assigned import AssignedGroup
 from nebula.cluster.groups.classic.member import reads_of

@@ -8,9 +8,9 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console.cluster_snapshot import ClusterSnapshot
-from nebula.broker.http.console.node_report import FRESH_S
-from nebula.broker.http.console.report_rounds import ReportRounds
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.broker.monitoring.node_report import FRESH_S
+from nebula.broker.monitoring.report_rounds import ReportRounds
 from nebula.broker.process.turns import Turns
 
 

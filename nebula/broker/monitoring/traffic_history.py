@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from nebula.broker.http.console.responses.cluster import TrafficSeries
+from nebula.broker.monitoring.types import TrafficSeries
 from nebula.broker.process.counters import Histogram
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas

@@ -6,15 +6,15 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, cast
 
-from nebula.broker.http.console.node_report import GroupReport, NodeFacts, NodeGauges, NodeReport, ReplicaRow
-from nebula.broker.http.console.partition_health import (
+from nebula.broker.monitoring.partition_health import (
     ExpectedPartition,
     PartialFailures,
     PartitionHealth,
     Totals,
     assess_health,
 )
-from nebula.broker.http.console.traffic_history import KEPT, TrafficSample
+from nebula.broker.monitoring.report_types import GroupReport, NodeFacts, NodeGauges, NodeReport, ReplicaRow
+from nebula.broker.monitoring.traffic_history import KEPT, TrafficSample
 from nebula.broker.process.turns import Pace
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.cluster.state import ClusterState

@@ -1,0 +1,107 @@
+"""A node's figures and settings, which its report has beside the replicas and groups."""
+
+from __future__ import annotations
+
+import platform
+import time
+from collections.abc import Mapping, Sized
+
+from nebula import __version__, native
+from nebula.addresses import text_of
+from nebula.broker.control.view import ClusterView
+from nebula.broker.disk.data_directory import DataDirectory
+from nebula.broker.fitness.service import NodeFitness
+from nebula.broker.monitoring.health_checks import HealthChecks
+from nebula.broker.monitoring.report_types import NodeFacts, NodeGauges
+from nebula.broker.network.gossip import GossipProtocol
+from nebula.broker.network.peers import Peers
+from nebula.broker.process.counters import Histogram, Stalls
+from nebula.broker.settings import ALIASES, DEPRECATED_NAMES, SETTABLE, NodeSettings
+from nebula.model import NodeName
+from nebula.platforms import own_resident_bytes
+
+
+def about(settings: NodeSettings, addresses: list[str], fast_path: str = "") -> NodeFacts:
+    """The facts that are constant while the process runs. `addresses` are those for clients."""
+    shadowed = {ALIASES[name] for name in settings.given & ALIASES.keys()}  # shown as the operator spelled them
+    given = {name: _text(getattr(settings, name)) for name in settings.given - shadowed}
+    shared = (each.name for each in SETTABLE if each.name not in PERSONAL)
+    return {
+        "version": __version__, "kernel": native.LANGUAGE, "kernel_reason": native.REASON, "fast_path": fast_path,
+        "python": platform.python_version(), "started": round(time.time(), 3),
+        "address": text_of((settings.host, settings.port)), "client_addresses": addresses,
+        "settings": {name: text for name, text in sorted(given.items()) if name != "node"},
+        "all": {DEPRECATED_NAMES.get(name, name): _text(getattr(settings, name)) for name in shared},  # the names that all releases use
+    }  # fmt: skip
+
+
+PERSONAL = {
+    "node",
+    "port",
+    "host",
+    "peers",
+    "listen_clients",
+    "listen_raft",
+    "listen_gossip",
+    "listen_http",
+    "advertise",
+    "data_dir",
+}
+"""Settings that are meant to differ between nodes."""
+
+
+def _text(value: object) -> str:
+    if isinstance(value, tuple):
+        return " ".join(map(str, value))
+    if isinstance(value, Mapping):
+        return ",".join(f"{name}:{text_of(address)}" for name, address in value.items())
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+class Gauges:
+    """The numbers of now that a node's account has beside its replicas: disk, clients, stalls, links to the others."""
+
+    def __init__(
+        self,
+        cluster: ClusterView,
+        data: DataDirectory,
+        clients: Sized,
+        acks: Histogram,
+        stalls: Stalls,
+        peers: Peers,
+        gossip: GossipProtocol,
+        health_checks: HealthChecks,
+        fitness: NodeFitness,
+    ) -> None:
+        self._cluster = cluster
+        self._data = data
+        self._clients = clients
+        self._acks = acks
+        self._stalls = stalls
+        self._peers = peers
+        self._gossip = gossip
+        self._health_checks = health_checks
+        self._fitness = fitness
+
+    def read(self) -> NodeGauges:
+        disk, turns = self._data.disk.system.files.statvfs(self._data.path), self._health_checks.turns.recent()
+        longest = max(turns, key=lambda turn: turn.seconds, default=None)
+        return {
+            "at": round(time.time(), 3), "ready": self._cluster.caught_up, "clients": len(self._clients),
+            "stall_ms": round(self._stalls.max_s * 1000, 1), "disk_free": disk.f_bavail * disk.f_frsize,
+            "disk_size": disk.f_blocks * disk.f_frsize, "disk_full": self._data.space.full, "memory": own_resident_bytes(),
+            "histograms": {
+                "sync": list(self._data.log_syncs.timing.counts), "ack": list(self._acks.counts),
+            },
+            "links": self._links(), "troubles": self._health_checks.all(),
+            "persists": self._fitness.is_persisting, "cut": self._fitness.links.cut,
+            "long_turns": (len(turns), f"{longest.seconds * 1000:.0f} ms in {longest.doing}" if longest else None),
+        }  # fmt: skip
+
+    def _links(self) -> dict[NodeName, tuple[bool, str]]:
+        """For each other node, whether the Raft link is up, and its state according to gossip."""
+        members = self._gossip.cluster.members()
+        others = [name for name in self._cluster.state.nodes if name != self._cluster.me.node]
+        return {
+            name: (self._peers.up(name), str(members[name].status) if name in members else "unknown") for name in others
+        }

@@ -1,0 +1,140 @@
+"""The types of the reports that nodes send each other. Nodes of earlier releases send and read them too."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple, NotRequired, TypedDict
+
+from nebula.broker.monitoring.types import (
+    Event,
+    GroupPartition,
+    HealthProblem,
+    LagForecast,
+    LagSeries,
+    MemberRow,
+    RebalanceRow,
+)
+from nebula.model import GroupID, NodeName, Offset, Term
+
+
+class ReplicaRow(NamedTuple):
+    """One replica, as its node reports it."""
+
+    group: GroupID
+    role: str
+    term: Term
+    follows: NodeName
+    """Whom it believes to lead; empty if nobody."""
+    end: Offset
+    commit: Offset
+    start: Offset
+    """The first offset that can be read."""
+    nbytes: int
+    published: tuple[int, int]
+    """Records and bytes appended to it as the leader, since its process opened it."""
+    read: tuple[int, int]
+    voters: tuple[NodeName, ...]
+    """The voters, as far as this replica knows."""
+    matches: tuple[tuple[NodeName, Offset], ...]
+    """How far the others have the log on disk. Only a leader knows."""
+    sound: bool
+    """Whether the replica's log is intact, and its disk is the one that has the vote."""
+    newest_ms: int = -1
+    """The largest timestamp of its records; -1 if it is not known."""
+
+
+class NodeFacts(TypedDict):
+    """The facts about a node that are constant while its process runs."""
+
+    version: str
+    kernel: str
+    kernel_reason: str
+    fast_path: NotRequired[str]
+    python: str
+    started: float
+    address: str
+    client_addresses: list[str]
+    settings: dict[str, str]
+    """The settings that were given explicitly."""
+    all: dict[str, str]
+    """The settings that should be the same on all nodes, explicit or not."""
+
+
+class NodeGauges(TypedDict):
+    """A node's numbers of now."""
+
+    at: float
+    ready: bool
+    clients: int
+    stall_ms: float
+    disk_free: int
+    disk_size: int
+    disk_full: bool
+    memory: int | None
+    histograms: dict[str, list[int]]
+    """How many durations there were in each bucket, since the process began."""
+    links: dict[NodeName, tuple[bool, str]]
+    """For each other node, whether the Raft link is up, and its state according to gossip."""
+    persists: NotRequired[bool]
+    """Whether the node's replicas count towards their quorums: its disk is neither full nor hung."""
+    cut: NotRequired[list[NodeName]]
+    """The running peers that do not receive what the node sends."""
+    troubles: NotRequired[list[HealthProblem]]
+    long_turns: NotRequired[tuple[int, str | None]]
+    """The number of recent event-loop stalls, and a description of the longest. Earlier releases report neither these
+    nor health problems.
+    """
+
+
+class GroupNumbers(LagForecast):
+    """The figures of a consumer group that its coordinator includes in every report."""
+
+    group: str
+    state: str
+    topics: dict[str, tuple[int, float] | None]
+    """For each of the group's topics, its lag in records, and the age of the oldest unread record in seconds."""
+    lag: int | None
+    seconds: float | None
+    protocol: str
+    generation: int
+    trouble: str | None
+
+
+class GroupReport(GroupNumbers):
+    """A consumer group in a node's account."""
+
+    members: int
+    partitions: NotRequired[int]
+    """Nodes of earlier releases do not tell it."""
+
+
+class GroupPortrait(GroupNumbers):
+    """The coordinator's full description of a group."""
+
+    members: list[MemberRow]
+    partitions: list[GroupPartition]
+    rebalances: list[RebalanceRow]
+    waits_for: list[str]
+    waits_s: float | None
+    history: LagSeries
+
+
+class NodeReport(TypedDict):
+    """A node's report on itself, with only what is new to the requester."""
+
+    life: str
+    """Names the process: all numbers are its own."""
+    about: NodeFacts | None
+    """None if it is known already."""
+    now: NodeGauges
+    look: int
+    """The look at all replicas that this is of."""
+    age: float
+    """Seconds since that look."""
+    replicas: tuple[int, list[Sequence[object]], list[GroupID]]
+    """The serial number to ask with next time, new rows, and what is gone."""
+    more: bool
+    """Whether another part follows."""
+    groups: tuple[int, list[GroupReport], list[str]]
+    beats: Sequence[tuple[int, float, float, float | None]]
+    events: list[Event]

@@ -1,0 +1,234 @@
+"""The verdict on the cluster's health, and the action to take. It names one cause at a time, the most urgent first."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from nebula.broker.monitoring.partition_health import ExpectedPartition, PartitionHealth, partitions_in_words
+from nebula.broker.monitoring.report_types import ReplicaRow
+from nebula.broker.monitoring.types import HealthProblem, LostPartition, NodeState, StopResponse, Verdict, VerdictStatus
+from nebula.errors.words import MAKE_DISK_SPACE, NEXT_UPGRADE_STEP, counted, listed, lost_advice, upgrade_in_progress
+from nebula.model import NodeName
+
+SHOWN = 3
+MINOR_PROBLEMS = ("group", "turn")
+"""Problems that are shown but do not affect the verdict: the cluster works, and nothing gets worse by waiting."""
+
+
+class NodeSeen(NamedTuple):
+    """One node, as far as the verdict goes."""
+
+    name: NodeName
+    state: NodeState
+    since: float | None = None
+    disk_used: float | None = None
+    disk_full: bool = False
+    ended: bool = False
+    """Whether the node is down because its process is not running. Otherwise the network may be at fault."""
+    empty: bool = False
+    """No partition has a replica there."""
+    is_older: bool = False
+    """Whether the node runs the first release, which does not report the state of its replicas."""
+    cut_from: NodeName | None = None
+    """The node that does not reach it, though another one does."""
+    drained: bool = False
+    if_rejected: str = ""
+    """The remedy, if the node runs and the other nodes reject it."""
+
+
+def lost_partition(
+    place: ExpectedPartition, rows: Mapping[NodeName, ReplicaRow], unregistered: Collection[NodeName] = ()
+) -> LostPartition | None:
+    """Decide whether a leaderless partition has lost too many disks to hold an election.
+
+    :param rows: the replicas on the nodes that are heard.
+    :param unregistered: nodes with a new disk that the controller could not register.
+    """
+    voters = max((row.voters for row in rows.values()), key=len, default=()) or place.hosts
+    blank = {name for name, row in rows.items() if row.sound and not row.voters and not row.end}
+    learners = {name for name, row in rows.items() if row.role == "learner"}  # a voter's name, but not its disk
+    new_disks = sorted({*blank, *learners, *unregistered}.intersection(voters))
+    left = len(voters) - len(new_disks)
+    goes_on_alone = len(voters) == 2 and left == 1 and place.settled and place.topic is not None  # see `LoneReplicas`
+    if not new_disks or left > len(voters) // 2 or goes_on_alone:
+        return None
+    return {
+        "name": place.name,
+        "new_disks": new_disks,
+        "empty": place.topic is not None and blank.issuperset(place.hosts),
+    }
+
+
+def verdict(
+    nodes: Sequence[NodeSeen],
+    dead: Sequence[PartitionHealth],
+    tight: Sequence[PartitionHealth],
+    few: Sequence[PartitionHealth] = (),
+    problems: Sequence[HealthProblem] = (),
+    lost: Sequence[LostPartition] = (),
+) -> Verdict:
+    """The verdict for the most urgent cause.
+
+    :param dead: partitions without a leader.
+    :param tight: partitions that one more failure would stop.
+    :param few: partitions that any node's failure stops, because they have fewer than three replicas.
+    :param problems: the health problems, most urgent first.
+    :param lost: those of `dead` that no election can recover.
+    """
+    older = [node.name for node in nodes if node.is_older]
+    if older:
+        return _verdict("warn", upgrade_in_progress(older), NEXT_UPGRADE_STEP)
+    missing = [node for node in nodes if node.state != "up"]
+    gone = ", ".join(_absent(node) for node in missing)
+    start = remedy(missing)
+    full = [node.name for node in nodes if node.disk_full]
+    if lost and (not missing or len(lost) == len(dead)):
+        return _verdict("bad", *lost_advice(**min(lost, key=lambda each: each["empty"]), more=len(lost) - 1))
+    unfit = [each for each in problems if each["kind"] == "fitness"]
+    if unfit:
+        return _partial_failure(unfit, [*dead, *(each for each in (*tight, *few) if each.spare < 0)], gone, start)
+    if dead:
+        text = f"{some(dead)} {'have' if len(dead) > 1 else 'has'} no leader, and cannot accept writes."
+        return _verdict(
+            "bad",
+            f"{text} {gone}." if gone else text,
+            start or "Wait a few seconds for an election. If this lasts, run `nebula explain PARTITION`.",
+        )
+    if full:
+        rest = (
+            "other nodes have taken over the partitions that they replicate"
+            if len(full) < len(nodes) - len(missing)
+            else "no writes are accepted"
+        )
+        text = (
+            f"The disks of {listed(full)} are full: {rest}."
+            if len(full) > 1
+            else f"The disk of {full[0]} is full: {rest}."
+        )
+        return _verdict("bad", text, _full_disk_advice(problems))
+    problem = next((each for each in problems if each["kind"] not in MINOR_PROBLEMS), None)
+    if problem is not None and (problem["status"] == "bad" or not missing):
+        works = "Everything works. " if problem["kind"] == "disk" else ""
+        return _verdict(problem["status"], works + problem["text"], problem["todo"])
+    if missing and not tight and all(node.drained and node.empty for node in missing):
+        text = f"Everything works. {listed([node.name for node in missing])} {'are' if len(missing) > 1 else 'is'} drained and stopped."
+        return _verdict("warn", text, start)
+    if missing:
+        what = "writes" if any(each.place.topic for each in tight) else "the controller"
+        harm = f"would stop {what}" if tight else _stops(few) or "would be tolerated"
+        text = f"Everything works. One more failure {harm}: {gone}."
+        return _verdict("warn", text, f"{start} Do not stop another node." if tight else start)
+    if tight:
+        text = f"Everything works. Replicas of {some(tight)} are catching up: one more failure would stop these partitions."
+        return _verdict("warn", text, "Do not stop a node until they have caught up.")
+    if len(nodes) < 3:
+        return _verdict(
+            "ok", f"Everything works. With {counted(len(nodes), 'node')}, the cluster cannot tolerate a failure.", None
+        )
+    if few:
+        return _verdict("ok", f"Everything works. A node failure {_stops(few)}.", None)
+    return _verdict("ok", "Everything works. The cluster can tolerate the failure of any one node.", None)
+
+
+def _partial_failure(
+    unfit: Sequence[HealthProblem], stopped: Sequence[PartitionHealth], gone: str, start: str
+) -> Verdict:
+    """The verdict while a running node fails a fitness check. `stopped` are the partitions without a leader or a quorum."""
+    harm = f"{some(stopped)} cannot accept writes." if stopped else ""
+    text = " ".join(filter(None, (unfit[0]["text"], harm, f"{gone}." if gone else "")))
+    todo = " ".join(filter(None, (unfit[0]["todo"], start, "Do not stop another node.")))
+    return _verdict("bad" if stopped else "warn", text, todo)
+
+
+def _stops(few: Sequence[PartitionHealth]) -> str:
+    """Describe how one node's failure would affect topics with few replicas; empty if there are none."""
+    replicas: dict[str, int] = {}
+    for each in few:
+        name = each.place.topic or "the controller"
+        replicas[name] = min(each.voters, replicas.get(name, each.voters))
+    if not replicas:
+        return ""
+    names = [*sorted(replicas)[:SHOWN], *([f"{len(replicas) - SHOWN:,} more topics"] if len(replicas) > SHOWN else [])]
+    topics = f"{', '.join(names[:-1])} or {names[-1]}" if len(names) > 1 else names[0]
+    has, most = "has" if len(replicas) == 1 else "have", max(replicas.values())
+    return f"may stop {topics}, which {has} {'a single replica' if most == 1 else 'fewer than three replicas'}"
+
+
+def _full_disk_advice(problems: Sequence[HealthProblem]) -> str:
+    if any(each["kind"] in ("store", "tier") for each in problems):
+        return (
+            "Repair tiered storage (`nebula tier check`), or add disk space: records stay on the disks until they are uploaded."
+            " Shortening retention.* of a tiered topic deletes its history in the bucket first."
+        )
+    return MAKE_DISK_SPACE
+
+
+def _verdict(status: VerdictStatus, text: str, todo: str | None) -> Verdict:
+    return {"status": status, "text": text, "todo": todo, "command": "nebula doctor"}
+
+
+def _absent(node: NodeSeen) -> str:
+    since = f" (since {clock(node.since)})" if node.since else ""
+    return f"{node.name} is {'unreachable' if node.state == 'away' else 'not responding'}{since}"
+
+
+def remedy(missing: Sequence[NodeSeen]) -> str:
+    """Describe how to bring missing nodes back, or to remove those that are drained."""
+    retired = [node.name for node in missing if node.drained and node.empty]
+    rejected = [node.if_rejected for node in missing if node.if_rejected]
+    missing = [node for node in missing if node.name not in retired and not node.if_rejected]
+    silent = [node.name for node in missing if node.state != "away"]
+    cut = [node for node in missing if node.state == "away" and node.cut_from]
+    ended = [node.name for node in missing if node.state == "away" and node.ended and not node.cut_from]
+    unsure = [node.name for node in missing if node.state == "away" and not node.ended and not node.cut_from]
+    parts = [f"Start {' and '.join(ended)}."] if ended else []
+    if unsure:
+        runs = "they are running, check their network" if len(unsure) > 1 else "it is running, check its network"
+        parts.append(f"Start {' and '.join(unsure)}; if {runs}.")
+    parts += [f"Remove {name}: nebula members remove {name} --yes." for name in retired]
+    for node in missing:
+        if node.empty:
+            parts.append(f"Or remove {node.name}, which has no replicas: nebula members remove {node.name}.")
+    parts += [f"Repair the network between {node.cut_from} and {node.name}, which is running." for node in cut]
+    return " ".join(
+        [*rejected, *parts, *([f"Check the process and the network of {' and '.join(silent)}."] if silent else [])]
+    )
+
+
+def clock(moment: float) -> str:
+    """A time of the day, as logs have it."""
+    return f"{datetime.fromtimestamp(moment, UTC):%H:%M:%S} UTC"
+
+
+def some(health: Sequence[PartitionHealth]) -> str:
+    """The names of a few partitions, and how many there are more."""
+    names = ["the controller" if each.place.topic is None else each.place.name for each in health[:SHOWN]]
+    more = len(health) - SHOWN
+    return ", ".join(names) + (f" and {more:,} more" if more > 0 else "")
+
+
+def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Iterable[PartitionHealth]) -> StopResponse:
+    """Check whether these nodes can all be stopped now."""
+    stopped = []
+    for each in health:
+        is_involved = each.leader is None or each.leader in names or not each.isr.isdisjoint(names)
+        if is_involved and not each.has_quorum_without(names):
+            stopped.append(each)
+    stopped.sort(key=lambda each: each.internal)
+    if not stopped:
+        text = "Yes: every partition keeps its quorum."
+        return {"nodes": sorted(names), "ok": True, "text": text, "first": None, "partitions": []}
+    text = f"No: {partitions_in_words([each.place.name for each in stopped])} would lose quorum."
+    missing = [node for node in nodes if node.state != "up"]
+    if missing:
+        first = remedy(missing)
+    elif all(each.voters < 3 for each in stopped):
+        first = "Give them three replicas, or accept their downtime."
+    elif any(len(each.isr) < each.voters for each in stopped):
+        first = "Wait until all replicas have caught up."
+    else:
+        first = "Stop one node at a time."
+    shown = [each.place.name for each in stopped[:100]]
+    return {"nodes": sorted(names), "ok": False, "text": text, "first": first, "partitions": shown}
