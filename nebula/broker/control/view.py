@@ -325,6 +325,22 @@ class ClusterView(ReplicaListener):
 
         return peer_check.wait().addCallback(heard)
 
+    async def confirm_state(self) -> bool:
+        """Whether this node has applied all commands committed before this call. False if that is unknown after a short wait.
+
+        A conclusion from the absence of a topic, or from its ID, needs this. A node that has just started may lead partitions while
+        its cluster state is arbitrarily old.
+        """
+        if self.controller is None:
+            return False
+        controller = self.controller
+        try:
+            decided = await controller.read_point()
+        except NebulaError:
+            return False
+        await self.wait_until(lambda: controller.applied >= decided, CURRENT_S)
+        return controller.applied >= decided
+
     def wait_for_controller(self, patient: bool = False) -> Deferred[None]:
         """Fire once this node has applied all commands committed before this call. Never fails.
 

@@ -99,7 +99,9 @@ class ConsumedRounds:
         return consumed
 
     async def here(self, question: GroupNeedsQuery) -> ConsumedResponse:
-        """This node's response to a query."""
+        """This node's response to a query. With an outdated cluster state it would overlook the groups of newer topics."""
+        if not await self._cluster.confirm_state():
+            return {"covered": [], "rows": []}
         shards, states = self._coordinators.shards(), self._states.shards()
         rows: list[FloorRow] = []
         for idle_ms, topics in question:

@@ -13,8 +13,6 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import TierConfig
 from nebula.model import NebulaError, Offset
 
-CONFIRM_S = 5.0
-"""Seconds that a node may take to apply the controller's latest state."""
 CHECKED_PER_TICK = 100
 
 
@@ -35,12 +33,7 @@ def must_discard(replica: Replica, state: ClusterState) -> bool:
 
 async def discard_cold_records(replica: Replica, view: ClusterView) -> bool:
     """Move the log start, if `must_discard` holds in the controller's latest state too. Return whether it did."""
-    controller = view.controller
-    if controller is None:
-        return False
-    decided = await controller.read_point()
-    await view.wait_until(lambda: controller.applied >= decided, CONFIRM_S)
-    if controller.applied < decided or replica.stopped or not must_discard(replica, view.state):
+    if not await view.confirm_state() or replica.stopped or not must_discard(replica, view.state):
         return False
     await replica.delete_records(_cold_end(replica))
     return True

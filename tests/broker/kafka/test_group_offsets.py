@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
+from nebula.broker.control.controller import ControllerUnreachable
+from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.wire import errors
@@ -85,3 +88,36 @@ class GroupOffsetsTests(SynchronousTestCase):
         (row,) = answer["topics"][0]["partitions"]
         self.assertEqual(answer["error_code"], errors.COORDINATOR_NOT_AVAILABLE)
         self.assertEqual((row["committed_offset"], row["error_code"]), (-1, errors.NOT_COORDINATOR))
+
+    def without_controller(self) -> None:
+        self.patch(self.node.cluster.controller, "read_point", lambda: fail(ControllerUnreachable("no quorum")))
+
+    def test_a_coordinator_with_an_old_cluster_state_does_not_report_an_offset_as_missing(self) -> None:
+        """After a restart it may know only an earlier topic of this name. The group would read the topic again."""
+        self.make("t", 2)
+        self.commit(5)
+        self.without_controller()
+        self.assertEqual(self.fetch(), 5)
+        self.make("t", 1)
+        answer = self.call("OffsetFetch", {"topics": [{"name": "t", "partition_indexes": [0]}]})
+        self.assertEqual(answer["error_code"], errors.COORDINATOR_LOAD_IN_PROGRESS)
+
+    def test_a_coordinator_that_has_not_caught_up_stores_no_offset(self) -> None:
+        """It could store the ID of a deleted topic, and the acknowledged offset would then be discarded."""
+        self.node.cluster.caught_up = False
+        self.assertEqual(self.commit(5), errors.COORDINATOR_LOAD_IN_PROGRESS)
+
+    def test_retention_does_not_rely_on_a_coordinator_with_an_unconfirmed_cluster_state(self) -> None:
+        """It could overlook a group, whose unread records would be deleted."""
+        node = self.node
+        rounds = ConsumedRounds(node.groups, node.shares.states, node.cluster, node, node.clock)
+
+        def covered():
+            answer = Deferred.fromCoroutine(rounds.here([(1000, ["t"])]))
+            for _ in range(3):
+                node.step_on()
+            return self.successResultOf(answer)["covered"]
+
+        self.assertEqual(covered(), [0])
+        self.without_controller()
+        self.assertEqual(covered(), [])

@@ -6,7 +6,7 @@ names. The partitions of an unknown ID get UNKNOWN_TOPIC_ID, and the rest of the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 from operator import itemgetter
@@ -160,7 +160,8 @@ class OffsetApi:
         return rows
 
     def _unknown(self, topic: Topic | None, index: int) -> int:
-        known = topic is not None and 0 <= index < len(topic.partitions)
+        """The error for a partition that does not exist. A node that has not caught up may know only a deleted topic of this name."""
+        known = topic is not None and 0 <= index < len(topic.partitions) and self.cluster.caught_up
         return 0 if known else self.partitions.unknown(meanwhile=errors.COORDINATOR_LOAD_IN_PROGRESS)
 
     async def offset_fetch(self, body: bodies.OffsetFetchRequest, version: int, caller: Caller) -> Any:
@@ -177,6 +178,7 @@ class OffsetApi:
                 asked, strange = self._named(asked)
             name = group["group_id"]
             try:
+                await self._confirm_topic_ids(name, asked)
                 shard = await self._confirmed(name, group.get("member_id"), group.get("member_epoch", -1))
             except GroupError as refused:
                 # From version 2, Kafka sets the error only on the group. aiokafka (version 3) checks only the
@@ -216,6 +218,19 @@ class OffsetApi:
             raise GroupError(errors.NOT_COORDINATOR) from None
         return shard
 
+    async def _confirm_topic_ids(self, name: str, asked: Sequence[bodies.OffsetFetchRequestTopics] | None) -> None:
+        """An offset with another topic ID belongs to a deleted topic, or to a newer one that this node does not know yet.
+
+        :raises GroupError: there is such an offset, and this node cannot tell which case it is.
+        """
+        group = self.groups.shard(name, nameless=True).groups.get(name)
+        offsets = group.offsets if group is not None else {}
+        places = (place for place in _places(asked, offsets) if place in offsets)
+        if all(self.cluster.is_current_topic(place[0], offsets[place]) for place in places):
+            return
+        if not await self.cluster.confirm_state():
+            raise GroupError(errors.COORDINATOR_LOAD_IN_PROGRESS)
+
     def _offsets(
         self,
         group: AnyGroup | None,
@@ -226,12 +241,9 @@ class OffsetApi:
         """The group's offsets in topics that the caller may describe. `stable` withholds those that an open transaction may replace."""
         offsets = group.offsets if group is not None else {}
         unstable = group.offsets.waiting if group is not None and stable else ()
-        places = (
-            offsets if asked is None else [(row["name"], index) for row in asked for index in row["partition_indexes"]]
-        )
         meant = {
             place: offsets[place]
-            for place in places
+            for place in _places(asked, offsets)
             if place in offsets and self.cluster.is_current_topic(place[0], offsets[place])
         }
         if asked is None:
@@ -373,6 +385,13 @@ def refused_rows(body: bodies.OffsetCommitRequest, code: int) -> list[bodies.Off
          "partitions": [{"partition_index": p["partition_index"], "error_code": code} for p in topic["partitions"]]}
         for topic in body["topics"]
     ]  # fmt: skip
+
+
+def _places(
+    asked: Sequence[bodies.OffsetFetchRequestTopics] | None, committed: Iterable[tuple[str, int]]
+) -> Iterable[tuple[str, int]]:
+    """The partitions that an OffsetFetch request names; all that have offsets if it names none."""
+    return committed if asked is None else [(row["name"], index) for row in asked for index in row["partition_indexes"]]
 
 
 def _fetched(
