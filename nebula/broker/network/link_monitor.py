@@ -26,6 +26,9 @@ from nebula.model import NodeName
 
 CONTROL_PROOFS, BULK_PROOFS = 2, 4
 """The consecutive rounds of proof after which a link is cut. A probe on the bulk connection may wait behind megabytes of appends."""
+SMALL_PACKET_PROOFS = 8
+"""The rounds for which only the control connection must work before the size of packets is blamed. After a repair of the network, one
+connection recovers some seconds before the other."""
 MAX_STATUS_AGE = 3
 """The rounds for which a status is believed."""
 
@@ -60,6 +63,8 @@ class _Peer:
     relay: NodeName | None = None
     """The third node through which it has responded last."""
     proofs: int = 0
+    control_rounds: int = 0
+    """The consecutive rounds in which the control connection has worked."""
     is_distrusted: bool = False
     """Whether the link was found cut, and has not passed a large probe since."""
 
@@ -97,8 +102,8 @@ class LinkMonitor:
         return name in self._peers.relays or self._has_control(name)
 
     def passes_small_packets(self, name: NodeName) -> bool:
-        """Whether the control connection of a cut link still works."""
-        return name in self.cut and self._has_control(name)
+        """Whether the control connection of a cut link keeps working."""
+        return name in self.cut and self._known[name].control_rounds >= SMALL_PACKET_PROOFS
 
     def _has_control(self, name: NodeName) -> bool:
         links = self._peers.channels(name)
@@ -124,6 +129,7 @@ class LinkMonitor:
         peer.status_age += 1
         if peer.status_age > MAX_STATUS_AGE:
             peer.status = peer.relay = None
+        peer.control_rounds = peer.control_rounds + 1 if control.calls.missed_probes <= 1 else 0
         missed = max(control.calls.missed_probes, bulk.calls.missed_probes)
         peer.proofs = peer.proofs + 1 if peer.responded and missed > 1 else 0
         if peer.proofs >= (CONTROL_PROOFS if control.calls.missed_probes > 1 else BULK_PROOFS):
