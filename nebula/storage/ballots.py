@@ -12,6 +12,7 @@ write. Therefore it is kept twice (durability rule 14):
 3. A file is *corrupt* if it is unreadable, if its snapshot is bad, or if an intact record follows bad bytes that no crash leaves. Several
    records may be unsynced at once, so a crash can leave a gap before an intact one, but only as sectors of zeros.
 4. A node that has run before does not start unless one file is there and is not corrupt. It may have given votes that it does not know.
+5. Space for further records is allocated in advance, and reads as zeros. So elections continue on a disk that another program fills.
 
 The second file exists from cluster level 6 on.
 """
@@ -34,6 +35,8 @@ from nebula.storage.read_errors import read_small_file
 HEAD = struct.Struct(">II")
 COMPACT_ABOVE = 1 << 20
 """The number of appended bytes after which the journal is rewritten: about ten thousand elections."""
+RESERVE_BYTES, RESERVE_BYTES_PER_GROUP = 32 << 10, 256
+"""The least space that is allocated ahead (rule 5): several elections of every group, and some hundred more."""
 SECTOR_BYTES = 512
 """The smallest unit that a power failure can lose."""
 
@@ -49,6 +52,8 @@ class BallotJournal:
         self.ballots: dict[GroupID, tuple[Term, Voter | None]] = {}
         self._sizes: list[int] = []
         self._compact_at = COMPACT_ABOVE
+        self._allocated = 0
+        """The size up to which all files have their space."""
         self.files: list[File] = []
         """The files to sync after an append. `compact` replaces them."""
         self.restored: list[str] = []
@@ -97,18 +102,36 @@ class BallotJournal:
             at = end = at + HEAD.size + len(body)
         return is_intact
 
-    def append(self, ballots: Sequence[tuple[GroupID, Term, Voter | None]]) -> None:
+    def append(self, ballots: Sequence[tuple[GroupID, Term, Voter | None]], is_disk_full: bool = False) -> None:
         """Write ballots. Messages that depend on them may be sent only after the current `files` are synced."""
         for group, term, vote in ballots:
             self.ballots[group] = (term, vote)
-        if self._sizes[0] > self._compact_at:
+        has_failed_rewrite = self._compact_at < 0
+        if has_failed_rewrite or (self._sizes[0] > self._compact_at and not is_disk_full):
             self.compact()
             return
-        self.add_copy()
+        if not is_disk_full:
+            self.add_copy()
+            self._allocate()
         data = self._encode(ballots)
         for file, size in zip(self.files, self._sizes, strict=True):
             file.pwritev([data], size)
         self._sizes = [size + len(data) for size in self._sizes]
+
+    def _allocate(self) -> None:
+        """Keep the reserve of rule 5. On a full disk a later call tries again."""
+        reserve = RESERVE_BYTES + RESERVE_BYTES_PER_GROUP * len(self.ballots)
+        if self._allocated >= max(self._sizes) + reserve:
+            return
+        size = max(self._sizes) + 2 * reserve
+        try:
+            for file in self.files:
+                file.prepare(size)
+        except OSError as error:
+            if not is_full(error):
+                raise
+            return
+        self._allocated = size
 
     def add_copy(self) -> None:
         """Create the second file, if there is none and the cluster's level allows it. On a full disk a later call tries again."""
@@ -124,6 +147,8 @@ class BallotJournal:
             return
         self._paths.append(self._copy_path)
         self._sizes.append(len(data))
+        self._allocated = 0
+        self._allocate()
 
     def close(self) -> None:
         for file in self.files:
@@ -155,6 +180,8 @@ class BallotJournal:
         self.files = files
         self._sizes = [len(data)] * len(files)
         self._compact_at = len(data) + COMPACT_ABOVE
+        self._allocated = 0
+        self._allocate()
 
 
 def _body_at(raw: bytes, at: int) -> bytes | None:

@@ -88,8 +88,23 @@ class BallotTests(SynchronousTestCase):
         journal = BallotJournal.open(disk, "/n")
         for term in range(500):
             journal.append([(1, term, B)])
-        self.assertLess(journal.file.size(), 1200)
+        self.assertLess(len(disk.read_file(BOTH[0]).rstrip(b"\0")), 1200)
         self.assertEqual(BallotJournal.open(disk, "/n").ballots, {1: (499, B)})
+
+    def test_ballots_are_stored_on_a_disk_without_free_space(self) -> None:
+        """If this failed, a node would stop at its first election after another program has filled the disk."""
+        self.patch(module, "COMPACT_ABOVE", 500)
+        disk = StoppableDisk()
+        disk.makedirs("/n")
+        journal = BallotJournal.open(disk, "/n")
+        journal.append([(group, 1, A) for group in range(1000)], is_disk_full=True)
+        journal.append([(0, 1, A)])
+        capacity, disk.capacity = disk.capacity, disk.used()
+        for term in range(2, 8):
+            journal.append([(group, term, B) for group in range(1000)], is_disk_full=True)
+        sync(journal)
+        disk.capacity = capacity
+        self.assertEqual(BallotJournal.open(disk, "/n").ballots, dict.fromkeys(range(1000), (7, B)))
 
 
 class DamageTests(SynchronousTestCase):
@@ -106,6 +121,8 @@ class DamageTests(SynchronousTestCase):
 
     def test_any_damage_to_one_file(self) -> None:
         """If this failed, one flipped bit, bad sector or truncation would make a node forget a vote, or keep it from starting."""
+        self.patch(module, "RESERVE_BYTES", 16)
+        self.patch(module, "RESERVE_BYTES_PER_GROUP", 0)
         for path in BOTH:
             self.prepare()
             for at in range(0, len(self.disk.read_file(path)), 3):

@@ -53,7 +53,7 @@ class Ballots(Protocol):
 
     @property
     def files(self) -> Sequence[Any]: ...
-    def append(self, ballots: Sequence[tuple[GroupID, int, Voter | None]]) -> None: ...
+    def append(self, ballots: Sequence[tuple[GroupID, int, Voter | None]], is_disk_full: bool = False) -> None: ...
 
 
 class FastPathHooks(Protocol):
@@ -285,7 +285,8 @@ class Drain:
 
     def _sync_ballots(self) -> None:
         votes, self._votes = self._votes, []
-        self.retry_if_disk_full(self._ballots.append, [(p.group, b.term, b.voted_for) for p, b in votes])
+        rows = [(replica.group, ballot.term, ballot.voted_for) for replica, ballot in votes]
+        self.retry_if_disk_full(lambda: self._ballots.append(rows, self.space.full))
 
         def done(error: BaseException | None) -> None:
             if error is not None:

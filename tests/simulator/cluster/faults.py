@@ -169,8 +169,6 @@ class Faults:
 
     def fill_disk(self, victim: Member) -> bool:
         files = victim.machine.files
-        if victim.node is not None and victim.node.data.space.full:
-            files.excused = True  # this takes the space of the released ballast, so a ballot may find none
         files.capacity = files.used() + self.rng.choice([0, 500, 5000, 1 << 20])
         return self._later(self.rng.uniform(0.5, 5.0), lambda: setattr(files, "capacity", UNLIMITED))
 

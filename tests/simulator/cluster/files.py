@@ -96,7 +96,7 @@ class SimulatedFiles:
         self.failing = False
         """All syncs fail."""
         self.excused = False
-        """A sync was made to fail, a bit to flip, or the ballast's space was taken, so the node may end."""
+        """A sync was made to fail or a bit to flip, so the node may end."""
         self.sync_s = SYNC_S
         """How long a sync takes, about."""
         self.hung_for_s: Callable[[], float] = lambda: 0.0
