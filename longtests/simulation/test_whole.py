@@ -48,9 +48,9 @@ class WholeTests(SynchronousTestCase):
             self.assertGreater(seen[what], SEEDS, f"there were hardly any {what}")
 
     def test_busy_nodes(self) -> None:
-        """If this failed, a fault that meets records in a lane would lose or double one."""
+        """If this failed, a fault that meets records on the fast path would lose or double one."""
         for seed in range(2, 14):
-            WORLDS["busy nodes"](seed).run()
+            WORLDS["busy nodes with slow disks" if seed % 2 else "busy nodes"](seed).run()
 
     def test_a_seed_is_repeated_exactly(self) -> None:
         """If this failed, nobody could look into a failure: the same seed would do something else in another process, or on a busy

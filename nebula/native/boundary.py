@@ -118,6 +118,8 @@ class PartitionProgress(NamedTuple):
     unrecorded: bytes
     """See `ReplicaProducers.followed`."""
     persisted: Offset
+    is_deferred: bool
+    """Whether the fast path sees to the sync of these batches (`deferred.c`)."""
     commit: Offset
     replies: list[tuple[int, Offset, int]]
     """Sender, how far it has the log on disk, and its heartbeat round."""
@@ -262,6 +264,13 @@ class JournalLease(NamedTuple):
     bypass_bytes_per_log: int
 
 
+class DeferredEntries(NamedTuple):
+    """The fast path's part of a frame that Python writes: rows of the entry table, and their batches."""
+
+    table: bytes
+    data: bytes
+
+
 class WaitLimits(NamedTuple):
     """The wall clock at the beginning of a wait, and what may be synced during it (`GroupCommit.in_place`)."""
 
@@ -269,6 +278,9 @@ class WaitLimits(NamedTuple):
     max_sync_files: int
     max_sync_bytes: int
     max_sync_us: int
+    min_sync_bytes: int = 0
+    max_deferred_bytes: int = 0
+    """How much of what is not synced may wait in the fast path for the next frame."""
     journal: JournalLease | None = None
     submissions: list[Submission] | None = None
 
@@ -290,6 +302,9 @@ class WaitReport(NamedTuple):
     fetch_times: list[tuple[float, int]]
     sync_times: list[tuple[float, int]]
     """Mean seconds and count for each bucket of a histogram, the slowest last."""
+    synced_bytes: int
+    deferred_bytes: int
+    """The size of the batches that wait for a frame."""
     journal_bytes: int
     journal_frames: int
     journal_table: bytes

@@ -221,12 +221,14 @@ class Chain:
         marks: Sequence[tuple[int, Offset, int]],
         durable: bool,
     ) -> None:
-        """Record that the fast path has appended batches to the last segment. `durable`: they need no sync any more."""
+        """Record that the fast path has appended batches to the last segment. `durable`: the segment needs no sync any more."""
         segment, (file, index) = self.rows[-1], self.active
         for at, offset, newest in marks:
             index.add(Position(end.term, offset), at, newest)
         segment.end, segment.size, segment.newest_ms, segment.last = end, segment.size + nbytes, newest_ms, last
-        if not durable:
+        if durable:
+            self._unsynced.covered(file, segment.size)
+        else:
             self._unsynced.wrote(file, segment, segment.size - nbytes)
         self.appended += nbytes
 

@@ -40,7 +40,7 @@ from dataclasses import dataclass
 
 from nebula.levels import JOURNAL, JOURNAL_SIZE, FinalizedLevel
 from nebula.model import GroupID, Position
-from nebula.native.boundary import JournalLease
+from nebula.native.boundary import DeferredEntries, JournalLease
 from nebula.storage.background import Background, ErrorCallback, LogJobs
 from nebula.storage.chain import Chain
 from nebula.storage.disk import Disk, File, Syncable, has_none_left, is_full, remove_durably
@@ -65,6 +65,7 @@ GROWTH_STEP_BYTES, ZEROS_PER_SYNC = 1 << 20, 256 << 10
 """Bytes of zeros that one background job writes, and that it writes between two syncs. A frame's sync may have to wait for the latter."""
 FREE_SPACE_FACTOR = 16
 """The ring grows only while the disk has this many times its size free."""
+NO_ENTRIES = DeferredEntries(b"", b"")
 MIN_LEASE_BYTES = 64 << 10
 """A foreign writer begins at the ring's start again if less than this is left at its end."""
 
@@ -209,25 +210,32 @@ class NodeJournal:
 
     # ── frames ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def write(self, chains: Sequence[tuple[GroupID, Chain]]) -> list[Syncable] | None:
+    @property
+    def is_open(self) -> bool:
+        return self._file is not None and not self._stopped
+
+    def write(
+        self, chains: Sequence[tuple[GroupID, Chain]], foreign: DeferredEntries = NO_ENTRIES
+    ) -> list[Syncable] | None:
         """Write the unsynced bytes of these logs as one frame, and return what the caller must have synced before it calls `synced`.
 
-        Return None if the caller has to bypass the journal.
+        The frame also takes the `foreign` entries, whose logs must be reported as for `appended`. Return None if the caller has to bypass
+        the journal.
         """
         file = self._file
         if file is None or self._stopped:
             return None
         assert not self.in_flight
         ranges = [(group, chain, *each) for group, chain in chains for each in chain.unsynced_ranges()]
-        if not ranges:
+        if not ranges and not foreign.table:
             return None
-        nbytes = sum([row.size - start for _group, _chain, _file, row, start in ranges])
-        size = padded(FRAME.size + len(ranges) * ENTRY.size + len(self._repeated) + nbytes)
+        nbytes = len(foreign.data) + sum([row.size - start for _group, _chain, _file, row, start in ranges])
+        size = padded(FRAME.size + len(ranges) * ENTRY.size + len(foreign.table) + len(self._repeated) + nbytes)
         at, room = self.ring.free_extent(size)
-        if size > room or self._is_large(nbytes, len(chains)):
+        if size > room or self._is_large(nbytes, len(chains) + len(foreign.table) // ENTRY.size):
             self.bypasses += 1
             return None
-        table = b"".join(
+        table = foreign.table + b"".join(
             [
                 ENTRY.pack(group, chain.files.generation, row.size - start, *row.base, start, *row.end)
                 for group, chain, _file, row, start in ranges
@@ -235,7 +243,7 @@ class NodeJournal:
         )
         try:
             data = [segment.pread(row.size - start, start) for _group, _chain, segment, row, start in ranges]
-            file.pwritev(encode_frame(self._salt, self._number, table, self._repeated, data), at)
+            file.pwritev(encode_frame(self._salt, self._number, table, self._repeated, [foreign.data, *data]), at)
         except OSError as error:
             if not is_full(error):  # a copy-on-write file system needs space even to overwrite
                 raise

@@ -59,6 +59,7 @@ from nebula.storage.rewriting import CompactionPlan
 from tests.mutants.catchers import Seeds, Test
 from tests.mutants.coordinators import COORDINATORS
 from tests.mutants.damage import DAMAGE
+from tests.mutants.deferred import DEFERRED
 from tests.mutants.fitness import FITNESS
 from tests.mutants.journal import JOURNAL
 from tests.mutants.markers import MEMBERS_IN_MARKERS
@@ -487,6 +488,7 @@ MUTANTS = (
     *FITNESS,
     *STEADY,
     *SUBMISSIONS,
+    *DEFERRED,
     *TIERS,
     *DELETION,
     *PRODUCERS,

@@ -115,7 +115,7 @@ class Harness:
 
     def run(self, turns: Iterable[dict[int, bytes]], journal: JournalLease | None = None) -> WaitReport:
         """Run turns until Python is needed. A sync may take a second."""
-        limits = WaitLimits(NOW, 1000, 1 << 30, 10**6, journal)
+        limits = WaitLimits(NOW, 1000, 1 << 30, 10**6, journal=journal)
         return WaitReport._make(self.extension.simulate(self.handle, limits, self, iter(turns)))
 
     def progress(self, group: int) -> PartitionProgress:

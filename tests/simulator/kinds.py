@@ -58,6 +58,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "transactions of whole nodes": lambda seed: WholeWorld(seed, 4.0, transacting=True),
     "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
     "busy nodes": BusyWorld,
+    "busy nodes with slow disks": lambda seed: BusyWorld(seed, sync_s=0.004),
     "partial failures": PartialFailureWorld,
     "damaged disks of whole nodes": DamagedDisks,
     "moves during a restore": RestoringWorld,

@@ -36,6 +36,11 @@ QUICK_S = 0.015
 """Small rounds are synced in place while most of the latest took less than this. Reads wait so long then; publishes would wait for the
 round anyway. On the thread, large batches cost half as much again."""
 
+FLUSH_BYTES, SLOW_FLUSH_S = 256 << 10, 0.0015
+"""A round below this size measures the disk's latency, not its bandwidth. Once nearly all of the latest took so long, as on network
+storage, such rounds go to the thread, until half of them are quicker.
+A record then waits for one and a half syncs, and not for three and a half."""
+
 PAUSE_S = 0.02
 """Seconds between attempts to open a directory."""
 
@@ -145,6 +150,9 @@ class GroupCommit:
         self._syncfs = FileSystemSync(sync_system, system.files)
         self._slow = 0
         """A bit for each of the latest small rounds: did it take `QUICK_S`?"""
+        self._slow_flushes = 0
+        """A bit for each of the latest rounds below `FLUSH_BYTES`: did it take `SLOW_FLUSH_S`?"""
+        self._min_inline_bytes = 0
         self._wary_until = float("-inf")
         self._duplicates = duplicates
         self._waiting = self._round()
@@ -182,7 +190,7 @@ class GroupCommit:
         if files and not (self._busy or self._waiting.done or self.slower_s) and self._is_quick(len(files), nbytes):
             fds = {file.fileno() for file in files}
             if min(fds) >= 0:
-                return self._sync_at_once(list(fds), done)
+                return self._sync_at_once(list(fds), nbytes, done)
         try:
             self._waiting.add(files, nbytes, done)
         except OSError as error:  # no descriptor to sync by: whether the bytes are on disk is not knowable any more
@@ -192,24 +200,30 @@ class GroupCommit:
         if not self._busy:
             self._run_rounds()
 
-    def in_place(self) -> tuple[int, int, int]:
-        """Return the limits for a round that the fast path syncs by itself: files, bytes and microseconds.
+    def in_place(self) -> tuple[int, int, int, int]:
+        """Return the limits for a round that the fast path syncs by itself: the most files, bytes and microseconds, and the fewest bytes.
 
         The number of files is 0 on a slow disk, and -1 while a round runs (rule 1).
         """
-        quick = self._failed is None and not (self._stopped or self.slower_s) and self._is_quick(1, 0)
-        return -1 if self._busy else INLINE_FILES * quick, self._inline_bytes, int(QUICK_S * 1e6)
+        least = self._min_inline_bytes
+        quick = self._failed is None and not (self._stopped or self.slower_s) and self._is_quick(1, least)
+        return -1 if self._busy else INLINE_FILES * quick, self._inline_bytes, int(QUICK_S * 1e6), least
 
-    def synced_in_place(self, rounds: Iterable[tuple[float, int]], error: BaseException | None) -> None:
-        """Record rounds that were synced in place, as (seconds, count), the slowest last."""
+    def synced_in_place(
+        self, rounds: Sequence[tuple[float, int]], error: BaseException | None, nbytes: int = 0
+    ) -> None:
+        """Record rounds that were synced in place, as (seconds, count), the slowest last. `nbytes` is the size of all of them."""
         self._failed = self._failed or error
+        if not rounds:
+            return
+        mean_bytes = nbytes // sum([count for _seconds, count in rounds])
         for seconds, count in rounds:
             self.rounds += count
             self.timing.observe(seconds, count)
             for _ in range(min(count, LATEST)):
-                self._expect(seconds)
+                self._expect(seconds, mean_bytes)
 
-    def _sync_at_once(self, fds: Sequence[int], done: ErrorCallback) -> None:
+    def _sync_at_once(self, fds: Sequence[int], nbytes: int, done: ErrorCallback) -> None:
         """Run the commonest round: in place, and by the files' own descriptors."""
         error = None
         began = self._system.monotonic()
@@ -217,7 +231,7 @@ class GroupCommit:
             self._sync_all(fds)
         except BaseException as failed:  # reported to the requester
             error = failed
-        self.synced_in_place([(self._system.monotonic() - began, 1)], error)
+        self.synced_in_place([(self._system.monotonic() - began, 1)], error, nbytes)
         self._busy = True
         self._call(done, error)
         self._busy = False
@@ -232,8 +246,12 @@ class GroupCommit:
         for fd in fds:
             self._sync(fd)
 
-    def _expect(self, seconds: float) -> None:
+    def _expect(self, seconds: float, nbytes: int) -> None:
         """A small round took so long."""
+        if nbytes < FLUSH_BYTES:
+            self._slow_flushes = (self._slow_flushes << 1 | (seconds >= SLOW_FLUSH_S)) % (1 << LATEST)
+            needed = LATEST // 2 + 1 if self._min_inline_bytes else LATEST - 1
+            self._min_inline_bytes = FLUSH_BYTES if self._slow_flushes.bit_count() >= needed else 0
         self._slow = (self._slow << 1 | (seconds >= QUICK_S)) % (1 << LATEST)
         if seconds > LONG_S:
             wary_s = SLOW_DISK_PENALTY_S * min(1.0, seconds / (2 * LONG_S)) ** 2
@@ -274,7 +292,9 @@ class GroupCommit:
 
     def _is_quick(self, files: int, nbytes: int) -> bool:
         """Whether syncing this many files and bytes is expected to be quick."""
-        if nbytes >= self._inline_bytes or 2 * self._slow.bit_count() > LATEST or self._is_disk_stalled():
+        if not self._min_inline_bytes <= nbytes < self._inline_bytes:
+            return False
+        if 2 * self._slow.bit_count() > LATEST or self._is_disk_stalled():
             return False
         return self._system.monotonic() >= self._wary_until and files <= INLINE_FILES
 
@@ -310,7 +330,7 @@ class GroupCommit:
         if current.files:
             self.timing.observe(current.seconds)
             if len(current.files) <= INLINE_FILES and current.nbytes < self._inline_bytes:
-                self._expect(current.seconds)
+                self._expect(current.seconds, current.nbytes)
         if self._failed is None and current.error is not None:
             self._failed = current.error
         for done in current.done:

@@ -91,6 +91,8 @@ class AttachedReplica(NamedTuple):
     file: RealFile
     followers: dict[int, Voter]
     """The followers that the fast path sends to, by their sender numbers."""
+    cuts: int
+    """The number of truncations of its log when it was attached."""
 
 
 class AttachedReplicas:
@@ -156,12 +158,20 @@ class AttachedReplicas:
         self._detached[group] = replica
         if group in self.attached or group in self.readable:
             replica.refresh()
-            self.attached.pop(group, None)
-            self._extension.detach(self._handle, group)
+            attached = self.attached.pop(group, None)
+            if self._extension.detach(self._handle, group) and attached is not None and not replica.stopped:
+                self._take_over_deferred(attached)
             if group in self.readable:
                 self._commit_changed[group] = replica
             if self.submitted.pop(group, None) is not None:
                 self._drain.check_later(replica)
+
+    def _take_over_deferred(self, attached: AttachedReplica) -> None:
+        """Have the drain sync the deferred batches of a replica that was just detached."""
+        replica = attached.replica
+        replica.track_active_segment()  # the frame that is being written may have them
+        self._drain.written(replica, replica.log.end(), 0, attached.cuts)
+        self._drain.soon()
 
     def submit(self, replica: Replica) -> bool:
         """Let the next wait write a leader's pending entries. Return False if it is not attached, or they need a new segment."""
@@ -329,7 +339,7 @@ class AttachedReplicas:
         )
         if self._extension.attach(self._handle, attachment):
             self.attachments += 1
-            self.attached[replica.group] = AttachedReplica(replica, file, followers)
+            self.attached[replica.group] = AttachedReplica(replica, file, followers, raft.cuts)
             self._commit_changed[replica.group] = replica
             if lead is not None:
                 self.led[replica.group] = replica
@@ -388,7 +398,7 @@ class AttachedReplicas:
             replica.take_progress = refresh
             self._stale[replica] = now
         for group in appended:
-            replica, file, _followers = self.attached[group]
+            replica, file, _followers, _cuts = self.attached[group]
             file.used = True
             file.clean = False
             replica.appended()
@@ -431,7 +441,7 @@ class AttachedReplicas:
             self._drain.disk_failed(error)
 
     def _apply(self, attached: AttachedReplica, progress: PartitionProgress) -> None:
-        replica, _file, followers = attached
+        replica, followers = attached.replica, attached.followers
         raft = replica.raft
         start, persisted = raft.tail.base, raft.persisted_end
         unwritten = _as_run(progress.unwritten, raft.term) if progress.unwritten else None
@@ -448,6 +458,8 @@ class AttachedReplicas:
             if raft.lead is not None:
                 records = progress.end_offset - start.offset - records
                 replica.produced.add(records, progress.nbytes - nbytes, progress.batches - batches)
+        if progress.journaled_size:
+            self._record_frames(replica, progress)
         if raft.persisted_end > persisted and not replica.caching:
             replica.log.synced(raft.persisted_end, raft.commit)
         if progress.write_errno:
@@ -463,22 +475,25 @@ class AttachedReplicas:
         chain = replica.log.chain
         end = Position(replica.term, progress.end_offset)
         size = chain.rows[-1].size
-        if (
-            not size <= progress.last_position < size + progress.nbytes
-            or progress.journaled_size > size + progress.nbytes
-        ):
+        if not size <= progress.last_position < size + progress.nbytes:
             raise InvariantBroken(f"the fast path's writes do not continue a segment of {size} bytes: {progress}")
         is_durable = progress.persisted == end.offset and not replica.caching
         attached.file.clean = False
         last = LastBatch(progress.last_position, progress.last_crc)
         chain.grew(end, progress.nbytes, progress.newest_ms, last, progress.marks, is_durable)
-        if progress.journaled_size:
-            chain.journaled(progress.journaled_size)
         replica.producers.end = end
         replica.appended()
-        if not (is_durable or replica.caching):
+        if not (is_durable or replica.caching or progress.is_deferred):
             self._drain.written(replica, end, progress.nbytes)
             self._drain.soon()
+
+    def _record_frames(self, replica: Replica, progress: PartitionProgress) -> None:
+        chain = replica.log.chain
+        if progress.journaled_size > chain.rows[-1].size:
+            raise InvariantBroken(
+                f"the fast path has journaled more than a segment of {chain.rows[-1].size} bytes: {progress}"
+            )
+        chain.journaled(progress.journaled_size)
 
     def _take_back_failed_write(self, attached: AttachedReplica) -> None:
         """Leave nothing behind the log's end. A leader's batches wait in memory, like Raft's entries that find no disk space."""

@@ -14,7 +14,8 @@ acknowledged in between may be lost (acknowledgement rule 4). Its sync rounds sh
 may change at any time.
 
 The fast path keeps the same order for the partitions that it serves (`fast_path.py`). It also writes the batches that Python accepts
-for them, such as markers and offset commits, so these share its frames and syncs.
+for them, such as markers and offset commits, so these share its frames and syncs. On a slow disk it *defers* its syncs: the drain adds
+those batches to its next frame, without touching their replicas (`native/src/deferred.c`).
 
 A stopped partition (deleted, corrupt or closed) gets no further calls, neither for its `Ready` nor at the end of a sync round. Closing a
 partition, deleting its files and creating a new one wait until the drain has finished (`afterwards`), because committed commands are
@@ -33,8 +34,9 @@ from nebula.broker.disk.space import retry_if_disk_full
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
+from nebula.native.boundary import DeferredEntries
 from nebula.storage import CorruptLog
-from nebula.storage.journal import NodeJournal
+from nebula.storage.journal import NO_ENTRIES, NodeJournal
 from nebula.storage.journal_replay import replay_journal
 from nebula.storage.layout import NodeLayout
 
@@ -65,6 +67,10 @@ class FastPathHooks(Protocol):
     def submit(self, replica: Replica) -> bool: ...
     def leadership_lost(self, replica: Replica) -> None: ...
     def stop(self) -> None: ...
+    def deferred_entries(self) -> DeferredEntries: ...
+    def deferred_framed(self) -> None: ...
+    def deferred_synced(self) -> None: ...
+    def detach_deferred(self, entries: DeferredEntries) -> None: ...
     def report_progress(self) -> None:
         """Report all frames and logs that were written outside Python to the journal, which is about to begin a checkpoint."""
 
@@ -102,6 +108,8 @@ class Drain:
         self._votes: list[tuple[Replica, Any]] = []
         self._writes: Writes = {}
         """Writes that wait for a sync round: those of this turn, and of earlier ones while a frame of the journal is in flight."""
+        self._has_deferred = False
+        """Whether the fast path has batches for the next frame."""
         self._cached: Writes = {}
         """Writes of topics with write.caching, which are acknowledged already."""
         self._cached_bytes = 0
@@ -171,10 +179,16 @@ class Drain:
         """`replica` has a new ballot; it goes to the journal this turn."""
         self._votes.append((replica, ballot))
 
-    def written(self, replica: Replica, end: Position, nbytes: int) -> None:
-        """`replica` wrote up to `end`; a sync round covers it this turn."""
+    def written(self, replica: Replica, end: Position, nbytes: int, cuts: int | None = None) -> None:
+        """`replica` wrote up to `end`, after `cuts` truncations if not after all of them. A sync round covers it this turn."""
         before = self._writes[replica][1] if replica in self._writes else 0
-        self._writes[replica] = end, before + nbytes, replica.raft.cuts
+        self._writes[replica] = end, before + nbytes, replica.raft.cuts if cuts is None else cuts
+
+    def deferred(self) -> None:
+        """Record that the fast path has batches for the next frame."""
+        self._has_deferred = True
+        if not self.journal.in_flight:
+            self.soon()
 
     def is_sync_assured(self, replica: Replica) -> bool:
         """Whether everything that `replica` has written will be durable once no sync round is in flight."""
@@ -269,7 +283,7 @@ class Drain:
         self._peers.flush()
         if self._votes:
             self._sync_ballots()
-        if self._writes:
+        if self._writes or self._has_deferred:
             self._sync_writes()
 
     def _finish(self) -> None:
@@ -306,22 +320,40 @@ class Drain:
         self._sync_awaited()
 
     def _sync_awaited(self) -> None:
-        if self._writes and not (self.journal.in_flight or self.stopped):
+        if (self._writes or self._has_deferred) and not (self.journal.in_flight or self.stopped):
             writes, self._writes = self._writes, {}
-            self._request_sync(writes, sum([row[1] for row in writes.values()]), _persisted)
+            fast_path, self._has_deferred = self.fast_path if self._has_deferred else None, False
+            self._request_sync(writes, sum([row[1] for row in writes.values()]), _persisted, fast_path)
 
-    def _request_sync(self, writes: Writes, nbytes: int, synced: Callable[[Replica, Position, int], None]) -> None:
-        """Make `writes` durable by one frame of the journal, or else by their segments, and call `synced` for each."""
+    def _request_sync(
+        self,
+        writes: Writes,
+        nbytes: int,
+        synced: Callable[[Replica, Position, int], None],
+        fast_path: FastPathHooks | None = None,
+    ) -> None:
+        """Make `writes` durable by one frame of the journal, or else by their segments, and call `synced` for each.
+
+        The frame also takes the deferred batches of `fast_path`. Without a frame, their replicas are detached and join the next round.
+        """
         chains = [(replica.group, replica.log.chain) for replica in writes if not replica.stopped]
+        deferred = fast_path.deferred_entries() if fast_path is not None else NO_ENTRIES
         try:
-            frame = self.journal.write(chains)
+            frame = self.journal.write(chains, deferred)
         except OSError as error:
             return self.disk_failed(error)
         files = frame or [file for _group, chain in chains for file in chain.hand_out()]
+        if fast_path is not None and frame:
+            fast_path.deferred_framed()
+            nbytes += len(deferred.data)
+        elif fast_path is not None:
+            fast_path.detach_deferred(deferred)
 
         def done(error: BaseException | None) -> None:
             if error is not None:
                 return self.disk_failed(error)
+            if fast_path is not None and frame:
+                fast_path.deferred_synced()
             for replica, (end, _nbytes, cuts) in writes.items():
                 self.call_replica(replica, synced, replica, end, cuts)
             self._peers.flush()
@@ -340,7 +372,7 @@ class Drain:
             self.sync_cached()
         if not self._running:
             self._sync_awaited()
-        elif self._writes:
+        elif self._writes or self._has_deferred:
             self.soon()  # the turn's messages have to leave first
 
     def samples(self) -> Iterator[Sample]:

@@ -28,13 +28,17 @@ from nebula.native.boundary import (
     INBOUND_PEER,
     OUTBOUND_PEER,
     ConnectionSetup,
+    DeferredEntries,
     Endpoint,
     JournalLease,
     Released,
     WaitLimits,
     WaitReport,
 )
+from nebula.storage.journal_format import ENTRY
 
+MAX_DEFERRED_BYTES = 1 << 20
+"""The fast path keeps a copy of so many bytes for the next frame. Python syncs the partitions of any further ones."""
 BACKLOG_WAIT_S = 0.002
 """The longest wait while replicas are waiting to be attached."""
 
@@ -139,6 +143,23 @@ class FastPath:
         yield "nebula_fast_path_replicas", (), len(self.partitions.attached)
         yield "nebula_fast_path_submissions", (), self.partitions.submissions
         yield "nebula_fast_path_attachments", (), self.partitions.attachments
+
+    # ── deferred batches, which the drain puts into its frames ──────────────────────────────────────────────────────
+
+    def deferred_entries(self) -> DeferredEntries:
+        return DeferredEntries._make(self._extension.deferred_entries(self._handle))
+
+    def deferred_framed(self) -> None:
+        self.partitions.mark_stale(self._extension.deferred_framed(self._handle), (), self._seconds())
+
+    def deferred_synced(self) -> None:
+        """Let the next wait acknowledge the frame's batches."""
+        self._extension.deferred_synced(self._handle)
+
+    def detach_deferred(self, entries: DeferredEntries) -> None:
+        for group, *_fields in ENTRY.iter_unpack(entries.table):
+            if (attached := self.partitions.attached.get(group)) is not None:
+                self.detach(attached.replica)
 
     # ── connections ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -284,7 +305,10 @@ class FastPath:
 
     def _run(self, wait: Callable[..., Any], *args: Any) -> None:
         lease = self._drain.journal.lease()
-        limits = WaitLimits(self._wall_ms(), *self._syncs.in_place(), lease, self.partitions.take_submissions())
+        deferrable = MAX_DEFERRED_BYTES if self._drain.journal.is_open else 0
+        limits = WaitLimits(
+            self._wall_ms(), *self._syncs.in_place(), deferrable, lease, self.partitions.take_submissions()
+        )
         self._take_report(WaitReport._make(wait(self._handle, limits, *args)), lease)
 
     def _take_report(self, report: WaitReport, lease: JournalLease | None) -> None:
@@ -302,7 +326,9 @@ class FastPath:
             self.fetch_times.observe(seconds, count)
             self.fetches += count
         error = OSError(report.fatal_errno, os.strerror(report.fatal_errno)) if report.fatal_errno else None
-        self._syncs.synced_in_place(report.sync_times, error)
+        self._syncs.synced_in_place(report.sync_times, error, report.synced_bytes)
+        if report.deferred_bytes:
+            self._drain.deferred()
         if report.urgent or report.leftovers or error is not None:
             self._take_over(report, error)
         if report.journal_frames:

@@ -26,27 +26,17 @@ static void free_fast_path(PyObject *capsule) {
     }
     partitions_free(fp);
     void *allocations[] = {
-        fp->connections.items,
-        fp->with_pending_acks.items,
-        fp->waiting_fetchers.items,
-        fp->woken_fetchers.items,
-        fp->changed.items,
-        fp->appended.items,
-        fp->urgent.items,
-        fp->journal.table.data,
-        fp->journal.head.data,
-        fp->journal.parts.items,
-        fp->heard.items,
-        fp->in_turn.items,
-        fp->to_sync.items,
-        fp->sending.items,
-        fp->produce_topics.items,
-        fp->produce_batches.items,
-        fp->deferred_messages.items,
-        fp->gathered.data,
-        fp->fetch_response.data,
-        fp->tls_buffer.data,
-        fp,
+        fp->connections.items,      fp->with_pending_acks.items,
+        fp->waiting_fetchers.items, fp->woken_fetchers.items,
+        fp->deferred.items,         fp->changed.items,
+        fp->appended.items,         fp->urgent.items,
+        fp->journal.table.data,     fp->journal.head.data,
+        fp->journal.parts.items,    fp->heard.items,
+        fp->in_turn.items,          fp->to_sync.items,
+        fp->sending.items,          fp->produce_topics.items,
+        fp->produce_batches.items,  fp->deferred_messages.items,
+        fp->gathered.data,          fp->fetch_response.data,
+        fp->tls_buffer.data,        fp,
     };
     for (size_t i = 0; i < LENGTH(allocations); i++) {
         free(allocations[i]);
@@ -131,16 +121,18 @@ static PyObject *none_or_exception(void) {
     return PyErr_Occurred() ? NULL : new_reference(Py_None);
 }
 
-/* detach(fast_path, group): the partition takes no more batches, and its descriptor is forgotten (invariant 6). */
+/* detach(fast_path, group): the partition takes no more batches, and its descriptor is forgotten (invariant 6). Returns
+   whether it had deferred batches, which Python has to sync now. */
 PYTHON_FUNCTION(detach) {
     FastPath *fp = fast_path_argument("detach", args, nargs, 2);
     Partition *partition = partition_argument(fp, args);
+    bool had_deferred = partition && deferred_forget(fp, partition);
     if (partition) {
         partition->is_attached = false;
         partition->segment.fd = -1;
         partition_free_if_unused(fp, partition);
     }
-    return none_or_exception();
+    return PyErr_Occurred() ? NULL : PyLong_FromLongLong(had_deferred);
 }
 
 /* set_commit(fast_path, group, term, commit, persisted, wake_at): Python has committed up to (term, commit), has synced

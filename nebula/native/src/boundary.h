@@ -63,6 +63,7 @@
     X(int64_t, producers_grown)     \
     X(PyObject *, unrecorded)       \
     X(int64_t, persisted)           \
+    X(int64_t, is_deferred)         \
     X(int64_t, commit)              \
     X(PyObject *, replies)          \
     X(int64_t, write_errno)         \
@@ -144,12 +145,18 @@
     X(int64_t, bypass_bytes)   \
     X(int64_t, bypass_bytes_per_log)
 
-#define WaitLimits_FIELDS(X)   \
-    X(int64_t, wall_ms)        \
-    X(int64_t, max_sync_files) \
-    X(int64_t, max_sync_bytes) \
-    X(int64_t, max_sync_us)    \
-    X(PyObject *, journal)     \
+#define DeferredEntries_FIELDS(X) \
+    X(PyObject *, table)          \
+    X(PyObject *, data)
+
+#define WaitLimits_FIELDS(X)       \
+    X(int64_t, wall_ms)            \
+    X(int64_t, max_sync_files)     \
+    X(int64_t, max_sync_bytes)     \
+    X(int64_t, max_sync_us)        \
+    X(int64_t, min_sync_bytes)     \
+    X(int64_t, max_deferred_bytes) \
+    X(PyObject *, journal)         \
     X(PyObject *, submissions)
 
 #define WaitReport_FIELDS(X)     \
@@ -161,6 +168,8 @@
     X(PyObject *, produce_times) \
     X(PyObject *, fetch_times)   \
     X(PyObject *, sync_times)    \
+    X(int64_t, synced_bytes)     \
+    X(int64_t, deferred_bytes)   \
     X(int64_t, journal_bytes)    \
     X(int64_t, journal_frames)   \
     X(PyObject *, journal_table) \
@@ -192,6 +201,7 @@
     X(PendingAck)         \
     X(Released)           \
     X(JournalLease)       \
+    X(DeferredEntries)    \
     X(WaitLimits)         \
     X(WaitReport)         \
     X(TlsFunctions)

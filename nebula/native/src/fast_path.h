@@ -10,6 +10,7 @@
        fetch.c       Fetch requests and sessions          fetch_response.c  when and what a fetch gets
        fetch_read.c  reading a segment for a fetch        bindings.c        the functions that Python calls
        linux_io.c    system calls and the event loop      simulated_io.c    the same for the simulator
+       deferred.c    batches that a thread syncs
 
    Invariants:
 
@@ -87,13 +88,23 @@ typedef struct {
     int64_t journaled_size; /* frames of the journal hold the segment up to here; 0 if none was written */
     int64_t producers_grown;
     VECTOR(IndexMark) marks;
-    Buffer unrecorded; /* TRANSACTION_MARKER_SIZE bytes of each batch whose producer Python has to record */
+    Buffer unrecorded;      /* TRANSACTION_MARKER_SIZE bytes of each batch whose producer Python has to record */
+    bool is_left_to_python; /* Python has to sync some of these bytes */
     int write_errno;
     PyObject *unwritten;
     int64_t fetches;
     int64_t fetched_records;
     int64_t fetched_bytes;
 } Unreported;
+
+/* The batches of a partition that wait for a frame of the journal, or for its sync. An offset of 0 means none. */
+typedef struct {
+    bool is_listed;
+    Buffer batches;        /* in no frame yet */
+    ActiveSegment segment; /* as it was after the last of them */
+    int64_t framed_offset;
+    int64_t synced_offset;
+} Deferred;
 
 /* All offsets are positions in the partition's term. */
 typedef struct Partition {
@@ -120,6 +131,7 @@ typedef struct Partition {
     int64_t round;
     int peer_count;
     Peer peers[MAX_PEERS];
+    Deferred deferred;
 
     /* While it is readable, attached or not. */
     bool is_readable;
@@ -134,7 +146,6 @@ typedef struct Partition {
 
     /* During a turn. */
     bool is_in_turn;
-    bool is_synced;
     uint64_t request_number; /* of the last produce request that named it */
     Parts batches;           /* still in their receive buffers */
     int64_t turn_offset;     /* where the log ended before the turn */
@@ -256,6 +267,8 @@ struct FastPath {
     Connections woken_fetchers;
     double next_deadline; /* no waiting fetch expires before it */
     uint64_t request_number;
+    Partitions deferred;
+    size_t deferred_bytes; /* in no frame yet */
 
     /* During a wait. */
     uint64_t wait_number;
@@ -273,6 +286,7 @@ struct FastPath {
     Histogram produce_times;
     Histogram fetch_times;
     Histogram sync_times;
+    int64_t synced_bytes;
     JournalWriter journal;
 
     /* During a turn. */
@@ -318,6 +332,10 @@ void partition_set_commit(FastPath *fp, Partition *partition, int64_t commit);
 void partition_commit(FastPath *fp, Partition *partition, int64_t commit);
 /* Commits what a majority of the voters has on disk. */
 void partition_commit_quorum(FastPath *fp, Partition *partition);
+/* The log is durable up to `offset`: a leader counts that, and a follower queues its reply. */
+void partition_acknowledge(FastPath *fp, Partition *partition, int64_t offset);
+/* Returns the groups of a list of partitions, and empties it. */
+PyObject *take_groups(Partitions *partitions);
 PyObject *partition_take_progress(Partition *partition);
 /* Looks up a topic by the name or id in a request. Returns false if it is not granted, or with an exception. */
 bool find_grant(PyObject *grants, struct iovec name, bool by_id, TopicGrant *grant);
@@ -362,8 +380,22 @@ void replication_flush(FastPath *fp);
 
 /* Returns false with an exception. */
 bool sync_begin_wait(FastPath *fp);
-/* Makes the turn's writes durable if that is expected to be quick, and sets `is_synced` where it has. */
-void sync_turn(FastPath *fp);
+/* Makes the turn's writes durable if that is expected to be quick, and returns whether it has. */
+bool sync_turn(FastPath *fp);
+/* Appends an entry for the last `size` bytes of a segment to a frame's table. */
+void journal_write_entry(Buffer *table, const ActiveSegment *segment, size_t size);
+
+/* deferred.c */
+
+/* Defers the partition's batches of this turn. Returns false if Python has to sync them. */
+bool deferred_add(FastPath *fp, Partition *partition);
+/* Returns whether the partition had deferred batches that are not acknowledged. */
+bool deferred_forget(FastPath *fp, Partition *partition);
+bool deferred_reaches_end(const Partition *partition);
+void deferred_acknowledge(FastPath *fp);
+PYTHON_FUNCTION(deferred_entries);
+PYTHON_FUNCTION(deferred_framed);
+PYTHON_FUNCTION(deferred_synced);
 
 /* turn.c */
 

@@ -8,15 +8,31 @@
 #define METHOD(name) {#name, (PyCFunction)(void *)py_##name, METH_FASTCALL, NULL}
 
 static PyMethodDef methods[] = {
-    METHOD(follow),         METHOD(remember),        METHOD(columns),
-    METHOD(json_lines),     METHOD(boundary_fields), METHOD(new_fast_path),
-    METHOD(attach),         METHOD(detach),          METHOD(set_commit),
-    METHOD(set_readable),   METHOD(set_unreadable),  METHOD(take_progress),
-    METHOD(add_connection), METHOD(set_writable),    METHOD(request_count),
-    METHOD(release),        METHOD(simulate),        METHOD(murmur2),
+    METHOD(follow),
+    METHOD(remember),
+    METHOD(columns),
+    METHOD(json_lines),
+    METHOD(boundary_fields),
+    METHOD(new_fast_path),
+    METHOD(attach),
+    METHOD(detach),
+    METHOD(set_commit),
+    METHOD(set_readable),
+    METHOD(set_unreadable),
+    METHOD(take_progress),
+    METHOD(add_connection),
+    METHOD(set_writable),
+    METHOD(request_count),
+    METHOD(release),
+    METHOD(simulate),
+    METHOD(murmur2),
     METHOD(verify),
+    METHOD(deferred_entries),
+    METHOD(deferred_framed),
+    METHOD(deferred_synced),
 #ifdef HAS_LINUX_IO
-    METHOD(wait),           METHOD(use_tls),
+    METHOD(wait),
+    METHOD(use_tls),
 #endif
     {NULL, NULL, 0, NULL},
 };

@@ -47,13 +47,14 @@ static void free_slot(Partition **slot) {
     clear_reference(&partition->unreported.unwritten);
     free(partition->unreported.marks.items);
     free(partition->unreported.unrecorded.data);
+    free(partition->deferred.batches.data);
     free(partition->batches.items);
     free(partition->readers.items);
     free(partition);
 }
 
 void partition_free_if_unused(FastPath *fp, Partition *partition) {
-    bool is_listed = partition->is_changed || partition->is_in_turn;
+    bool is_listed = partition->is_changed || partition->is_in_turn || partition->deferred.is_listed;
     bool has_clients = partition->pending_acks || partition->readers.count;
     if (!partition->is_attached && !partition->is_readable && !is_listed && !has_clients) {
         free_slot(slot_of(fp, partition->segment.group));
@@ -184,6 +185,25 @@ void partition_commit_quorum(FastPath *fp, Partition *partition) {
     partition_commit(fp, partition, descending[voters / 2]);
 }
 
+void partition_acknowledge(FastPath *fp, Partition *partition, int64_t offset) {
+    partition->persisted = MAX_OF(partition->persisted, offset);
+    if (partition->is_leader) {
+        partition_commit_quorum(fp, partition);
+    } else {
+        replication_queue_reply(fp, partition);
+    }
+}
+
+PyObject *take_groups(Partitions *partitions) {
+    PyObject *groups = PyList_New(0);
+    for (size_t i = 0; i < partitions->count; i++) {
+        append_new(groups, PyLong_FromLongLong(partitions->items[i]->segment.group));
+        partitions->items[i]->is_urgent = false;
+    }
+    partitions->count = 0;
+    return groups;
+}
+
 static PyObject *take_replies(Partition *partition) {
     PyObject *replies = PyList_New(0);
     for (int i = 0; i < partition->peer_count; i++) {
@@ -223,6 +243,7 @@ PyObject *partition_take_progress(Partition *partition) {
         .producers_grown = taken.producers_grown,
         .unrecorded = new_bytes(taken.unrecorded.data, taken.unrecorded.size),
         .persisted = partition->persisted,
+        .is_deferred = deferred_reaches_end(partition),
         .commit = partition->commit,
         .replies = take_replies(partition),
         .write_errno = taken.write_errno,

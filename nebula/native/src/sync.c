@@ -1,5 +1,6 @@
 /* Makes a turn's writes durable: by one frame of the node's journal, or by syncing the segments. The rules are those of
-   `nebula/storage/journal.py`, and `journal_format.py` has the format. Whatever is not synced here, Python syncs. */
+   `nebula/storage/journal.py`, and `journal_format.py` has the format. Whatever is not synced here is deferred
+   (deferred.c), or left to Python. */
 #include "fast_path.h"
 
 #include "crc32c.h"
@@ -37,14 +38,13 @@ static void leave_syncs_to_python(FastPath *fp) {
     fp->limits.max_sync_files = MIN_OF(fp->limits.max_sync_files, 0);
 }
 
-static void write_entry(Buffer *out, const Partition *partition) {
-    const ActiveSegment *segment = &partition->segment;
+void journal_write_entry(Buffer *out, const ActiveSegment *segment, size_t size) {
     write_i64(out, segment->group);
     write_i32(out, segment->generation);
-    write_i32(out, (int64_t)partition->turn_bytes);
+    write_i32(out, (int64_t)size);
     write_i64(out, segment->base_term);
     write_i64(out, segment->base_offset);
-    write_i64(out, segment->size - (int64_t)partition->turn_bytes);
+    write_i64(out, segment->size - (int64_t)size);
     write_i64(out, segment->term);
     write_i64(out, segment->end_offset);
 }
@@ -61,7 +61,7 @@ static void encode_frame(JournalWriter *journal, const Partitions *written, size
     write_i32(head, (int64_t)written->count);
     write_i32(head, (int64_t)(journal->table.size / ENTRY_SIZE));
     for (size_t i = 0; i < written->count; i++) {
-        write_entry(head, written->items[i]);
+        journal_write_entry(head, &written->items[i]->segment, written->items[i]->turn_bytes);
     }
     write_bytes(head, journal->table.data, journal->table.size); /* journal rule 5 */
     uint32_t crc = crc32c(0, head->data + FRAME_CRC_SIZE, head->size - FRAME_CRC_SIZE);
@@ -140,7 +140,7 @@ static bool bypasses_journal(const JournalWriter *journal, int64_t size, int64_t
            || (size >= journal->lease.bypass_bytes && size >= logs * journal->lease.bypass_bytes_per_log);
 }
 
-void sync_turn(FastPath *fp) {
+bool sync_turn(FastPath *fp) {
     Partitions *written = &fp->to_sync;
     size_t size = 0;
     written->count = 0;
@@ -152,10 +152,11 @@ void sync_turn(FastPath *fp) {
         }
     }
     if (!size || has_failed(fp)) {
-        return;
+        return false;
     }
     double started_at = fp->io->now(fp);
-    bool is_synced = fp->limits.max_sync_files > 0 && (int64_t)size < fp->limits.max_sync_bytes; /* invariant 4 */
+    bool is_quick = fp->limits.min_sync_bytes <= (int64_t)size && (int64_t)size < fp->limits.max_sync_bytes;
+    bool is_synced = is_quick && fp->limits.max_sync_files > 0 && !fp->deferred.count; /* invariant 4 */
     if (is_synced && bypasses_journal(&fp->journal, (int64_t)size, (int64_t)written->count)) {
         is_synced = sync_by_segments(fp, written);
     } else if (is_synced) {
@@ -163,14 +164,13 @@ void sync_turn(FastPath *fp) {
     }
     if (!is_synced) {
         leave_syncs_to_python(fp);
-        return;
+        return false;
     }
-    for (size_t i = 0; i < written->count; i++) {
-        written->items[i]->is_synced = true;
-    }
+    fp->synced_bytes += (int64_t)size;
     fp->now = fp->io->now(fp);
     histogram_observe(&fp->sync_times, fp->now - started_at);
     if (fp->now - started_at >= (double)fp->limits.max_sync_us / 1e6) {
         leave_syncs_to_python(fp); /* the disk may be slow, and Python decides whether a thread should wait for it */
     }
+    return true;
 }

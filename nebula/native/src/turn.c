@@ -74,22 +74,16 @@ static void write_accepted(FastPath *fp) {
     }
 }
 
-/* Counts what is durable. Python syncs the rest. */
-static void acknowledge(FastPath *fp, Partition *partition) {
+/* Counts what is durable. The rest is deferred, or Python syncs it (invariant 4). */
+static void acknowledge(FastPath *fp, Partition *partition, bool is_synced) {
     if (!was_written(partition) || has_failed(fp)) {
         return;
     }
-    if (partition->write_caching || !partition->is_synced) {
+    if (partition->write_caching || is_synced) {
+        partition_acknowledge(fp, partition, partition->segment.end_offset);
+    }
+    if (partition->write_caching || !(is_synced || deferred_add(fp, partition))) {
         partition_mark_urgent(fp, partition);
-    }
-    if (!partition->write_caching && !partition->is_synced) {
-        return; /* invariant 4 */
-    }
-    partition->persisted = partition->segment.end_offset;
-    if (partition->is_leader) {
-        partition_commit_quorum(fp, partition);
-    } else {
-        replication_queue_reply(fp, partition);
     }
 }
 
@@ -98,12 +92,11 @@ void turn_end(FastPath *fp) {
     replicate_accepted(fp);
     send_responses(fp); /* those that replies have made due need not wait for this turn's sync */
     write_accepted(fp);
-    sync_turn(fp);
+    bool is_synced = sync_turn(fp);
     for (size_t i = 0; i < fp->in_turn.count; i++) {
         Partition *partition = fp->in_turn.items[i];
-        acknowledge(fp, partition);
+        acknowledge(fp, partition, is_synced);
         partition->is_in_turn = false;
-        partition->is_synced = false;
         partition->batches.count = 0;
         partition->turn_bytes = 0;
     }
@@ -154,19 +147,11 @@ bool wait_begin(FastPath *fp, const IoOps *io, PyObject *limits) {
     fp->needs_python = false;
     fp->now = io->now(fp);
     fp->started_at = fp->now;
-    send_responses(fp); /* those that Python's commits have made due */
+    fp->synced_bytes = 0;
+    deferred_acknowledge(fp);
+    send_responses(fp); /* those that Python's commits and syncs have made due */
     take_submissions(fp);
     return true;
-}
-
-static PyObject *take_groups(Partitions *partitions) {
-    PyObject *groups = PyList_New(0);
-    for (size_t i = 0; i < partitions->count; i++) {
-        append_new(groups, PyLong_FromLongLong(partitions->items[i]->segment.group));
-        partitions->items[i]->is_urgent = false;
-    }
-    partitions->count = 0;
-    return groups;
 }
 
 static PyObject *take_heard(Connections *heard) {
@@ -208,6 +193,8 @@ PyObject *wait_end(FastPath *fp) {
         .produce_times = take_histogram(&fp->produce_times),
         .fetch_times = take_histogram(&fp->fetch_times),
         .sync_times = take_histogram(&fp->sync_times),
+        .synced_bytes = fp->synced_bytes,
+        .deferred_bytes = (int64_t)fp->deferred_bytes,
         .journal_bytes = fp->journal.nbytes,
         .journal_frames = fp->journal.frames,
         .journal_table = new_bytes(fp->journal.table.data, fp->journal.frames ? fp->journal.table.size : 0),

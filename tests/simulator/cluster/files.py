@@ -99,6 +99,8 @@ class SimulatedFiles:
         """A sync was made to fail or a bit to flip, so the node may end."""
         self.sync_s = SYNC_S
         """How long a sync takes, about."""
+        self.latency_s = 0.0
+        """How much longer every sync takes, as on network storage."""
         self.hung_for_s: Callable[[], float] = lambda: 0.0
         """How much longer a sync takes that begins now."""
         self.fuse = 0
@@ -377,7 +379,7 @@ class SimulatedFiles:
 
     def _sync(self, files: list[Opened]) -> None:
         self._change()
-        self._spend(self._rng.expovariate(1 / self.sync_s) + self.hung_for_s())
+        self._spend(self._rng.expovariate(1 / self.sync_s) + self.latency_s + self.hung_for_s())
         if self.failing:
             self._fail(files)
             raise _error(errno.EIO)

@@ -45,6 +45,8 @@ class SimulatedReactor:
         self._deadline = math.inf
         self._readable: dict[End, None] = {}
         self._is_due = False
+        self._has_synced = False
+        """Whether the next wait has deferred batches to acknowledge."""
         self._rng = random.Random(str(process.rng.getstate()[1][:4]))
         self.supports_fast_path = native.EXTENSION is not None and self._rng.random() < WITH_FAST_PATH
         self.unrest = self._rng.choice(UNREST)
@@ -91,6 +93,12 @@ class SimulatedReactor:
     def wait_in(self, fast_path: FastPath) -> None:
         self.fast_path = fast_path
 
+        def deferred_synced() -> None:
+            FastPath.deferred_synced(fast_path)
+            self._has_synced = True
+
+        fast_path.deferred_synced = deferred_synced
+
     def leaves_to_fast_path(self, end: End) -> bool:
         """Return whether the fast path reads what has arrived. It does so a moment later, together with what arrives until then."""
         if self.fast_path is None or not self.fast_path.reads(end.number):
@@ -105,17 +113,21 @@ class SimulatedReactor:
 
     def after_event(self) -> None:
         """A real reactor waits in the fast path after every event. Here it does so only if there is something to do."""
-        if self.fast_path is not None and self.fast_path.partitions.submitted and not self._is_due:
+        if (
+            self.fast_path is not None
+            and (self.fast_path.partitions.submitted or self._has_synced)
+            and not self._is_due
+        ):
             self._is_due = True
             self._process.later(0.0, self._play)
 
     def _play(self) -> None:
-        fast_path, self._is_due = self.fast_path, False
+        fast_path, self._is_due, self._has_synced = self.fast_path, False, False
         if fast_path is not None and not fast_path.stopped and self._process.alive:
             self._disturb(fast_path)
             fast_path.prepare()
             self._disturb(fast_path)
-            for replica, _file, _followers in fast_path.partitions.attached.values():
+            for replica, *_rest in fast_path.partitions.attached.values():
                 assert replica.leader and not (replica.unusual or replica.stopped), replica.name
                 is_submitted = replica.group in fast_path.partitions.submitted
                 assert replica.take_progress or is_submitted or replica.raft.tail.idle  # a check must not refresh it

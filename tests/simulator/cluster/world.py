@@ -16,6 +16,7 @@ from nebula.testing.storm.operations import create_kept
 from nebula.testing.storm.queue_users import make_queue
 from tests.simulator.cluster.cluster import SimulatedCluster
 from tests.simulator.cluster.faults import SCRUBBED_S, Faults
+from tests.simulator.cluster.files import SYNC_S
 from tests.simulator.cluster.operator import PATIENCE_S, Operator
 from tests.simulator.cluster.queue_users import Inspector, TaskWriter, Worker
 from tests.simulator.cluster.settled import awake, unsettled
@@ -147,17 +148,21 @@ class WholeWorld(SimulatedCluster):
 
 
 class BusyWorld(WholeWorld):
-    """Writers publish without a break, and nobody changes topics: most records go by lanes, and faults meet them there."""
+    """Writers publish without a break, and nobody changes topics: most records go by the fast path, and faults meet them there."""
 
-    def __init__(self, seed: int, seconds: float = 2.0) -> None:
+    def __init__(self, seed: int, seconds: float = 2.0, sync_s: float = SYNC_S) -> None:
+        """Each sync takes `sync_s` while the writers run."""
         super().__init__(seed, seconds)
         self.faults.every /= 4
+        self._sync_s = sync_s
 
     def _begin_users(self) -> None:
         operator = Operator(self, "operator")
         operator.begin(self._prepare(operator))
         self.wait("there is a topic", lambda: not operator.works)
         self.end = self.clock.now + self._seconds
+        for member in self.members.values():
+            member.machine.files.sync_s = self._sync_s
         for number in range(3):
             writer = Writer(self, f"w{number}", once=number != 1, pause_s=0.015)
             writer.begin(writer.write())

@@ -1,0 +1,135 @@
+"""Whole nodes on disks with slow syncs: the fast path keeps turning while a thread syncs its batches."""
+
+from contextlib import contextmanager
+from statistics import median
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import native
+from nebula.broker.replicas import attached_replicas, fast_path
+from nebula.storage.journal import NodeJournal
+from tests.native.test_functions import compiled_extension
+from tests.simulation.test_fast_path import fast_path_of
+from tests.simulator.cluster import reactor
+from tests.simulator.cluster.scene import Scene
+
+SYNC_S, PARTITIONS = 0.01, 12
+
+
+class DeferredSyncTests(SynchronousTestCase):
+    def setUp(self):
+        self.patch(native, "EXTENSION", compiled_extension())
+        self.patch(reactor, "WITH_FAST_PATH", 1.0)
+        self.patch(reactor, "UNREST", (0.0,))
+        self.patch(attached_replicas, "FEW_STALE", 0)
+
+    @contextmanager
+    def slow_disks(self):
+        """A cluster whose nodes have noticed that their syncs are slow."""
+        with Scene() as self.scene:
+            self.topic = self.scene.create("t", PARTITIONS)
+            self.members = list(self.scene.members.values())
+            self.scene.run_for(1.0)
+            for member in self.members:
+                member.machine.files.latency_s = SYNC_S
+            for partition in range(PARTITIONS):
+                self.scene.publish(self.topic, 1, partition)
+            self.stream(PARTITIONS)
+            yield self.scene
+
+    def stream(self, count, between=lambda: None):
+        """Publish a record every few milliseconds, and wait for all of them."""
+        for number in range(count):
+            self.scene.writer.publish(self.topic, number % PARTITIONS)
+            self.scene.run_for(0.003)
+            between()
+        self.scene.wait("the records are acknowledged", lambda: not self.scene.writer.waiting, 5 * SYNC_S)
+
+    def total(self, counter):
+        return sum(getattr(fast_path_of(member).partitions, counter) for member in self.members)
+
+    def test_python_does_no_work_for_each_partition(self):
+        """Periodic checks refresh the replicas, but not each of the 600 appends."""
+        with self.slow_disks():
+            self.patch(Scene, "acknowledged", lambda *_: None)  # this check refreshes replicas too
+            self.patch(Scene, "in_deleted", lambda *_: False)
+            before = self.total("refreshes"), self.total("attachments")
+            self.stream(200)
+            self.assertLess(self.total("refreshes") - before[0], 200)
+            self.assertEqual(self.total("attachments"), before[1])
+
+    def test_the_reactor_does_not_wait_for_a_sync(self):
+        with self.slow_disks() as scene:
+            process, delays = self.members[0].machine.process, []
+
+            def time_an_event():
+                due = scene.clock.now
+                process.later(0.0, lambda: delays.append(scene.clock.now - due))
+
+            self.stream(30, time_an_event)
+            self.assertLess(max(delays), SYNC_S / 5)
+
+    def test_a_record_waits_for_one_to_two_syncs(self):
+        with self.slow_disks() as scene:
+            delays = []
+
+            def publish():
+                sent_at = scene.clock.now
+                published = scene.writer.client.publish("other", value=b"v", partition=len(delays) % 3)
+                published.addCallback(lambda _place: delays.append(scene.clock.now - sent_at))
+
+            scene.do(scene.admin.create_topic("other", 3, 3))
+            scene.do(scene.writer.client.publish("other", value=b"v"))
+            scene.run_for(1.0)
+            self.stream(60, publish)
+            self.assertGreater(min(delays), SYNC_S)
+            self.assertLess(median(delays), 2.2 * SYNC_S)
+
+    def test_the_batches_of_a_detached_replica_are_synced(self):
+        def detach_all():
+            for member in self.members:
+                member.machine.process.later(0.0, fast_path_of(member).partitions.detach_all)
+
+        with self.slow_disks():
+            self.stream(PARTITIONS, detach_all)
+
+    def test_batches_that_the_journal_refuses_are_synced_in_their_segments(self):
+        with self.slow_disks():
+            self.patch(NodeJournal, "_is_large", lambda *_: True)
+            self.stream(1)
+
+    def test_batches_beyond_the_limit_are_synced_by_python(self):
+        with self.slow_disks():
+            self.patch(fast_path, "MAX_DEFERRED_BYTES", 150)
+            before = self.total("refreshes")
+            self.stream(30)
+            self.assertGreater(self.total("refreshes"), before)
+
+    def test_a_checkpoint_syncs_the_segments_of_deferred_batches(self):
+        with self.slow_disks() as scene:
+            journals = [member.node.drain.journal for member in self.members]
+            for _ in range(2):
+                self.stream(PARTITIONS)
+                scene.run_for(2 * SYNC_S)
+                for member in self.members:
+                    for replica in member.node.replicas.groups.values():
+                        replica.refresh()
+                    member.machine.process.later(0.0, member.node.drain.journal.checkpoint)
+                scene.wait("the journals are empty", lambda: not any(journal.ring.used for journal in journals))
+            for member in self.members:
+                segments = [
+                    each for path, each in member.machine.files.walk() if "t-" in path and path.endswith(".log")
+                ]
+                self.assertEqual([inode.durable == inode.seen for inode in segments], PARTITIONS * [True])
+                member.cut_power()
+
+    def test_all_nodes_lose_power(self):
+        """The replay of the journal restores the acknowledged records; the end of the scene checks them."""
+        with self.slow_disks() as scene:
+            self.stream(30)
+            acknowledged = scene.acks
+            for member in self.members:
+                member.cut_power()
+            scene.heal()
+            ends = [scene.leader("t", partition).end.offset for partition in range(PARTITIONS)]
+            self.assertEqual(sum(ends), acknowledged)
