@@ -37,7 +37,7 @@ class TrafficLimit(PeerSystem):
         base = free_base(3)
         program = compiled("traffic/limit", self.folder.parent, "-pthread")
         for node in range(3):
-            self.spawn(program, node, base, self.topics[TOPIC], self.members)
+            self.spawn(program, node, base, self.topics[TOPIC], self.members, -1)
         self.brokers = [("127.0.0.1", base + node) for node in range(3)]
         self.wait("it listens", self._listens)
 

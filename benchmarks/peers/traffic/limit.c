@@ -1,37 +1,21 @@
 /* The limit: one of three nodes that do only what a durable, replicated log with consumers cannot leave out.
  *
- * usage: limit NODE PORT PARTITIONS MEMBERS
- *   NODE     0, 1 or 2. It leads the partitions whose index modulo 3 is NODE.
- *   PORT     Clients connect to PORT + NODE, and the other nodes to PORT + 1000 + NODE.
- *   MEMBERS  A consumer group forms once, when it has so many members.
+ * usage: limit NODE PORT PARTITIONS MEMBERS RETENTION
+ *   NODE       0, 1 or 2. It leads the partitions whose index modulo 3 is NODE.
+ *   PORT       Clients connect to PORT + NODE, and the other nodes to PORT + 1000 + NODE.
+ *   MEMBERS    A consumer group forms once, when it has so many members.
+ *   RETENTION  The bytes that a partition keeps, or -1 for all. Its newest batches overwrite its oldest.
  *
- * A turn of the loop reads all input, verifies checksums, sends new batches to the followers, writes and syncs one
- * journal, sends the responses, and then writes each batch to its partition's file. A thread syncs these files whenever
- * half of the journal is used. There is one topic. There are no elections, recovery, sequence numbers, segments,
- * retention, ACLs, errors or stored group offsets.
+ * A turn of the loop reads all input, verifies checksums, sends new batches to the followers, submits them to one
+ * journal (journal.h), sends the responses that are due, and then writes each batch to its partition's file. There is
+ * one topic. There are no elections, recovery, sequence numbers, segments, ACLs, errors or stored group offsets.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
-#include <fcntl.h>
 #include <netinet/tcp.h>
-#include <pthread.h>
-#include <stdbool.h>
 #include <sys/epoll.h>
-#include <time.h>
-#include <unistd.h>
 
-#include "wire.h"
-
-#if defined(__x86_64__)
-#define CRC_TARGET "sse4.2"
-#define CRC_WORD __builtin_ia32_crc32di
-#define CRC_BYTE __builtin_ia32_crc32qi
-#else
-#include <arm_acle.h>
-#define CRC_TARGET "+crc"
-#define CRC_WORD __crc32cd
-#define CRC_BYTE __crc32cb
-#endif
+#include "journal.h"
 
 #define TOPIC "traffic"
 enum {
@@ -40,12 +24,6 @@ enum {
     MAX_GROUPS = 64,
     MAX_MEMBERS = 64,
     READ_BYTES = 1 << 20
-};
-enum {
-    PAGE = 4096,
-    JOURNAL_BYTES = 32 << 20,
-    MAX_FRAME_BYTES = 4 << 20,
-    FRAME_HEADER = 16
 };
 enum {
     BATCH_LENGTH = 8,
@@ -106,11 +84,18 @@ struct Connection {
 typedef struct {
     int fd;
     int64_t end_offset, synced, replicated, commit;
-    int64_t file_size;
+    int64_t written; /* In bytes. A position in the file is a position in the log modulo `retention`. */
     Buffer unwritten;
-    Buffer positions; /* For each offset, where its batch begins. Only the leader has them. */
+    Buffer positions; /* For each offset from `first_offset`, where its batch begins. Only the leader has them. */
+    int64_t first_offset;
     Buffer cursors;
 } Partition;
+
+/* A partition is synced up to `end_offset` once the journal is synced up to `journal_end`. */
+typedef struct {
+    int partition;
+    int64_t end_offset, journal_end;
+} PendingSync;
 
 typedef struct {
     Connection *waiting;
@@ -125,30 +110,12 @@ typedef struct {
     Member members[MAX_MEMBERS];
 } Group;
 
-static int self, base_port, partition_count, group_size, poller, journal_fd, connection_count;
+static int self, base_port, partition_count, group_size, poller, connection_count;
+static int64_t retention;
 static Partition *partitions;
 static Connection connections[MAX_CONNECTIONS], *peers[NODES];
 static Group groups[MAX_GROUPS];
-static Buffer journal_entries, appended, peer_messages[NODES];
-
-static double now(void) {
-    struct timespec time;
-    clock_gettime(CLOCK_MONOTONIC, &time);
-    return time.tv_sec + time.tv_nsec / 1e9;
-}
-
-__attribute__((target(CRC_TARGET))) static uint32_t crc32c(const uint8_t *data, size_t size) {
-    uint32_t crc = UINT32_MAX;
-    size_t at = 0;
-    for (uint64_t word; at + 8 <= size; at += 8) {
-        memcpy(&word, data + at, 8);
-        crc = CRC_WORD(crc, word);
-    }
-    for (; at < size; at++) {
-        crc = CRC_BYTE(crc, data[at]);
-    }
-    return ~crc;
-}
+static Buffer journal_entries, appended, pending_syncs, peer_messages[NODES];
 
 /* The log */
 
@@ -157,7 +124,7 @@ static void append(int index, const uint8_t *batch, size_t size) {
     uint32_t crc = crc32c(batch + BATCH_ATTRIBUTES, size - BATCH_ATTRIBUTES);
     require(crc == (uint32_t)load_int(batch + BATCH_CRC, 4), "checksum");
     int64_t records = load_int(batch + BATCH_LAST_DELTA, 4) + 1;
-    int64_t position = partition->file_size + partition->unwritten.size;
+    int64_t position = partition->written + partition->unwritten.size;
     for (int64_t record = 0; index % NODES == self && record < records; record++) {
         put_bytes(&partition->positions, &position, sizeof position);
     }
@@ -188,78 +155,89 @@ static void advance_commit(Partition *partition) {
     }
 }
 
-static void *sync_partition_files(void *unused) {
-    syncfs(journal_fd);
-    return unused;
+static void submit_appended(void) {
+    int64_t journal_end = submit_to_journal(&journal_entries);
+    journal_entries.size = 0;
+    FOR_EACH(int, index, appended) {
+        PendingSync pending = {*index, partitions[*index].end_offset, journal_end};
+        put_bytes(&pending_syncs, &pending, sizeof pending);
+    }
 }
 
-static void sync_journal(void) {
-    static uint8_t frame[MAX_FRAME_BYTES + PAGE] __attribute__((aligned(PAGE)));
-    static size_t position, since_checkpoint;
-    for (size_t done = 0; done < journal_entries.size; done += MAX_FRAME_BYTES) {
-        size_t size = journal_entries.size - done < MAX_FRAME_BYTES ? journal_entries.size - done : MAX_FRAME_BYTES;
-        ssize_t padded = (FRAME_HEADER + size + PAGE - 1) / PAGE * PAGE;
-        memcpy(frame + FRAME_HEADER, journal_entries.data + done, size);
-        store_int(frame, 4, crc32c(frame + FRAME_HEADER, size));
-        if (position + padded > JOURNAL_BYTES) {
-            position = 0;
+static void complete_syncs(void) {
+    size_t done = 0;
+    FOR_EACH(PendingSync, pending, pending_syncs) {
+        if (pending->journal_end > journal.synced) {
+            break;
         }
-        require(pwrite(journal_fd, frame, padded, position) == padded && fdatasync(journal_fd) == 0, "journal");
-        position += padded;
-        since_checkpoint += padded;
-    }
-    journal_entries.size = 0;
-    if (since_checkpoint >= JOURNAL_BYTES / 2) {
-        pthread_t thread;
-        require(pthread_create(&thread, NULL, sync_partition_files, NULL) == 0, "pthread_create");
-        pthread_detach(thread);
-        since_checkpoint = 0;
-    }
-    FOR_EACH(int, index, appended) {
-        Partition *partition = &partitions[*index];
-        partition->synced = partition->end_offset;
-        if (*index % NODES == self) {
+        done += sizeof *pending;
+        Partition *partition = &partitions[pending->partition];
+        partition->synced = pending->end_offset;
+        if (pending->partition % NODES == self) {
             advance_commit(partition);
         } else {
-            Buffer *message = &peer_messages[*index % NODES];
+            Buffer *message = &peer_messages[pending->partition % NODES];
             put_int(message, 1, PEER_ACK);
-            put_int(message, 4, *index);
+            put_int(message, 4, pending->partition);
             put_int(message, 8, partition->synced);
         }
+    }
+    if (done) {
+        consume(&pending_syncs, done);
+    }
+}
+
+/* Reads or writes a range of a partition's log, which may wrap around the end of its file. */
+static void transfer(const Partition *partition, bool is_write, uint8_t *data, int64_t size, int64_t start) {
+    while (size > 0) {
+        int64_t at = start % retention, part = size < retention - at ? size : retention - at;
+        ssize_t done = is_write ? pwrite(partition->fd, data, part, at) : pread(partition->fd, data, part, at);
+        require(done == part, "a partition's file");
+        data += part, start += part, size -= part;
     }
 }
 
 static void write_partition_files(void) {
     FOR_EACH(int, index, appended) {
         Partition *partition = &partitions[*index];
-        ssize_t size = partition->unwritten.size;
-        require(pwrite(partition->fd, partition->unwritten.data, size, partition->file_size) == size, "pwrite");
-        partition->file_size += size;
+        transfer(partition, true, partition->unwritten.data, partition->unwritten.size, partition->written);
+        partition->written += partition->unwritten.size;
         partition->unwritten.size = 0;
+        size_t half = partition->positions.size / sizeof(int64_t) / 2;
+        if (half && ((int64_t *)partition->positions.data)[half] < partition->written - retention) {
+            consume(&partition->positions, half * sizeof(int64_t));
+            partition->first_offset += half;
+        }
     }
     appended.size = 0;
+}
+
+static int64_t position_of(const Partition *partition, int64_t offset) {
+    if (offset == partition->end_offset) {
+        return partition->written + partition->unwritten.size;
+    }
+    int64_t index = offset - partition->first_offset;
+    const int64_t *positions = (const int64_t *)partition->positions.data;
+    require(index >= 0 && positions[index] >= partition->written - retention, "retention has overtaken a consumer");
+    return positions[index];
 }
 
 /* Copies a partition's batches from the cursor up to the commit, with their length. */
 static void put_records(Buffer *output, const Cursor *cursor) {
     const Partition *partition = &partitions[cursor->partition];
-    const int64_t *positions = (const int64_t *)partition->positions.data;
-    int64_t start = positions[cursor->offset];
-    int64_t end = partition->file_size + partition->unwritten.size;
-    if (partition->commit < partition->end_offset) {
-        end = positions[partition->commit];
-    }
+    int64_t start = position_of(partition, cursor->offset);
+    int64_t end = position_of(partition, partition->commit);
     if (end - start > cursor->max_bytes) {
         end = start + cursor->max_bytes;
     }
     put_int(output, 4, end - start);
-    if (start < partition->file_size) {
-        ssize_t size = (end < partition->file_size ? end : partition->file_size) - start;
-        require(pread(partition->fd, extend(output, size), size, start) == size, "pread");
+    if (start < partition->written) {
+        ssize_t size = (end < partition->written ? end : partition->written) - start;
+        transfer(partition, false, extend(output, size), size, start);
         start += size;
     }
     if (start < end) {
-        put_bytes(output, partition->unwritten.data + (start - partition->file_size), end - start);
+        put_bytes(output, partition->unwritten.data + (start - partition->written), end - start);
     }
 }
 
@@ -703,7 +681,6 @@ static void connect_peers(void) {
 }
 
 static void create_files(void) {
-    static uint8_t zeros[1 << 20] __attribute__((aligned(PAGE)));
     char name[64];
     partitions = calloc(partition_count, sizeof *partitions);
     for (int index = 0; index < partition_count; index++) {
@@ -712,41 +689,41 @@ static void create_files(void) {
         require(partitions[index].fd >= 0, name);
     }
     snprintf(name, sizeof name, "%d.journal", self);
-    journal_fd = open(name, O_RDWR | O_CREAT, 0600);
-    fcntl(journal_fd, F_SETFL, O_DIRECT); /* where the file system has it */
-    for (size_t size = 0; size < JOURNAL_BYTES; size += sizeof zeros) {
-        require(write(journal_fd, zeros, sizeof zeros) == sizeof zeros, name);
-    }
-    fsync(journal_fd);
+    create_journal(name);
 }
 
 int main(int argc, char **argv) {
-    if (argc != 5) {
-        fprintf(stderr, "usage: limit NODE PORT PARTITIONS MEMBERS\n");
+    if (argc != 6) {
+        fprintf(stderr, "usage: limit NODE PORT PARTITIONS MEMBERS RETENTION\n");
         return 2;
     }
     self = atoi(argv[1]);
     base_port = atoi(argv[2]);
     partition_count = atoi(argv[3]);
     group_size = atoi(argv[4]);
+    retention = atoll(argv[5]) > 0 ? atoll(argv[5]) : INT64_MAX;
     poller = epoll_create1(0);
     create_files();
     connect_peers();
     int listener = listen_on(base_port + self);
     epoll_ctl(poller, EPOLL_CTL_ADD, listener, &(struct epoll_event){.events = EPOLLIN, .data.ptr = NULL});
+    struct epoll_event synced = {.events = EPOLLIN | EPOLLET, .data.ptr = &journal};
+    epoll_ctl(poller, EPOLL_CTL_ADD, journal.wake_fd, &synced);
     for (bool is_blocked = false;;) {
         struct epoll_event events[256];
         int count = epoll_wait(poller, events, 256, is_blocked ? 1 : 100);
         for (int index = 0; index < count; index++) {
             if (events[index].data.ptr == NULL) {
                 add_connection(accept(listener, NULL, NULL), false);
-            } else {
+            } else if (events[index].data.ptr != &journal) {
                 receive(events[index].data.ptr);
             }
         }
+        complete_syncs();
         is_blocked = send_all();
         if (appended.size) {
-            sync_journal();
+            submit_appended();
+            complete_syncs();
             is_blocked = send_all();
             write_partition_files();
         }
