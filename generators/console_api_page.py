@@ -61,14 +61,18 @@ PLAIN = {str: "text", int: "integer", float: "number", bool: "boolean", Any: "an
 
 def answers() -> Iterator[tuple[str, type, Mapping[str, str]]]:
     """Each path that is read once, the type of its answer, and its parameters."""
-    things = get_type_hints(ApiDetailPages)
+    details = get_type_hints(ApiDetailPages, include_extras=True)
     for name, hint in get_type_hints(ApiPages, include_extras=True).items():
-        takes: Mapping[str, str] = next(iter(getattr(hint, "__metadata__", ())), {})
-        page = get_args(hint)[0] if get_origin(hint) is Annotated else hint
         if name != "events":
-            yield f"/api/{name}", get_args(get_args(page)[-1])[0], takes
-        if name in things:
-            yield f"/api/{name}/NAME", get_args(get_args(things[name])[-1])[0], {}
+            yield f"/api/{name}", *_signature(hint)
+        if name in details:
+            yield f"/api/{name}/NAME", *_signature(details[name])
+
+
+def _signature(hint: Any) -> tuple[type, Mapping[str, str]]:
+    """The response type and the parameters of a handler."""
+    handler, parameters = get_args(hint) if get_origin(hint) is Annotated else (hint, {})
+    return get_args(get_args(handler)[-1])[0], parameters
 
 
 class ReferencePage:

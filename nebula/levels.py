@@ -87,6 +87,8 @@ NODE_STATUS: Level = SIXTH
 """Nodes probe their links, exchange their fitness, and relay calls. Nothing is stored, so two nodes that support it use it at once."""
 CHECKED_MIRRORS: Level = SIXTH
 """Mirrors store the source's leader epochs, who wrote each group offset, and their promotions."""
+CURRENT_LAG: Level = SIXTH
+"""The peer call that makes a coordinator measure the lag of one group at once."""
 BALLOT_COPY: Level = SIXTH
 """A node keeps its terms and votes in two files. Earlier releases would leave the second one outdated."""
 JOURNAL_SIZE: Level = SIXTH

@@ -144,6 +144,7 @@ class World:
             "start": 0,
             "leaders": leaders,
             "replicas": replicas,
+            "in_sync": sorted(each["node"] for each in replicas if each["heard"]),
         }
 
     def end(self, topic: str, partition: int) -> int:
@@ -436,6 +437,7 @@ class World:
             "trend": ["falling", "steady", "steady", "rising"][place % 4],
             "caught_up_in_s": 240.0 if place % 4 == 0 else None,
             "trouble": trouble,
+            "held_up": False,
         }
 
     def group(self, name: str) -> Answer:
@@ -516,6 +518,7 @@ class World:
                     "trend",
                     "caught_up_in_s",
                     "trouble",
+                    "held_up",
                 )
             },
             "at": now,
@@ -523,6 +526,7 @@ class World:
             "topics": [topic],
             "configs": [],
             "queue": None,
+            "current": False,
             "waits_for": [],
             "waits_s": None,
             "members": members if row["members"] else [],

@@ -34,8 +34,8 @@ from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.console import Console
 from nebula.broker.http.console.console_users import ConsoleUsers, caller
 from nebula.broker.http.console.event_archive import EventArchive, led_by
-from nebula.broker.http.console.groups import open_here
 from nebula.broker.http.console.partition_search import PartitionSearcher
+from nebula.broker.http.console.transactions import open_here
 from nebula.broker.http.rest.service import RestService
 from nebula.broker.kafka.auth.passwords import read_password
 from nebula.broker.kafka.connection import Caller

@@ -269,9 +269,8 @@ def reporter_id(report: Any) -> int:
 def fetch_report_rows(client: NebulaClient, path: str) -> tuple[float, list[dict[str, Any]]]:
     """Fetch all pages of a report's list, with its timestamp. There are no rows if the report is unavailable."""
     at, rows = 0.0, list[dict[str, Any]]()
-    while response := fetch_report(
-        client, f"{path}{'&' if '?' in path else '?'}rows={PAGE}&page={len(rows) // PAGE + 1}"
-    ):
+    first = f"{path}{'&' if '?' in path else '?'}rows={PAGE}"
+    while "rows" in (response := fetch_report(client, f"{first}&page={len(rows) // PAGE + 1}") or {}):
         at = response["at"]
         rows += response["rows"]
         if len(response["rows"]) < PAGE:

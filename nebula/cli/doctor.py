@@ -8,7 +8,8 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Any, NamedTuple, get_args
+from shlex import quote
+from typing import Any, get_args
 
 import click
 
@@ -16,19 +17,21 @@ from nebula.addresses import text_of
 from nebula.broker.monitoring.types import ProblemKind
 from nebula.cli import replica_moves
 from nebula.cli.cluster import (
-    ELECTION_S,
     brokers_option,
     cluster_report,
     connect,
     contact_error,
+    fetch_report,
     ignored_http,
     reporter_id,
     together,
-    why_silent,
 )
+from nebula.cli.doctor_kafka import examine
+from nebula.cli.doctor_security import how_secured
+from nebula.cli.findings import Finding
 from nebula.cli.output import counted, output_option, show, slowly
 from nebula.cli.running import UNHEALTHY
-from nebula.cli.upgrade import behind, upgrade_levels
+from nebula.cli.upgrade import behind, has_first_release, upgrade_levels
 from nebula.errors.client import (
     AuthenticationFailed,
     CertificateRefused,
@@ -41,7 +44,6 @@ from nebula.errors.client import (
     Unreachable,
 )
 from nebula.errors.words import NEXT_UPGRADE_STEP, listed, span, upgrade_in_progress
-from nebula.levels import FIRST
 
 SLOW_MS = 500.0
 """A node whose loop stood still for longer is marked."""
@@ -67,17 +69,6 @@ WORDS = {"ok": "ok", "warn": "!", "bad": "BAD", "unknown": "?"}
 COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 
 
-class Finding(NamedTuple):
-    """One thing that was checked."""
-
-    status: str
-    """ok, warn (it needs you, though all works), bad or unknown."""
-    check: str
-    node: str | None
-    text: str
-    do: str | None = None
-
-
 @click.command()
 @click.option("-v", "--verbose", is_flag=True, help="Show all checks, including those that passed.")
 @ignored_http
@@ -88,7 +79,7 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
     with slowly("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
         first, levels = cluster_report(client), upgrade_levels(client)
         upgrading = list(_upgrade(levels))
-        if levels is not None and FIRST in levels["nodes"].values():
+        if has_first_release(levels):
             first, findings = levels, [*upgrading, *examine(client, foreign=False)]
         elif first is None:
             findings = [*examine(client)]
@@ -258,12 +249,19 @@ def _clock(ahead_s: float) -> Finding:
 
 
 def _groups(client: Any, node: int | None) -> Iterator[Finding]:
-    """How many groups there are, and what somebody should know of them. It may be over in a moment, so nothing is called bad."""
+    """Count the groups, and list their problems. These are not faults of the cluster, so they do not change the exit status."""
     report = client.report(f"groups?sort=-trouble&rows={GROUPS}", node=node) or {}
     ill = [f"{row['group']}: {row['trouble']}" for row in report.get("rows", ()) if row["trouble"]]
     if "total" in report:
         text = "; ".join([counted(report["total"], "group"), *ill]) + (". See `nebula explain GROUP`" if ill else "")
         yield Finding("unknown" if ill else "ok", "groups", None, text)
+    blocked = fetch_report(client, f"groups?sort=-held_up&rows={GROUPS + 1}", node) if ill else None
+    for row in (blocked or {}).get("rows", ()):
+        if row.get("held_up"):
+            text = f"The group {row['group']} is held up: {row['trouble']}."
+            yield Finding(
+                "warn", "group", None, text, f"Check its consumers, and see `nebula explain {quote(row['group'])}`."
+            )
 
 
 def _placement(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:
@@ -399,142 +397,3 @@ def _ready(client: Any, node: dict[str, Any]) -> Finding:
     except ClientError as error:
         return Finding("unknown", "ready", node["node"], error.text or error.what)
     return Finding("bad" if missing else "ok", "ready", node["node"], "; ".join(missing) or "ready")
-
-
-# The security findings of `nebula doctor`: super users, and the steps from an open cluster to a secured one.
-
-PAGE = "docs/security.md"
-CLOSED = 3
-"""The stage of a node that speaks only to those with the secret."""
-
-
-def how_secured(reports: Mapping[str, Any]) -> Finding:
-    """Describe the cluster's security in one sentence, with the next step.
-
-    :param reports: the "security" report of each node that responded.
-    """
-    having = {name: each for name, each in reports.items() if each["stage"]}
-    if not having:
-        return _open(reports)
-    bare = sorted(reports.keys() - having.keys())
-    if bare:
-        text = f"{listed(bare)} {'has' if len(bare) == 1 else 'have'} no secret yet, so the cluster is not secured"
-        return _warn(text, f"Restart {bare[0]} with --secret-file, and wait until it is ready.")
-    unsecured = sorted({other for each in having.values() if each["stage"] < CLOSED for other in each["without"]})
-    if unsecured:
-        known = {each["secret"] for each in having.values()}
-        if len(known) > 1:
-            return _warn(
-                "the nodes have different secrets, so the cluster is not secured",
-                f"Give {listed(unsecured)} the same secret file as the other nodes, and restart one node at a time.",
-            )
-        text = f"the cluster is not secured yet, because {listed(unsecured)} may have no secret"
-        return _warn(
-            text, f"Start {unsecured[0]} with --secret-file, or remove it: nebula members remove {unsecured[0]}."
-        )
-    if any(each["stage"] < CLOSED for each in having.values()):
-        return _warn("all nodes have the secret, and will start to require it in a few seconds", "Wait.")
-    if any(each["accepts"] for each in having.values()):
-        return _replaced(having)
-    return _clients(having)
-
-
-def _replaced(reports: Mapping[str, Any]) -> Finding:
-    """Several secrets count."""
-    waits = {name: why for each in reports.values() for name, why in each["waits"].items()}
-    if not waits:
-        text = "a manual secret rotation is in progress, and the old secret is still accepted"
-        return _warn(text, "Finish the rotation, or run: nebula secret rotate --yes")
-    text = f"a secret rotation is in progress, and the old secret is still accepted: the nodes are waiting for {listed(sorted(waits))}"
-    away = sorted(name for name, why in waits.items() if why and name not in reports)
-    return _warn(text, f"Start {away[0]}, or remove it: nebula members remove {away[0]}." if away else "Wait.")
-
-
-def _open(reports: Mapping[str, Any]) -> Finding:
-    reached = sorted({each["reached_at"] for each in reports.values()} - {""})
-    if reached:
-        text = f"anyone who can reach {reached[0]} can read, change and delete all data (--insecure)"
-        return _warn(text, f"To secure the cluster without downtime, see {PAGE}")
-    if any(each["guarded"] for each in reports.values()):
-        text = "clients must authenticate, but any user of this machine has full access through the inter-node port"
-        return _warn(text, "Restart each node with --secret-file, one at a time.")
-    return Finding("ok", "security", None, "not secured, but reachable only from this machine")
-
-
-def _clients(reports: Mapping[str, Any]) -> Finding:
-    """The nodes are secured. Are the clients?"""
-    lax = sorted(name for name, each in reports.items() if not each["guarded"])
-    if not lax:
-        return Finding("ok", "security", None, "nodes and clients are secured")
-    bare = sum(reports[name]["open_clients"] for name in lax)
-    if bare:
-        at = listed(sorted({address for name in lax for address in reports[name]["from"]})[:3])
-        text = f"the nodes are secured, but {counted(bare, 'client connection')} from {at} {'is' if bare == 1 else 'are'} not"
-        return _warn(
-            text,
-            f"Configure TLS and credentials on these clients ({PAGE}), then restart the nodes with --auth on, one at a time.",
-        )
-    return _warn("the nodes are secured, but clients do not have to authenticate", f"Restart {lax[0]} with --auth on.")
-
-
-def _warn(text: str, todo: str) -> Finding:
-    return Finding("warn", "security", None, text, todo)
-
-
-# The checks of `nebula doctor` for other clusters than Nebula's, which use only standard Kafka APIs.
-
-SLOW_S = 0.5
-"""A metadata response that takes longer counts as a fault."""
-
-
-def examine(client: Any, foreign: bool = True) -> Iterator[Finding]:
-    """Nodes, the controller, addresses, leaders and replicas. `foreign`: no node is known to be Nebula's."""
-    began = time.monotonic()
-    nodes = client.nodes()
-    seconds = time.monotonic() - began
-    answers = f"{counted(len(nodes), 'node')}, after {seconds * 1000:.0f} ms"
-    yield Finding("ok" if seconds < SLOW_S else "bad", "the cluster responds", None, answers)
-    try:
-        yield Finding("ok", "a controller is elected", None, f"node {client.leader(timeout=ELECTION_S).id}")
-    except ClientError:
-        yield Finding(
-            "bad", "a controller is elected", None, "no controller: a majority of the nodes must be running; see below"
-        )
-    yield from together(_advertised, nodes)
-    if foreign:
-        text = "these brokers are not Nebula, or run its first release, so only the standard Kafka checks were run"
-        yield Finding("unknown", "readiness", None, text)
-    yield from _topics(client)
-
-
-def _advertised(node: Any) -> Finding:
-    """Check that the node's advertised address is reachable from this machine."""
-    why, at = why_silent((node.host, node.port)), text_of((node.host, node.port))
-    if why is not None:
-        return Finding(
-            "bad",
-            "address",
-            str(node.id),
-            f"{why}. Clients use this address: check that the broker is running and advertises the right address",
-        )
-    return Finding("ok", "address", str(node.id), f"{at} is reachable as advertised")
-
-
-def _topics(client: Any) -> Iterator[Finding]:
-    leaderless, behind, count = [], [], 0
-    for name in client.topics(internal=True):
-        for each in client.describe_topic(name, offsets=False).partitions:
-            count += 1
-            if each.leader < 0:
-                leaderless.append(f"{name}-{each.partition}")
-            elif len(each.isr) < len(each.replicas):
-                behind.append(f"{name}-{each.partition}")
-    yield Finding("bad" if leaderless else "ok", "every partition has a leader", None, _some(leaderless, count))
-    yield Finding("bad" if behind else "ok", "every replica is in sync", None, _some(behind, count))
-
-
-def _some(names: list[str], count: int) -> str:
-    if not names:
-        return counted(count, "partition")
-    more = f" and {len(names) - 5} more" if len(names) > 5 else ""
-    return f"{len(names)} of {count} failed this check: {', '.join(names[:5])}{more}; run `nebula explain {names[0]}`"

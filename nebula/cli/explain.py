@@ -6,7 +6,6 @@ import difflib
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import Any
-from urllib.parse import quote
 
 import click
 
@@ -16,13 +15,13 @@ from nebula.cli.cluster import (
     brokers_option,
     cluster_report,
     connect,
-    fetch_report,
     is_nebula,
     place_of,
     together,
     why_silent,
 )
 from nebula.cli.group_life import describe_problems, rebalances
+from nebula.cli.health import group_lag, is_healthy, out_of_sync, with_reported_isr
 from nebula.cli.output import counted
 from nebula.cli.transactions import age, typed_name
 from nebula.errors.client import ClientError, InvalidGroup, NoSuchTopic, NotAuthorised, UnsupportedByBroker
@@ -43,9 +42,7 @@ def explain(name: str, brokers: Any) -> None:
         topic, number = place_of(client, name)
         called = _Names(client)
         try:
-            lines = _partition(client, topic, number, called) if topic in topics and number is not None else None
-            if lines is None and topic in topics:
-                lines = _topic(client, topic, called)
+            lines = _topic(client, topic, number, called) if topic in topics else None
             if lines is not None and _waits_for_restore(client, topic):
                 click.echo(
                     f"{topic} accepts no records until its restore is finished. Run `nebula doctor` for the next step."
@@ -87,13 +84,16 @@ def _waits_for_restore(client: Any, topic: str) -> bool:
     return _config(client, topic, "nebula.restoring") == "true"
 
 
-def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:
-    """Explain a topic: one summary of its healthy partitions, and each of the others individually."""
+def _topic(client: Any, topic: str, number: int | None, called: _Names) -> Iterator[str]:
+    """Explain the partition `number`, or a whole topic: one summary of its healthy partitions, and each of the others individually."""
     partitions = client.describe_topic(topic).partitions
+    if number is not None and number >= len(partitions):
+        raise NoSuchTopic(f"{topic}-{number}: the topic has {len(partitions)} partitions")
+    partitions = with_reported_isr(client, topic, partitions if number is None else [partitions[number]], called.by_id)
     if len(partitions) == 1:
-        yield from _partition(client, topic, 0, called)
+        yield from _partition(client, topic, partitions[0], called)
         return
-    ill = [each for each in partitions if each.leader < 0 or set(each.replicas) - set(each.isr)]
+    ill = [each for each in partitions if not is_healthy(each)]
     well = len(partitions) - len(ill)
     if well:
         which = f"{well} of {len(partitions)} partitions of {topic} are" if ill else f"{topic} is"
@@ -105,26 +105,22 @@ def _topic(client: Any, topic: str, called: _Names) -> Iterator[str]:
             f"It holds {counted(held, 'record')} in {counted(well, 'partition')}. "
             f"For the details of one partition, run `nebula explain {topic}-0`."
         )
-    late = {frozenset(each.replicas) - set(each.isr) for each in ill}
+    late = {frozenset(out_of_sync(each)) for each in ill}
     if len(ill) > 1 and len(late) == 1 and all(each.leader >= 0 for each in ill):
         yield f"{len(ill)} of {len(partitions)} partitions of {topic} have the same replicas out of sync. The first of them:"
-        yield from _partition(client, topic, ill[0].partition, called)
+        yield from _partition(client, topic, ill[0], called)
         return
     for each in ill[:SHOWN]:
         if well or each is not ill[0]:
             yield ""
-        yield from _partition(client, topic, each.partition, called)
+        yield from _partition(client, topic, each, called)
     if len(ill) > SHOWN:
         yield ""
         yield f"{len(ill) - SHOWN} more partitions are unhealthy. `nebula topic describe {topic}` lists them."
 
 
-def _partition(client: Any, topic: str, number: int, called: _Names) -> Iterator[str]:
-    info = client.describe_topic(topic)
-    if number >= len(info.partitions):
-        raise NoSuchTopic(f"{topic}-{number}: the topic has {len(info.partitions)} partitions")
-    each = info.partitions[number]
-    nodes = client.nodes()
+def _partition(client: Any, topic: str, each: Any, called: _Names) -> Iterator[str]:
+    number, nodes = each.partition, client.nodes()
     ours = is_nebula(client, nodes)
     known = {node.id for node in nodes if ours or node.running}
     needed = len(each.replicas) // 2 + 1 if ours else int(client.topic_configs(topic)["min.insync.replicas"].value or 1)
@@ -144,17 +140,18 @@ def _partition(client: Any, topic: str, number: int, called: _Names) -> Iterator
             else (f"It holds no records; the next one gets offset {each.high}.")
         )
     yield from _held_up(client, TopicPartition(topic, number))
-    late = [node for node in each.replicas if node not in each.isr]
+    late = out_of_sync(each)
     if late:
         gone = [node for node in late if node not in known]
         yield f"Out of sync or down: {called[late]}" + (
             f"; not registered as running: {called[gone]}." if gone else "."
         )
         left = len(each.isr) - needed
-        yield (
-            f"It can lose {left} more of its replicas and still accept writes." if left > 0
-            else "One more failure would stop writes. Bring these nodes back before you stop another one."
-        )  # fmt: skip
+        if left > 0:
+            yield f"It can lose {left} more of its replicas and still accept writes."
+        else:
+            effect = "Too few replicas are in sync to accept writes" if left else "One more failure would stop writes"
+            yield f"{effect}. Bring these nodes back before you stop another one."
     else:
         yield "Every replica is in sync" + ("." if _waits_for_restore(client, topic) else ": the partition is healthy.")
     preferred = each.replicas[0]
@@ -218,7 +215,7 @@ def _leaderless(each: Any, nodes: list[Any], needed: int, ours: bool, called: _N
 
 def _group(client: Any, name: str) -> Iterator[str]:
     info = client.describe_group(name)
-    lags = client.group_lag(name, seconds=True)
+    lags, report = group_lag(client, name)
     states = {
         "Stable": "Its members have their assignments and are consuming.",
         "PreparingRebalance": "A rebalance is in progress: the group is waiting for its members to rejoin.",
@@ -230,7 +227,6 @@ def _group(client: Any, name: str) -> Iterator[str]:
     portrait = client.group_portrait(name)
     reads = {m.id: [str(place) for place in m.assignment] for m in info.members}
     problems = [] if portrait is None else list(describe_problems(portrait, reads))
-    report = (portrait and fetch_report(client, f"groups/{quote(name, safe='')}")) or {}
     if not problems and info.members and report.get("trouble"):
         states["Stable"], problems = "Its members have their assignments.", [f"It is held up: {report['trouble']}."]
     yield f"Group {name} is {info.state}. {states.get(info.state, '')}".rstrip()
@@ -255,7 +251,7 @@ def _group(client: Any, name: str) -> Iterator[str]:
         waiting = max((each.seconds or 0.0 for each in known), default=0.0)
         if delayed := (report.get("queue") or {}).get("delayed"):
             yield f"That includes {counted(delayed, 'delayed job')}."
-            waiting = report["seconds"]  # only the coordinator knows which job is the first that is due
+            waiting = report["seconds"]  # Kafka's APIs, the fallback, cannot tell which job is the first that is due
         if waiting:
             bound = "at least " if any(each.lag and each.seconds is None for each in known) else ""
             yield f"The oldest record that it has not consumed was published {bound}{span(waiting)} ago."
@@ -279,11 +275,11 @@ class _Names:
         self._client = client
 
     @cached_property
-    def _names(self) -> dict[int, str]:
+    def by_id(self) -> dict[int, str]:
         return {each.id: each.name for each in replica_moves.members(self._client) if each.name != str(each.id)}
 
     def __getitem__(self, numbers: Sequence[int]) -> str:
-        return _list(self._names.get(number, f"node {number}") for number in numbers)
+        return _list(self.by_id.get(number, f"node {number}") for number in numbers)
 
 
 def _list(items: Any) -> str:

@@ -12,6 +12,7 @@ from nebula.cli import names
 from nebula.cli.cluster import brokers_option, connect, fetch_report_rows
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.group_life import describe_problems, rebalances
+from nebula.cli.health import group_lag, total_lag
 from nebula.cli.output import counted, output_option, show
 from nebula.cli.running import UNHEALTHY
 
@@ -143,14 +144,14 @@ def lag(name: str | None, watch: bool, brokers: Any, output: str) -> None:
 
 
 def sums(client: Any) -> list[dict[str, Any]]:
-    """The lag of each group. What the nodes have measured is taken for many groups, for to ask about each takes minutes."""
+    """The lag of each group. With many groups, measuring each would take minutes, so the coordinators' latest round is used."""
     names = [each.name for each in client.groups()]
     known = {row["group"]: row for row in _measured(client, len(names))} if len(names) > ASKED else {}
     return [known.get(name) or _sum(client, name) for name in names]
 
 
 def _measured(client: Any, wanted: int) -> list[dict[str, Any]]:
-    """The lag of the groups whose coordinators know it, if they can of as many as `wanted`. They measure it while somebody asks."""
+    """Return the groups whose lag the coordinators have measured. They do so only on demand, so wait briefly for `wanted` groups."""
     until = time.monotonic() + MEASURED_S
     while True:
         _at, rows = fetch_report_rows(client, "groups")
@@ -166,13 +167,9 @@ def _measured(client: Any, wanted: int) -> list[dict[str, Any]]:
 
 def _sum(client: Any, name: str) -> dict[str, Any]:
     """The lag of a whole group."""
-    partitions = client.group_lag(name, seconds=True)
-    rows = [each for each in partitions if each.lag >= 0]
-    if partitions and not rows:  # its members have committed nothing yet
-        return {"group": name, "lag": None, "seconds": None, "partitions": 0}
-    ages = [each.seconds for each in rows if each.lag]
-    oldest = None if None in ages else round(max(ages, default=0.0), 1)
-    return {"group": name, "lag": sum(each.lag for each in rows), "seconds": oldest, "partitions": len(rows)}
+    lags, _report = group_lag(client, name)
+    records, seconds = total_lag(lags)
+    return {"group": name, "lag": records, "seconds": seconds, "partitions": sum(each.lag >= 0 for each in lags)}
 
 
 def _lags(client: Any, name: str) -> list[dict[str, Any]]:
@@ -184,7 +181,7 @@ def _lags(client: Any, name: str) -> list[dict[str, Any]]:
             "lag": each.lag if each.lag >= 0 else None,
             "seconds": None if each.seconds is None else round(each.seconds, 1), "member": each.member or None,
         }
-        for each in client.group_lag(name, seconds=True)
+        for each in group_lag(client, name)[0]
     ]  # fmt: skip
 
 

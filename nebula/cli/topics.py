@@ -10,6 +10,7 @@ import click
 
 from nebula.cli import names, replica_moves
 from nebula.cli.cluster import brokers_option, cluster_report, connect, fetch_report_rows, place_of
+from nebula.cli.health import out_of_sync
 from nebula.cli.output import counted, output_option, show, show_one
 from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cli.tier import COLUMNS, tier_columns
@@ -118,7 +119,7 @@ def _row(info: Any, more: Mapping[str, Any]) -> dict[str, Any]:
         "per_s": more.get("published_per_s"),
         "last_record_s_ago": more.get("ago"),
         "leaderless": sum(1 for each in info.partitions if each.leader < 0),
-        "behind": sum(1 for each in info.partitions if len(each.isr) < len(each.replicas)),
+        "behind": sum(1 for each in info.partitions if out_of_sync(each)),
     }
 
 

@@ -10,6 +10,7 @@ import click
 from nebula.cli.cluster import REPORT_TIMEOUT_S, brokers_option, connect, together
 from nebula.cli.output import counted
 from nebula.errors.client import ClientError
+from nebula.levels import FIRST
 
 
 def behind(levels: Mapping[str, Any]) -> tuple[list[str], list[str]]:
@@ -17,6 +18,11 @@ def behind(levels: Mapping[str, Any]) -> tuple[list[str], list[str]]:
     nodes = levels["nodes"]
     older = [name for name, level in nodes.items() if level is not None and level < levels["newest"]]
     return older, [name for name, level in nodes.items() if level is None]
+
+
+def has_first_release(levels: Mapping[str, Any] | None) -> bool:
+    """Whether a node runs the first release, which does not report its state to the others."""
+    return levels is not None and FIRST in levels["nodes"].values()
 
 
 def upgrade_levels(client: Any) -> dict[str, Any] | None:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.doctor import Finding, _fast_path, _unreached, consistent, lasting, steady, summary
+from nebula.cli.doctor import _fast_path, _unreached, consistent, lasting, steady, summary
+from nebula.cli.findings import Finding
+from nebula.client import NebulaClient
 from nebula.errors import AuthenticationFailed, ServerError
 from nebula.errors.client import CertificateRefused, ConnectionRefused
 from tests.cli.live import Live
@@ -150,6 +153,10 @@ class DoctorTests(Live):
         ours = f"fast path is {self.cluster.nodes['n2'].fast_path_status}"
         self.assertEqual([row["text"] for row in rows if row["check"] == "kernel"], [ours, ours])
         self.assertIn("BAD", (await self.ran("doctor", "-v")).out)
+        await self.until("One more failure would stop writes", "explain", "orders-0")
+        with NebulaClient(self.cluster.bootstrap) as client:
+            (row,) = (await deferToThread(client.report, "raft?topic=orders&partition=0"))["rows"]
+        self.assertEqual(row["in_sync"], ["n2", "n3"])
 
     async def test_a_topic_that_waits_for_its_restore(self) -> None:
         """Broken: a topic refuses all publishes, and `doctor` and `explain` say that all is well; or their way out does not work."""

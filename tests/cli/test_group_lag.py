@@ -26,6 +26,8 @@ class Cluster:
         return [SimpleNamespace(name=name) for name in self.names]
 
     def report(self, path: str, **_more: object) -> Any:
+        if path.startswith("groups/"):
+            return None
         page = int(path.rpartition("page=")[2])
         rows = [{"group": name, "lag": 5, "seconds": 1.5, "partitions": 3, "members": 0} for name in self.names]
         rows[-1]["lag"] = None
@@ -83,7 +85,7 @@ class AlterTests(SynchronousTestCase):
 class GroupLagTests(SynchronousTestCase):
     """All groups at once."""
 
-    def test_many(self) -> None:
+    def test_many_groups_take_the_latest_round(self) -> None:
         """Broken: the lag of a thousand groups takes minutes, for each is asked about by itself."""
         self.patch(groups, "MEASURED_S", 0.0)
         cluster = Cluster(1001)
@@ -92,7 +94,7 @@ class GroupLagTests(SynchronousTestCase):
         self.assertEqual(rows[0], {"group": "g0000", "lag": 5, "seconds": 1.5, "partitions": 3})
         self.assertEqual((rows[-1]["lag"], cluster.asked), (7, ["g1000"]))
 
-    def test_few(self) -> None:
+    def test_few_groups_are_measured_now(self) -> None:
         """Broken: a script that waits until all is read sees a lag of some seconds ago."""
         cluster = Cluster(ASKED)
         self.assertEqual({row["lag"] for row in sums(cluster)}, {7})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from datetime import datetime, timedelta
 from itertools import islice
 from unittest import mock
@@ -11,7 +12,9 @@ import click
 from twisted.internet.threads import deferToThread
 
 from nebula.broker.coordinators import lag
+from nebula.broker.monitoring import group_reports
 from nebula.cli import names
+from nebula.cli.health import group_lag
 from nebula.cli.main import root
 from nebula.client import NebulaClient
 from nebula.client.core.admin import TopicCalls
@@ -94,11 +97,47 @@ class GroupTests(Live):
             await deferToThread(delay_all, client)
             told = (await self.until("That includes 100 delayed jobs", "explain", "later")).out
             self.assertNotIn("2 days", told)
+            self.assertEqual(
+                [(row["lag"], row["seconds"]) for row in await self.rows("group", "lag", "later")], [(100, 0)]
+            )
             await self.good("topic", "produce", "later", "-m", "now")
             await deferToThread(client.consume, "later", group="later", protocol="share")
             await self.until(
                 "with 100 delayed jobs, it has reached share.partition.max.record.locks (100)", "explain", "later"
             )
+
+    async def test_the_nodes_and_kafkas_apis_agree_on_the_lag(self) -> None:
+        """If this failed, `group lag` would show old figures, or others than the Python client and Kafka's tools."""
+        await self.good("topic", "create", "mixed", "-p", "3")
+        await self.good("topic", "produce", "mixed", "-p", "0", text="x\n" * 9)
+        await self.good("group", "reset", "both", "-t", "mixed", "-p", "0", "-p", "1", "--to", "earliest", "--yes")
+        await self.good("topic", "trim", "mixed", "0", "2", "--yes")
+        with NebulaClient(self.cluster.bootstrap) as client:
+            await deferToThread(client.consume, "mixed", group="both", protocol="consumer")
+            await self.settled(lambda rows: [bool(row["member"]) for row in rows] == [True] * 3, "group", "lag", "both")
+            for added in (1, 2):
+                await deferToThread(client.publish, "mixed", None, "x", partition=2)
+                lags, report = await deferToThread(group_lag, client, "both")
+                expected = await deferToThread(client.group_lag, "both")
+                self.assertTrue(report["current"])
+                self.assertEqual([each[:7] for each in lags], [each[:7] for each in expected])
+                self.assertEqual([(each.end, each.lag) for each in lags], [(9, 7), (0, 0), (added, -1)])
+
+    async def test_doctor_and_explain_report_a_stalled_offset(self) -> None:
+        """If this failed, `doctor` would hide a consumer that is stuck on one record, or scripts would take it for a cluster fault."""
+        self.patch(lag, "ROUND_S", 0.1)
+        self.patch(group_reports, "STALLED_S", 0.1)
+        await self.good("topic", "create", "bills", "-p", "1")
+        await self.good("topic", "produce", "bills", text="x\n" * 5)
+        await self.good("group", "reset", "stuck", "-t", "bills", "--to", "3", "--yes")
+        self.assertNotIn("stuck", (await self.good("doctor")).out)
+        with NebulaClient(self.cluster.bootstrap) as client:
+            await deferToThread(client.consume, "bills", group="stuck", protocol="consumer")
+            doctor = await self.until("group: The group stuck is held up: the committed offset of bills-0", "doctor")
+            self.assertEqual((doctor.code, doctor.out[:17]), (0, "Everything works."))
+            figures = re.search(r"since .* UTC, and the next record is at offset 3", doctor.out)[0]
+            self.assertIn(figures, (await self.good("explain", "stuck")).out)
+            self.assertIn(figures, (await deferToThread(client.report, "groups/stuck"))["trouble"])
 
     async def test_a_reset_that_skips(self) -> None:
         """If this failed, a dry run would hide that unread records are skipped, or that the group's members are still running."""

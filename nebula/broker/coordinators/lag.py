@@ -1,7 +1,8 @@
 """The consumer lag of the groups that this node coordinates, in records and in seconds.
 
 Their partitions may be led by any node, so the leaders are queried, once for all groups and at most every ROUND_S
-seconds. Lag in seconds is the age of the first unconsumed record, and 0 at the end of a partition.
+seconds. One group can also be measured on request. Lag in seconds is the age of the first unconsumed record, and 0 at the end of a
+partition.
 
 Share groups commit no offsets. Their states give each partition's first unsettled record, and how many later ones are
 settled. A job that was released with a delay is not late, so their lag in seconds is that of the first job that is due.
@@ -21,7 +22,7 @@ from twisted.logger import Logger
 
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators
+from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock, within
 from nebula.broker.process.counters import Sample
@@ -49,6 +50,9 @@ MAX_PARSED_RECORDS, MAX_PARSED_BYTES = 5_000, 4 << 20
 """The records that one request may parse to find timestamps within batches, and the size of such a batch when it is decompressed."""
 MAX_MARKERS = 16
 """Transaction markers that are skipped on the way to the next record."""
+
+NO_COMMIT = 1 << 62
+"""The offset that stands for a missing commit. It is beyond every log, so the leader reports its end and reads nothing."""
 
 LagQuestion = Sequence[tuple[str, int, Offset]]
 """Rows of (topic, partition, committed offset)."""
@@ -152,8 +156,23 @@ class LagWatch:
             yield "nebula_group_lag_seconds", labels, row.seconds
             yield "nebula_group_stalled_seconds", labels, row.stalled_s
 
+    async def of_group(self, group: AnyGroup, assigned: Iterable[tuple[str, int]]) -> list[PartitionLag] | None:
+        """Measure one group now, without its stalls; None unless all its partitions could be measured.
+
+        :param assigned: the partitions that a consumer group's members read. One without a commit gets a row with NO_COMMIT.
+        """
+        pace, keys = Pace(Turns(self._clock)), self._shared([group])
+        offsets = dict.fromkeys(assigned, NO_COMMIT)
+        async for partition, commit in pace.through(list(group.offsets.items()), 2):
+            if commit.offset >= 0 and self._cluster.is_current_topic(partition[0], commit):
+                offsets[partition] = commit.offset
+        wanted = [*await self._starts(keys), *((group.name, *each, offset) for each, offset in offsets.items())]
+        rows = await self._measure(self._group_by_leader(wanted), pace)
+        is_complete = len(rows) == len(wanted) < MAX_GROUP_PARTITIONS
+        return await self._with_states(rows, keys, pace) if is_complete else None
+
     async def _round(self) -> None:
-        keys = self._shared()
+        keys = self._shared([group for shard in self._coordinators.shards() for group in shard.groups.values()])
         pace = Pace(Turns(self._clock))
         rows = await self._measure(await self._by_leader(await self._starts(keys), pace), pace)
         rows = await self._with_states(rows, keys, pace)
@@ -196,9 +215,8 @@ class LagWatch:
         self._stalls, self.measured_ms = stalls, now_ms
         return found
 
-    def _shared(self) -> dict[tuple[str, str, int], ShareKey]:
-        """The partitions that share groups read, by group, topic and number."""
-        groups = [group for shard in self._coordinators.shards() for group in shard.groups.values()]
+    def _shared(self, groups: Iterable[AnyGroup]) -> dict[tuple[str, str, int], ShareKey]:
+        """The partitions that the share groups among `groups` read, by group, topic and number."""
         places = (
             ((group.name, topic.name, number), ShareKey(group.name, topic_id.hex(), number))
             for group in groups
@@ -257,14 +275,17 @@ class LagWatch:
             return None
         return self._cluster.live_leader(topic.partitions[index].group)[0]
 
-    async def _by_leader(self, shared: Iterable[GroupPlace], pace: Pace) -> dict[NodeName, list[GroupPlace]]:
-        """Group the positions to measure by the leader of their partition. `shared` has those of share groups."""
+    def _group_by_leader(self, positions: Iterable[GroupPlace]) -> dict[NodeName, list[GroupPlace]]:
+        """Group positions by the leader of their partition, omitting those without a leader."""
         found: dict[NodeName, list[GroupPlace]] = {}
-        cluster, count = self._cluster, 0
-        for place in shared:
-            count += 1
-            if (leader := self._leader(*place[1:3])) is not None:
-                found.setdefault(leader, []).append(place)
+        for position in positions:
+            if (leader := self._leader(*position[1:3])) is not None:
+                found.setdefault(leader, []).append(position)
+        return found
+
+    async def _by_leader(self, shared: Sequence[GroupPlace], pace: Pace) -> dict[NodeName, list[GroupPlace]]:
+        """Return the positions of all groups, by the leader of their partition. `shared` has those of share groups."""
+        cluster, count, found = self._cluster, len(shared), self._group_by_leader(shared)
         for shard in self._coordinators.shards():
             for group in list(shard.groups.values()):
                 if pace.spend(1):

@@ -1,4 +1,4 @@
-"""Reports on the consumer groups that this node coordinates, for the console: members, lag and its trend, rebalances and problems."""
+"""Reports on the consumer groups that this node coordinates: members, lag and its trend, rebalances and problems."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
-from nebula.broker.coordinators.lag import ROUND_S, LagWatch, PartitionLag
+from nebula.broker.coordinators.lag import NO_COMMIT, ROUND_S, LagWatch, PartitionLag
 from nebula.broker.monitoring.health_checks import unread
 from nebula.broker.monitoring.report_types import GroupNumbers, GroupPortrait, GroupReport
 from nebula.broker.monitoring.types import GroupPartition, LagForecast, LagSeries, MemberReads, MemberRow
@@ -38,12 +38,13 @@ OLD_S = 2 * ROUND_S
 """Seconds after which a lag is not of now any more."""
 UNITS, PART_UNITS = 20, 3
 """Work of one group's row, and of each of its partitions, in microseconds."""
+OffsetByPartition = Mapping[tuple[str, int], int]
 Point = tuple[float, int]
 """Seconds since 1970, and the lag in records."""
 
 
 class GroupReports:
-    """Reads them off the coordinators."""
+    """Builds the reports from the coordinators' groups and their measured lag."""
 
     def __init__(self, coordinators: Coordinators, lag: LagWatch, wall_ms: Callable[[], int]) -> None:
         self._wall_ms = wall_ms
@@ -68,7 +69,11 @@ class GroupReports:
                 if not group.members and known is not None and known[0] == mark:
                     found[name], units = known[1], PART_UNITS
                 else:
-                    found[name] = {**self._numbers(group), "members": len(group.members), "partitions": len(parts)}
+                    found[name] = {
+                        **self._numbers(group, parts),
+                        "members": len(group.members),
+                        "partitions": len(parts),
+                    }
                     units = UNITS
                 if not group.members:
                     idle[name] = mark, found[name]
@@ -93,7 +98,7 @@ class GroupReports:
             self._history.setdefault(name, deque(maxlen=POINTS)).append((now, sum(part.records for part in parts)))
 
     def _parts(self, group: AnyGroup) -> list[PartitionLag]:
-        """The group's lag by partition, allowing for offsets committed since it was measured."""
+        """The group's lag by partition in the latest round, allowing for offsets committed since then."""
         if isinstance(group, ShareGroup):
             places = group.places
             return [part for part in self._by_group.get(group.name, ()) if (part.topic, part.partition) in places]
@@ -104,8 +109,8 @@ class GroupReports:
                 found.append(part if committed.offset == part.committed else _newer(part, committed.offset))
         return found
 
-    def _numbers(self, group: AnyGroup) -> GroupNumbers:
-        parts = self._parts(group)
+    def _numbers(self, group: AnyGroup, parts: list[PartitionLag]) -> GroupNumbers:
+        """The figures for the lag `parts`. Problems come from the latest round, which alone knows the stalls."""
         read = Counter(topic for topic, _ in (group.places if isinstance(group, ShareGroup) else group.offsets))
         by_topic: dict[str, list[PartitionLag]] = {topic: [] for topic in sorted({*read, *(group.subscribed() or ())})}
         for part in parts:
@@ -113,11 +118,12 @@ class GroupReports:
         # Where parts are missing, some leader has not said how far its partition is.
         lags = {topic: _lag(some) if len(some) >= read[topic] else None for topic, some in by_topic.items()}
         lag, seconds = _lag(parts) if parts and len(parts) >= read.total() else (None, None)
-        history = self._history.get(group.name, ())
+        history, measured = self._history.get(group.name, ()), self._parts(group)
         return {
             "group": group.name, "state": group.state, "topics": lags, "lag": lag, "seconds": seconds,
             "protocol": group.protocol_type if isinstance(group, AssignedGroup) else "classic",
-            "generation": group.generation, **trend(history), "trouble": self._problem(group, parts),
+            "generation": group.generation, **trend(history), "trouble": self._problem(group, measured),
+            "held_up": bool(group.members) and any(map(_is_held_up, measured)),
         }  # fmt: skip
 
     def _problem(self, group: AnyGroup, parts: list[PartitionLag]) -> str | None:
@@ -146,29 +152,58 @@ class GroupReports:
     # ── one group ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def one(self, name: str) -> GroupPortrait | None:
-        """Everything about a group; None if it is not coordinated here. Peers ask for it by the call "group"."""
-        group = next((shard.groups[name] for shard in self._coordinators.shards() if name in shard.groups), None)
+        """Handle the peer call "group": describe a group with the lag of the latest round; None if it is not coordinated here."""
+        group = self._find(name)
         if group is None:
             return None
         self.tick()
-        reads = _reads(group)
-        readers = {(topic, index): who for who, places in reads.items() for topic in places for index in places[topic]}
         parts = self._parts(group)
-        lags = {(part.topic, part.partition): part for part in parts}
-        committed: dict[tuple[str, int], int] = {place: row.offset for place, row in group.offsets.items()}
-        own = lags
-        if isinstance(group, ShareGroup):  # its members share each partition, and nobody is behind alone
-            committed, readers, own = {place: lag.committed for place, lag in lags.items()}, {}, {}
-        places = sorted({*committed, *readers})
-        description = self._coordinators.portrait(name) or {}
+        if isinstance(group, ShareGroup):
+            return self._describe(group, parts, {(part.topic, part.partition): part.committed for part in parts}, {})
+        return self._describe(group, parts, {partition: row.offset for partition, row in group.offsets.items()}, {})
+
+    async def current(self, name: str) -> GroupPortrait | None:
+        """Handle the peer call "current_group": like `one`, but measure the lag now if the leaders of all partitions respond."""
+        group = self._find(name)
+        if group is None:
+            return None
+        assigned = {} if isinstance(group, ShareGroup) else _readers(_reads(group))
+        rows = await self._lag.of_group(group, assigned)
+        if rows is None or self._find(name) is not group:
+            return self.one(name)
+        self.tick()
+        parts = [row for row in rows if row.committed != NO_COMMIT]
+        committed = {(row.topic, row.partition): row.committed for row in parts}
+        ends = {(row.topic, row.partition): row.end for row in rows}
+        portrait = self._describe(group, parts, committed, ends)
+        # A rebalance may have assigned more partitions meanwhile.
+        return {**portrait, "current": all(row["end"] is not None for row in portrait["partitions"])}
+
+    def _find(self, name: str) -> AnyGroup | None:
+        return next((shard.groups[name] for shard in self._coordinators.shards() if name in shard.groups), None)
+
+    def _describe(
+        self, group: AnyGroup, parts: list[PartitionLag], committed: OffsetByPartition, ends: OffsetByPartition
+    ) -> GroupPortrait:
+        """:param ends: the end offsets of partitions that `parts` lacks, as far as they are known."""
+        reads, lags = _reads(group), {(part.topic, part.partition): part for part in parts}
+        # The members of a share group share each partition, so none has a lag of its own.
+        readers, own = ({}, {}) if isinstance(group, ShareGroup) else (_readers(reads), lags)
+        description = self._coordinators.portrait(group.name) or {}
         return {
-            **self._numbers(group), "members": [_member(row, reads[row["member"]], own) for row in description["members"]],
+            **self._numbers(group, parts), "members": [_member(row, reads[row["member"]], own) for row in description["members"]],
             "partitions": [
-                _partition(place, committed.get(place), lags.get(place), readers.get(place)) for place in places
+                _partition(each, committed.get(each), lags.get(each), readers.get(each), ends.get(each))
+                for each in sorted({*committed, *readers})
             ],
             "rebalances": description["rebalances"], "waits_for": description["waits_for"], "waits_s": description["waits_s"],
-            "history": series(self._history.get(name, ())),
+            "history": series(self._history.get(group.name, ())), "current": False,
         }  # fmt: skip
+
+
+def _readers(reads: Mapping[str, Mapping[str, list[int]]]) -> dict[tuple[str, int], str]:
+    """The member that reads each partition, given the result of `_reads`."""
+    return {(topic, index): member for member, topics in reads.items() for topic in topics for index in topics[topic]}
 
 
 def _reads(group: AnyGroup) -> dict[str, dict[str, list[int]]]:
@@ -193,9 +228,13 @@ def _late(group: AssignedGroup[Any, Any, Any], now: float) -> str | None:
     return None
 
 
+def _is_held_up(part: PartitionLag) -> bool:
+    return bool(part.lock_limit) or part.stalled_s >= STALLED_S
+
+
 def _held_up(parts: Iterable[PartitionLag], measured_ms: int) -> str | None:
     """Describe the partition in which a group has made no progress for longest; None if it progresses in all."""
-    stuck = [part for part in parts if part.lock_limit or part.stalled_s >= STALLED_S]
+    stuck = list(filter(_is_held_up, parts))
     if not stuck:
         return None
     worst = max(stuck, key=lambda part: (part.stalled_s, part.seconds))
@@ -244,10 +283,10 @@ def _member(
 
 
 def _partition(
-    place: tuple[str, int], committed: int | None, lag: PartitionLag | None, member: str | None
+    place: tuple[str, int], committed: int | None, lag: PartitionLag | None, member: str | None, end: int | None = None
 ) -> GroupPartition:
     return {
-        "topic": place[0], "partition": place[1], "committed": committed, "end": lag.end if lag is not None else None,
+        "topic": place[0], "partition": place[1], "committed": committed, "end": lag.end if lag is not None else end,
         "lag": lag.records if lag is not None else None, "seconds": round(lag.seconds, 1) if lag is not None else None,
         "member": member,
     }  # fmt: skip

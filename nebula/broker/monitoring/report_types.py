@@ -98,6 +98,8 @@ class GroupNumbers(LagForecast):
     protocol: str
     generation: int
     trouble: str | None
+    held_up: NotRequired[bool]
+    """Releases up to 0.3.0 do not report it."""
 
 
 class GroupReport(GroupNumbers):
@@ -117,6 +119,7 @@ class GroupPortrait(GroupNumbers):
     waits_for: list[str]
     waits_s: float | None
     history: LagSeries
+    current: NotRequired[bool]
 
 
 class NodeReport(TypedDict):

@@ -5,7 +5,7 @@ that `nebula.broker.http.console.responses` describes, and `nebula.broker.http` 
 
 - `event_archive`: a node's events on disk, and what the node led.
 - `merged_events`: the events of all nodes, also in sentences.
-- `cluster`, `raft`, `topics`, `groups`, `permissions`: the handlers of the paths.
+- `cluster`, `raft`, `topics`, `groups`, `transactions`, `permissions`: the handlers of the paths.
 - `search`, `partition_search`: record search. `console_users`: authentication and authorization.
 - `queues`: the jobs of share groups. `tiers`: the state of tiered storage.
 - `actions`, `record_actions`: state-changing actions. `internal_calls`: the Kafka requests that they make.

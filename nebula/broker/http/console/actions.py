@@ -8,13 +8,14 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
 from nebula.broker.http.console.chaos import Chaos
-from nebula.broker.http.console.groups import GroupDetails, LocalTransactions, open_everywhere
+from nebula.broker.http.console.groups import GroupDetails
 from nebula.broker.http.console.internal_calls import InternalCalls, offsets_of
 from nebula.broker.http.console.permissions import operation_of, principal_of, resource_of, words
 from nebula.broker.http.console.record_actions import RecordActions
 from nebula.broker.http.console.responses.changes import ActionResponse, ChangedValue
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, near, text, whole
 from nebula.broker.http.console.topics import no_topic
+from nebula.broker.http.console.transactions import LocalTransactions, open_everywhere
 from nebula.broker.kafka.apis.configs import BROKERS, ORDER
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot

@@ -27,7 +27,7 @@ from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.cluster import ClusterHandlers
 from nebula.broker.http.console.console_users import ConsoleUsers
 from nebula.broker.http.console.event_archive import ArchivedPeriod
-from nebula.broker.http.console.groups import GroupDetails, GroupHandlers, transactions
+from nebula.broker.http.console.groups import GroupDetails, GroupHandlers
 from nebula.broker.http.console.internal_calls import FORM as ERRAND
 from nebula.broker.http.console.internal_calls import InternalCalls, with_retries
 from nebula.broker.http.console.merged_events import Bundle, MergedEvents, bundled, recent_changes
@@ -54,6 +54,7 @@ from nebula.broker.http.console.tables import ROWS, BadRequest, moment, near, nu
 from nebula.broker.http.console.tiers import CALL as TIER_CALL
 from nebula.broker.http.console.tiers import TierHandlers
 from nebula.broker.http.console.topics import TopicHandlers, no_topic
+from nebula.broker.http.console.transactions import transactions
 from nebula.broker.http.source import Query, Tell
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.auth.authorizer import Authorizer
@@ -128,6 +129,7 @@ class Console:
         self.reader, self.prove = readers.reader, readers.prove
         calls.serve("account", reporter.account, FORM)
         calls.serve("group", group_reports.one, str)
+        calls.serve("current_group", group_reports.current, str)
         calls.serve("past", past, (int, int))
         calls.serve("span", searcher.span, SPAN)
         calls.serve("look", searcher.scan, LOOK)
@@ -374,7 +376,7 @@ class PathHandlers:
         self._permissions_of = permissions_of
         self._readers = readers
         self._identity, self._wall_ms = identity, wall_ms
-        self._groups = GroupHandlers(snapshot, lambda node, group: ask(node, "group", group), group_details)
+        self._groups = GroupHandlers(snapshot, ask, group_details)
         health = ClusterAssessment(snapshot, links, events.gone)
         self._cluster = ClusterHandlers(snapshot, health)
         pace = partial(Pace, turns)
@@ -410,8 +412,8 @@ class PathHandlers:
         }  # fmt: skip
         self._things: ApiDetailPages = {
             "topics": self._topic,
-            "tiers": lambda name, _reader: tiers.one(name),
-            "groups": lambda name, _reader: self._groups.one(name),
+            "tiers": lambda name, _query, _reader: tiers.one(name),
+            "groups": lambda name, query, _reader: self._groups.one(name, current=one(query, "current") == "1"),
         }
 
     async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
@@ -426,14 +428,14 @@ class PathHandlers:
             outcome = page(query, reader)
             answer = await outcome if isawaitable(outcome) else outcome
         elif len(path) == 2 and thing is not None:
-            answer = await thing(path[1], reader)
+            answer = await thing(path[1], query, reader)
         else:
             hint = near(path[0], self._pages) or 'The manual\'s page "Console API" lists the paths.'
             raise BadRequest(f"There is no /api/{'/'.join(path)}.", hint, 404)
         now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.place}
         return {**now, **answer}
 
-    async def _topic(self, name: str, reader: Caller) -> TopicResponse:
+    async def _topic(self, name: str, _query: Query, reader: Caller) -> TopicResponse:
         """A topic, with those of its groups that the reader may know of."""
         response = await self._topics.one(name)
         response["groups"] = [

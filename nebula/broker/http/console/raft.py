@@ -92,7 +92,7 @@ class RaftHandlers:
     def _details(self, row: PartitionRow) -> PartitionDetails:
         health = self._snapshot.health[row["group"]]
         leaders: list[LeaderClaim] = [{"node": name, "term": term} for name, term in health.claims]
-        return {**row, "leaders": leaders, "replicas": self._replicas(health)}
+        return {**row, "leaders": leaders, "replicas": self._replicas(health), "in_sync": sorted(health.isr)}
 
     def _replicas(self, health: PartitionHealth) -> list[ReplicaSeen]:
         snapshot, group = self._snapshot, health.place.group

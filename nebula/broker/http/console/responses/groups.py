@@ -24,6 +24,7 @@ class GroupSummary(LagForecast):
     lag: Annotated[int | None, "the lag in records"]
     seconds: Annotated[float | None, "the age of the oldest uncommitted record"]
     trouble: Annotated[str | None, "a problem that needs attention, if any"]
+    held_up: Annotated[bool | None, "whether it has members, but a stalled offset or delayed jobs block a partition"]
 
 
 class ConsumerGroupRow(GroupSummary):
@@ -72,6 +73,7 @@ class GroupResponse(GroupSummary):
 
     members: Annotated[list[MemberRow], "the active members"]
     partitions: Annotated[list[GroupPartition], "the partitions that it consumes or has offsets for"]
+    current: Annotated[bool, "whether the lag was measured for this request; otherwise it is up to ten seconds old"]
     rebalances: Annotated[list[RebalanceRow], "newest first"]
     waits_for: Annotated[list[str], "members that a rebalance is waiting for"]
     waits_s: Annotated[float | None, "the maximum remaining wait"]

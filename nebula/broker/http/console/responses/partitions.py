@@ -75,6 +75,7 @@ class PartitionDetails(PartitionRow):
 
     leaders: Annotated[list[LeaderClaim], "every node that claims to lead"]
     replicas: Annotated[list[ReplicaSeen], "preferred leader first"]
+    in_sync: Annotated[list[NodeName], "the nodes whose replicas are up to date, and count towards the quorum"]
 
 
 NodeLink = TypedDict(

@@ -24,9 +24,9 @@ from nebula.broker.monitoring.types import StopResponse
 
 A = TypeVar("A")
 PageResponse = Callable[[Query, Any], A | Awaitable[A]]
-"""Answers a path, for a reader."""
-ItemResponse = Callable[[str, Any], Awaitable[A]]
-"""Answers for one thing by its name, for a reader."""
+"""The handler of a path. It takes the parameters and the requester."""
+ItemResponse = Callable[[str, Query, Any], Awaitable[A]]
+"""The handler of one topic or group. It takes the name, the parameters and the requester."""
 
 LIST = {
     "q": "only names that contain this text",
@@ -89,4 +89,6 @@ class ApiDetailPages(TypedDict):
 
     topics: ItemResponse[TopicResponse]
     tiers: ItemResponse[TieredTopicResponse]
-    groups: ItemResponse[GroupResponse]
+    groups: Annotated[
+        ItemResponse[GroupResponse], {"current": "`1` measures the lag now, which reads a record of each partition"}
+    ]

@@ -1,0 +1,88 @@
+"""The health of partitions and the lag of groups, as `explain`, `doctor` and `group lag` show them.
+
+Both come from the nodes' reports, so that the commands agree with the console and the HTTP API. Kafka's APIs are the fallback: for
+Apache Kafka, for earlier releases, and for a user who may not read the reports.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+from nebula.cli.cluster import fetch_report, fetch_report_rows
+from nebula.cli.upgrade import has_first_release, upgrade_levels
+
+if TYPE_CHECKING:
+    from nebula.client import Lag, PartitionInfo
+
+RECHECK_S = 1.6
+"""The time after which the nodes' reports are renewed. A follower may lag briefly, so it must still do so then."""
+
+
+def out_of_sync(partition: PartitionInfo) -> list[int]:
+    """The nodes whose replicas are not in sync."""
+    return [node for node in partition.replicas if node not in partition.in_step]
+
+
+def is_healthy(partition: PartitionInfo) -> bool:
+    return partition.leader >= 0 and not out_of_sync(partition)
+
+
+def with_reported_isr(
+    client: Any, topic: str, partitions: list[PartitionInfo], names: Mapping[int, str]
+) -> list[PartitionInfo]:
+    """Remove from the ISR of each partition the replicas that the nodes do not count as in sync.
+
+    The ISR in Nebula's metadata has every voter that runs, even one that is catching up, is being repaired or is cut off.
+
+    :param names: the names of the nodes by id; empty for Apache Kafka.
+    """
+    found = _reported(client, topic, partitions, names) if names else partitions
+    if found == partitions or has_first_release(upgrade_levels(client)):
+        return partitions
+    time.sleep(RECHECK_S)
+    return _reported(client, topic, partitions, names)
+
+
+def _reported(
+    client: Any, topic: str, partitions: Iterable[PartitionInfo], names: Mapping[int, str]
+) -> list[PartitionInfo]:
+    _at, rows = fetch_report_rows(client, f"raft?topic={quote(topic, safe='')}")
+    in_sync = {(row["partition"], row["term"]): row.get("in_sync") for row in rows}
+
+    def narrowed(each: PartitionInfo) -> PartitionInfo:
+        nodes = in_sync.get((each.partition, each.term))  # a report on another term says nothing about this leader
+        return each if nodes is None else each._replace(in_step=[n for n in each.in_step if names.get(n) in nodes])
+
+    return [narrowed(each) for each in partitions]
+
+
+def group_lag(client: Any, name: str) -> tuple[list[Lag], dict[str, Any]]:
+    """Return a group's current lag by partition, and the nodes' report on the group, which is empty if it is unavailable.
+
+    :raises InvalidGroup: there is no such group.
+    """
+    from nebula.client import Lag
+
+    report = fetch_report(client, f"groups/{quote(name, safe='')}?current=1") or {}
+    if not report.get("current"):
+        return client.group_lag(name, seconds=True), report
+    lags = []
+    for row in report["partitions"]:
+        committed, lag = (-1, -1) if row["lag"] is None else (row["committed"], row["lag"])
+        lags.append(
+            Lag(row["topic"], row["partition"], committed, row["end"], lag, "", row["member"] or "", row["seconds"])
+        )
+    return lags, report
+
+
+def total_lag(lags: list[Lag]) -> tuple[int | None, float | None]:
+    """The records that a group has not consumed, and the age of the oldest in seconds; None for what is unknown."""
+    known = [each for each in lags if each.lag >= 0]
+    if lags and not known:  # its members have committed nothing yet
+        return None, None
+    ages = [each.seconds for each in known if each.lag]
+    oldest = None if None in ages else round(max(filter(None, ages), default=0.0), 1)
+    return sum(each.lag for each in known), oldest
