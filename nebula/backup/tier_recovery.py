@@ -43,7 +43,7 @@ class _FoundTopic(NamedTuple):
 def restore_plan(
     place: Place, moment: str | None, tier_only: bool = False, cluster: str = "", asked: Collection[str] = ()
 ) -> RestorePlan:
-    """What a restore from this place has to offer.
+    """The data that a restore from this location can recover.
 
     :param asked: the names and ids of the topics that the user has named.
     :raises BackupFailed: there is nothing, or the place has the objects of several clusters and none is chosen.

@@ -203,7 +203,7 @@ class CurrentTopic(NamedTuple):
     lost: list[str]
     """Sentences about old records that are gone although nothing in the catalog explains it."""
     unverified: list[str]
-    """Those of `expired` for which the bucket does not say whether retention or something else has deleted them."""
+    """The entries of `expired` for which the bucket does not say whether retention or something else has deleted them."""
 
 
 def current_topic(

@@ -130,7 +130,7 @@ class ClusterState:
         self.tiered: set[str] = set()
         """The ids of the topics that have ever used tiered storage. A deleted topic stays until its objects are deleted."""
         self.tier_purges: set[str] = set()
-        """Those of them that are compacted since tiered storage was switched off. Their objects are outdated (tier rule 11)."""
+        """The tiered topics that are compacted since tiered storage was switched off. Their objects are outdated (tier rule 11)."""
         self.tier_store: RecordTierStore | None = None
         """The store of these topics. It is recorded from level 6 on."""
         self.cluster_configs: dict[str, str] = {}
@@ -299,7 +299,7 @@ class ClusterState:
         return self.mirrors.refusal(command.configs) or self._refuse_placement(command.partitions)
 
     def departed(self, name: NodeName, groups: list[GroupID]) -> list[GroupID]:
-        """Those of `groups` that the node `name` no longer needs to store. Groups that are not allocated yet are never included."""
+        """The `groups` that the node `name` no longer needs to store. Groups that are not allocated yet are never included."""
         return [group for group in groups if group and group < self.next_group and not self._holds(name, group)]
 
     def _holds(self, name: NodeName, group: GroupID) -> bool:

@@ -56,7 +56,7 @@ class Campaign:
         self.voters = voters
         """The voters that have granted their vote."""
         self.if_unanimous: set[Voter] = set()
-        """Those of them whose vote counts only if all voters grant theirs (rule 6)."""
+        """The granting voters whose vote counts only if all voters grant theirs (rule 6)."""
 
 
 class LeaderElector:

@@ -83,7 +83,7 @@ class ShareQueue:
             self._wake_all_soon()
 
     def ready_among(self, places: Collection[TopicIdIndex]) -> Iterator[TopicIdIndex]:
-        """Those of a member's partitions that may have something for it."""
+        """The partitions of a member that may have records for it."""
         fewer, more = (places, self.ready) if len(places) <= len(self.ready) else (self.ready, places)
         return filter(more.__contains__, list(fewer))
 

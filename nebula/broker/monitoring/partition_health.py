@@ -34,7 +34,7 @@ class PartialFailures(NamedTuple):
     """The pairs of nodes that cannot exchange data."""
 
     def reached_by(self, leader: NodeName, names: Iterable[NodeName]) -> frozenset[NodeName]:
-        """Those of `names` that can store what `leader` sends."""
+        """The nodes among `names` that can store what `leader` sends."""
         return frozenset(
             name for name in names if name not in self.unwritable and frozenset((leader, name)) not in self.cuts
         )

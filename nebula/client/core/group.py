@@ -277,7 +277,7 @@ class GroupConsumer(Consumer):
             await self._loop.sleep(DROP_S)
 
     def _busy(self, reads: Sequence[ReadPosition]) -> list[ReadPosition]:
-        """Those of the partitions that are still this member's, and on whose records the program is working."""
+        """The given partitions that are still this member's, and on whose records the program is working."""
         if self.worker is not None:
             busy = self.worker.busy_positions()
         else:
