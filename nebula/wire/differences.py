@@ -114,6 +114,8 @@ DIFFERENCES = (
             "The portions also shrink across batches.", "One bad record does not use up the delivery attempts of others."),
         Row("A record's last delivery attempt can share a response with other records.",
             "The record is always delivered alone.", "One bad record does not use up the delivery attempts of others."),
+        Row("A record whose lock is renewed stops its partition once share.partition.max.record.locks records have passed it.",
+            "The accepted records after it do not count against that limit.", "One long job does not stop a queue."),
         Row("After an offset reset for some partitions of a topic, the others start at the end.",
             "They start at the beginning.", "No record is skipped."),
         Row("A dead letter that cannot be written is dropped.",

@@ -57,6 +57,22 @@ class TestSharePartition(SynchronousTestCase):
         self.assertEqual(partition.acquire("b", 0, 2, 9, 30, SETTINGS), [(0, 1, 2)])
         self.assertEqual(partition.wake_at, 50)
 
+    def test_long_job_is_passed(self) -> None:
+        """One job that runs for hours would stop its partition, or would be forgotten once others have passed it."""
+        partition = SharePartition(0)
+        partition.acquire("slow", 0, 1, 1, 0, SETTINGS)
+        partition.acquire("a", 1, 20, 19, 0, SETTINGS)
+        answer(partition, "a", AcknowledgeType.ACCEPT, 1, 19)
+        self.assertIsNone(partition.next_offset(SETTINGS))
+        answer(partition, "slow", AcknowledgeType.RENEW, 0, 0)
+        for at in range(20, 200):
+            self.assertEqual(partition.next_offset(SETTINGS), at)
+            partition.acquire("a", at, at + 1, 1, 0, SETTINGS)
+            answer(partition, "a", AcknowledgeType.ACCEPT, at, at)
+        self.assertEqual((partition.start, len(partition.spans), partition.held), (0, 2, 1))
+        successor = SharePartition(0, partition.stored())
+        self.assertEqual(successor.acquire("b", 0, 201, 9, 0, SETTINGS), [(0, 1, 1), (200, 201, 1)])
+
     def test_refused(self) -> None:
         """A wrong answer would settle what another member works on, or half of a request would count."""
         partition = SharePartition(5)
@@ -290,7 +306,11 @@ class _RandomRun:
         assert partition.start == self.gone
         for span in partition.spans:
             assert span.first == at < span.end
-            assert all(self.rows[number] == span[2:] for number in range(span.first, span.end)), (span, self.rows)
+            fields = (
+                1 if span[2:4] == (RecordState.ACKNOWLEDGED, 0) else 4
+            )  # it has passed a long job, and lost its count
+            rows = self.rows[span.first : span.end]
+            assert all(row[:fields] == span[2 : 2 + fields] for row in rows), (span, self.rows)
             at = span.end
         assert at == partition.end
         assert all(row[0] == row[1] == 0 for row in self.rows[at:])

@@ -211,6 +211,8 @@ class SharePartition:
         self.outcomes = outcomes if outcomes is not None else Counter()
         self.version = 0
         """Rises whenever `stored` is something else."""
+        self._renewed_end: Offset = 0
+        """The end of the last record whose lock was renewed. Acquired records before it count as long jobs."""
         self._halves: dict[int, tuple[Offset, int]] = {}
         """By delivery count: the end of the span of suspect records that is being delivered in halves, and the size of a half."""
         for first, end, state, deliveries, due_ms in stored:
@@ -365,6 +367,8 @@ class SharePartition:
             self.outcomes.update(outcomes)
             raise
         self._advance()
+        if self.start < self._renewed_end and self.end - self.start >= settings.most_out:
+            self._pass_long_jobs()
 
     def _answer(self, member: str, row: MemberAcknowledgements, now: float, settings: ShareSettings) -> None:
         size = row.last + 1 - row.first
@@ -402,6 +406,8 @@ class SharePartition:
                 if span.state is not RecordState.ACQUIRED or span.member != member:
                     text = f"The records {span.first} to {span.end - 1} are not acquired by this member, or their locks have expired."
                     raise ShareRefused(errors.INVALID_RECORD_STATE, text)
+                if kind == AcknowledgeType.RENEW:
+                    self._renewed_end = max(self._renewed_end, span.end)
                 unseen = row.not_started and kind == AcknowledgeType.RELEASE
                 self._set(span, _undelivered if unseen else partial(_answered, kind, now, due, settings))
                 if kind != AcknowledgeType.GAP:
@@ -501,6 +507,18 @@ class SharePartition:
         if any(span.deliveries and not span.until for span in front):
             passed = (span if span.until else RecordSpan(span.first, span.end, ACKNOWLEDGED) for span in front)
             self._spans[: len(front)] = joined(passed)
+
+    def _pass_long_jobs(self) -> None:
+        """Stop counting accepted records that follow long jobs as `held`. Otherwise one long job would block the whole partition."""
+
+        def is_passed(span: RecordSpan) -> bool:
+            return span.state.settled or span.delayed or (span.state is ACQUIRED and span.first < self._renewed_end)
+
+        front = list(takewhile(is_passed, self._spans))
+        passed = [span._replace(deliveries=0) if span.state is ACKNOWLEDGED else span for span in front]
+        if passed != front:
+            self._spans[: len(front)] = joined(passed)
+            self.version += 1
 
 
 def _given_up(span: RecordSpan, settings: ShareSettings) -> RecordSpan:
