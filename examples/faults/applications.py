@@ -17,7 +17,7 @@ def charge(kafka, database):
 
 
 def charge_corrected(kafka, database):
-    """The order's ID is the idempotency key of its charge."""
+    """Charge each order with its ID as the idempotency key."""
     for order in kafka.records("orders", "billing"):
         charges = database.setdefault("charges", {})
         charges[order.value["id"]] = order.value["amount"]
@@ -37,7 +37,7 @@ def ship(kafka, database):
 
 
 def ship_corrected(kafka, database):
-    """At least once: the warehouse ignores a second shipment of an order."""
+    """Ship each order at least once. The warehouse ignores a second shipment of an order."""
     kafka.open_producer(transactional_id="shipping-1")
     for order in kafka.records("orders", "shipping"):
         with kafka.transaction():
@@ -73,7 +73,7 @@ def count(kafka, database):
 
 
 def count_corrected(kafka, database):
-    """The state is stored together with the offsets that it includes."""
+    """Count the orders, and store the state together with the offsets that it includes."""
     for order in kafka.records("orders", "statistics"):
         if order.offset > database.get(order.partition, -1):
             database.update({"total": database.get("total", 0) + order.value["amount"], order.partition: order.offset})

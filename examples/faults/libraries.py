@@ -68,11 +68,11 @@ class PythonClient(Library):
 
 
 class ConfluentKafka(Library):
-    """confluent-kafka."""
+    """The confluent-kafka client, which wraps librdkafka."""
 
     @property
     def config(self):
-        """librdkafka 2.16 can hang in a transaction after it has lost its only broker and has bootstrapped again."""
+        """The clients' settings. librdkafka 2.16 can hang in a transaction after it has lost its only broker and has bootstrapped again."""
         backoffs = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 100}
         return {"bootstrap.servers": self.bootstrap, "log_level": 0, "metadata.recovery.strategy": "none", **backoffs}
 
@@ -102,7 +102,7 @@ class ConfluentKafka(Library):
                 yield Record(self.last.partition(), self.last.offset(), json.loads(self.last.value()))
 
     def jobs(self, topic, group):
-        """Each poll acknowledges the jobs of the one before."""
+        """Read a queue's jobs. Each poll acknowledges the jobs of the previous poll."""
         consumer = confluent.ShareConsumer(self.config | {"group.id": group, "max.poll.records": 1})
         self.callback(consumer.close)
         consumer.subscribe([topic])
