@@ -31,6 +31,7 @@ from nebula.errors.client import (
     NoSuchTopic,
     NotAuthorised,
     OffsetOutOfRange,
+    UnsupportedByBroker,
 )
 from nebula.model import DecodeError, Offset, TopicPartition
 from nebula.wire.errors import SECURITY_DISABLED
@@ -400,7 +401,10 @@ class BackupWriter:
         self._look_at_group_configs(None)
 
     def _look_at_access(self) -> None:
-        self.catalog.quotas.extend({"entity": each.entity, "values": each.values} for each in self._client.quotas())
+        try:
+            self.catalog.quotas.extend({"entity": each.entity, "values": each.values} for each in self._client.quotas())
+        except UnsupportedByBroker:
+            self.notes.append("quotas are not backed up, because Kafka before 2.6 cannot list them")
         users, rules = self._client.report("credentials"), self._rules()
         if isinstance(users, dict):  # the node says why not
             self.notes.append(f"users and their passwords are not backed up: {users['error']['text']}")

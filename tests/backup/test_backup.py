@@ -22,7 +22,7 @@ from nebula.client import NebulaClient
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import TopicCalls
 from nebula.errors import ClientError
-from nebula.errors.client import OutOfOrderSequence
+from nebula.errors.client import OutOfOrderSequence, UnsupportedByBroker
 from nebula.model import DecodeError, TopicPartition
 from nebula.testing import Broker
 from tests.cli.running import nebula
@@ -80,6 +80,14 @@ class BackupTests(SynchronousTestCase):
         for begin in range(0, count, 100):  # a batch for each partition
             rows = [(f"k{n}", f"v{n}" * 9, (("h", b"1"),), 1_700_000_000_000 + n) for n in range(begin, begin + 100)]
             self.client.publish_many(topic, rows)
+
+    def test_a_cluster_that_cannot_list_quotas(self):
+        """Broken: Kafka before 2.6 could not be backed up at all."""
+        self.fill("orders", 100)
+        with mock.patch.object(self.client, "quotas", side_effect=UnsupportedByBroker("API 48")):
+            making = back_up(self.client, self.place)
+        self.assertIn("quotas are not backed up", " ".join(making.notes))
+        self.assertEqual(chosen(self.place, None).records, 100)
 
     def test_all_comes_back(self):
         """Broken: after the loss of all nodes offsets, times, headers, configs or groups would not be what they were."""

@@ -126,6 +126,24 @@ class LogTests(MirrorCase):
         self.scene.restart_mirror()
         self.assertIn(f"accepted: {line}", self.get(self.new.status())["report"])
 
+    def test_a_pattern_that_matches_nothing(self) -> None:
+        """If this failed, a mistyped --topics would be promoted, and clients would move to a cluster without their records."""
+        self.fill("orders", 10)
+        self.follow(topics="orders,payments")
+        self.assertRegex(self.refused(), r"^no topic .* matches 'orders,payments' \[topics\]$")
+        self.promoted("topics")
+
+    def test_compaction_is_not_enabled_here(self) -> None:
+        """If this failed, compaction would delete records before the next round resets the config, and no promotion would notice."""
+        self.fill("orders", 10)
+        self.follow()
+
+        async def alter() -> None:
+            with self.assertRaisesRegex(ClientError, "Set cleanup.policy there"):
+                await self.new.client.alter_topic_configs("orders", {"cleanup.policy": "compact"})
+
+        self.get(alter())
+
     def test_an_unknown_lag(self) -> None:
         """If this failed, an operator or an alert would take a source that is down for one that has nothing new."""
         self.fill("orders", 10)

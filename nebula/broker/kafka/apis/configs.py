@@ -448,6 +448,9 @@ def check_mirror_unchanged(before: Mapping[str, str], after: Mapping[str, str]) 
     """:raises BadConfig: a client sets or removes the config that belongs to `nebula mirror`."""
     if before.get(MIRROR) != after.get(MIRROR):
         raise BadConfig(f"{MIRROR} is read-only. Use `nebula mirror create` and `nebula mirror promote`.")
+    was_compacted, is_compacted = ("compact" in each.get("cleanup.policy", "") for each in (before, after))
+    if MIRROR in after and is_compacted and not was_compacted:
+        raise BadConfig("Compaction would delete records that the mirror's source has. Set cleanup.policy there.")
 
 
 def _unsupported(kind: int) -> ConfigRefused:
