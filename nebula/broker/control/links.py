@@ -7,10 +7,15 @@ from __future__ import annotations
 
 from typing import Any, Protocol
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, TimeoutError
+from twisted.python.failure import Failure
 
+from nebula.broker.process.clock import Clock, within
 from nebula.broker.replicas.environment import Hello
-from nebula.model import NodeName, Voter
+from nebula.model import NebulaError, NodeName, Voter
+
+LEADER_CALL_S = 3.0
+"""The timeout of a call to a partition's leader. If that node is cut off, the partition has another leader by then."""
 
 
 class Links(Protocol):
@@ -44,6 +49,16 @@ class Links(Protocol):
 
     def greet_again(self) -> None:
         """Resend the hello on all connections, because its content has changed."""
+
+
+def call_leader(links: Links, clock: Clock, name: NodeName, method: str, params: Any) -> Deferred[Any]:
+    """Like `Links.call`, for a request that a client waits for, and that the caller repeats at the partition's next leader."""
+
+    def overdue(failure: Failure) -> None:
+        failure.trap(TimeoutError)
+        raise NebulaError(f"{name} did not respond within {LEADER_CALL_S:.0f} s")
+
+    return within(clock, LEADER_CALL_S, links.call(name, method, params)).addErrback(overdue)
 
 
 class Addresses(Protocol):

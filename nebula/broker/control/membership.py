@@ -306,6 +306,7 @@ class ClusterMembership(ReplicaListener):
             return
         controller.tick()
         self.view.tick()
+        self.announcements.tick()
         self.registration.tick()
         if self.view.caught_up:
             now, state = self._clock.seconds(), controller.state
@@ -360,7 +361,7 @@ def registered_nodes(state: ClusterState) -> frozenset[Voter]:
 class LeaderAnnouncements:
     """Announces the groups that this node leads, so that other nodes can direct clients to it.
 
-    Lost announcements are repeated when the nodes reconnect.
+    Lost announcements are repeated when the nodes reconnect, or at the next tick if they are still connected or relayed.
     """
 
     def __init__(self, replicas: Replicas, links: Links, reactor: Clock) -> None:
@@ -369,6 +370,14 @@ class LeaderAnnouncements:
         self._reactor = reactor
         self._news: list[Replica] = []
         """New leaderships that have not been announced yet."""
+        self._missed: set[NodeName] = set()
+        """The nodes that have not confirmed an announcement."""
+
+    def tick(self) -> None:
+        missed, self._missed = self._missed, set()
+        for name in sorted(missed):
+            if name in self._links.relays or self._links.up(name):
+                self.announce_all(name)
 
     def add(self, replica: Replica) -> None:
         """Record a new leadership. Announcements are batched per reactor turn, because a node failure moves many
@@ -391,7 +400,7 @@ class LeaderAnnouncements:
         me = self._replicas.me.node
         rows = [[replica.group, replica.term, me] for replica in replicas if replica.leads]
         if rows:
-            self._links.call(name, "leads", rows).addErrback(lambda _gone: None)
+            self._links.call(name, "leads", rows).addErrback(lambda _gone: self._missed.add(name))
 
 
 EVERY_S = 1.0

@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from nebula.broker.control.links import Links
+from nebula.broker.control.links import Links, call_leader
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, Shard, Shards
 from nebula.broker.process.clock import DatedClock, pause
@@ -314,7 +314,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
             return await self.here(what, rows)
         if leader is not None:
             try:
-                responses = await self._links.call(leader, CALL, (what, rows))
+                responses = await call_leader(self._links, self._clock, leader, CALL, (what, rows))
                 return [(code, state) for code, state in responses]
             except NebulaError:
                 pass

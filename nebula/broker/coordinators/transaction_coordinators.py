@@ -10,7 +10,7 @@ from typing import Any, Protocol
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from nebula.broker.control.links import Links
+from nebula.broker.control.links import Links, call_leader
 from nebula.broker.control.producer_ids import ProducerIds
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.coalescing import Coalescer
@@ -219,8 +219,10 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
             return await self._answer(name, *asker, places, add)
         try:
             if add or not self._cluster.finalized(TRANSACTION_PARTITIONS):
-                return int(await self._links.call(leader, ENTER_CALL, (name, *asker, places, add))), []
-            code, listed = await self._links.call(leader, VERIFY_CALL, (name, *asker, places))
+                return int(
+                    await call_leader(self._links, self._clock, leader, ENTER_CALL, (name, *asker, places, add))
+                ), []
+            code, listed = await call_leader(self._links, self._clock, leader, VERIFY_CALL, (name, *asker, places))
         except NebulaError:
             return errors.COORDINATOR_NOT_AVAILABLE, []
         return code, [(topic, index) for topic, index in listed]
@@ -400,7 +402,7 @@ class MarkerSender:
     def _call(self, leader: NodeName, rows: list[MarkerRow]) -> Deferred[Any]:
         if leader == self._cluster.me.node:
             return self._here(rows)
-        return self._links.call(leader, MARKERS_CALL, rows)
+        return call_leader(self._links, self._clock, leader, MARKERS_CALL, rows)
 
     def _answered(self, sent: list[tuple[PendingMarkers, TransactionPartition]], codes: list[int]) -> None:
         for (ending, place), code in zip(sent, codes, strict=True):
