@@ -29,7 +29,7 @@ from nebula.model import GroupID, NebulaError, NodeName, Term, TopicPartition, V
 from nebula.raft import Ballot, RaftNode, RaftSettings
 from nebula.raft.leader import majority
 from nebula.raft.messages import PreVote
-from nebula.storage import BallotJournal, CorruptLog
+from nebula.storage import BallotJournal, CorruptLog, NebulaLog
 from nebula.storage.disk import is_full
 from nebula.storage.log import SEGMENT_BYTES
 
@@ -175,7 +175,11 @@ class Replicas(ReplicaListener):
                 next="There is no other replica to compare it with." if raft.voters == (self.me,) else
                 "This replica counts toward no majority that could elect a shorter log, until a leader has resent the missing records.",
             )  # fmt: skip
-        replica = Replica(group, name, raft, log, self._drain, self, tp)
+        try:
+            replica = Replica(group, name, raft, log, self._drain, self, tp)
+        except CorruptLog:  # it reads older batches than the log's recovery does
+            self._repair_unopened(group, name, log)
+            raise
         self.groups[group] = self.active[group] = replica
         self._closed.pop(group, None)
         self._newest = max(self._newest, group)
@@ -189,6 +193,16 @@ class Replicas(ReplicaListener):
         if raft.voters == (self.me,):
             raft.campaign()  # the only voter need not wait
         return replica
+
+    def _repair_unopened(self, group: GroupID, name: str, log: NebulaLog) -> None:
+        """Close a log that was found corrupt while its replica was being opened, and repair it if it has other replicas."""
+        repairs = self._repairs if group != CONTROLLER and not log.is_alone else None
+        try:
+            log.note_corruption()
+        finally:
+            log.close(save=False)
+        if repairs is not None:
+            repairs.begin(group, name, *self._files.to_repair(group, name))
 
     def try_open(
         self,
@@ -217,9 +231,10 @@ class Replicas(ReplicaListener):
             elif self._closed.get(group) != (damage := Damage(name, "closed", str(error))):
                 self._closed[group] = damage
                 self.log.critical(
-                    "NEB-1304 {name}: this replica cannot be opened: {error}. "
-                    "Its files are left unchanged, and the node continues without it. `nebula log dump` shows the readable records.",
+                    "NEB-1304 {name}: this replica cannot be opened: {error}. {next}",
                     name=name, error=error,
+                    next="It will be repaired from the other replicas." if self._repairs and group in self._repairs else
+                    "Its files are left unchanged, and the node continues without it. `nebula log dump` shows the readable records.",
                 )  # fmt: skip
             return None
         self.without_room.discard(group)

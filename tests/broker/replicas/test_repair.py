@@ -13,6 +13,7 @@ from nebula.records import control
 from nebula.records.batch import stamp
 from nebula.records.entries import Run
 from nebula.storage import CorruptLog
+from nebula.storage.snapshots import Snapshots
 from tests.broker.replicas.test_replica import batch
 from tests.broker.upkeep.test_cleaner import Steps
 from tests.simulator.disk import SimulatedDisk
@@ -94,6 +95,21 @@ class RepairsTests(SynchronousTestCase):
         self.assertEqual([each.state for each in self.replicas.damaged()], ["quarantined"])
         self.feed_from(self.replica.log.end())
         self.assertEqual(list(self.replicas.damaged()), [])
+
+    def test_an_unreadable_sector_before_the_checkpoint_at_a_start(self) -> None:
+        """If this failed, a replica whose producer state cannot be rebuilt would stay closed for good."""
+        self.replica.log.checkpoint()
+        self.replica.close()
+        self.node = ManualHost(self.disk, ME, repairs=self.repairs)
+        self.replicas = self.node.replicas
+        self.disk.durable_files(PATH + "/", ".log")[1].spoil(90)
+        self.patch(Snapshots, "newest", lambda *_: None)
+        self.assertIsNone(self.open(1))
+        self.assertEqual([each.state for each in self.replicas.damaged()], ["repairing"])
+        self.clock.advance(FIRST_S)
+        self.steps.finish()
+        self.feed_from(self.replica.log.end())
+        self.assertEqual((self.replica.end.offset, list(self.replicas.damaged())), (10, []))
 
     def feed_from(self, place: Position) -> None:
         """The leader of a later term sends what is missing, and its marker."""
