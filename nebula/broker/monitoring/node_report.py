@@ -77,7 +77,7 @@ class NodeReporter:
         self._traffic = traffic
         self._replica_sheet: VersionedRows[GroupID, Sequence[object]] = VersionedRows()
         self._group_sheet: VersionedRows[str, GroupReport] = VersionedRows()
-        self._asleep: dict[GroupID, tuple[int, Term, Offset, Offset]] = {}
+        self._asleep: dict[GroupID, tuple[int, Term, Offset, Offset, int]] = {}
         """Replicas that slept at the latest look: how often they had been read from, their term, commit and local start."""
         self._now: NodeGauges
         self._gathered = float("-inf")
@@ -116,13 +116,20 @@ class NodeReporter:
     async def _go_through(self) -> None:
         pace = Pace(self._turns)
         replicas = self._replicas.groups
-        asleep: dict[GroupID, tuple[int, Term, Offset, Offset]] = {}
+        asleep: dict[GroupID, tuple[int, Term, Offset, Offset, int]] = {}
         for group in list(replicas):
             replica = replicas.get(group)
             if replica is None:
                 continue
             if replica.dormant:
-                asleep[group] = now = replica.fetched.requests, replica.term, replica.commit.offset, replica.local_start
+                lag = sum(replica.members.lags().values())  # a follower's acknowledgement wakes no steady group
+                asleep[group] = now = (
+                    replica.fetched.requests,
+                    replica.term,
+                    replica.commit.offset,
+                    replica.local_start,
+                    lag,
+                )
                 if self._asleep.get(group) == now and (group + self._look) % SLEEPERS:
                     if pace.spend(1):
                         await pace.rest()

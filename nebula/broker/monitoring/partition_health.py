@@ -97,6 +97,11 @@ class Totals:
         self.few: dict[GroupID, PartitionHealth] = {}
         """The partitions with fewer than three replicas, which the failure of any of them stops."""
 
+    @property
+    def has_behind(self) -> bool:
+        """Whether a partition lacks an in-sync replica although all its nodes report."""
+        return bool(self.states["behind"]) or any(each.state == "behind" for each in self.tight.values())
+
     def count(self, health: PartitionHealth, times: int) -> None:
         """Add a partition's health (1), or take the one that it had before out again (-1)."""
         group = health.place.group

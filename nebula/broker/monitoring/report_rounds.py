@@ -53,6 +53,8 @@ class ReportRounds:
         self._waiting = WaitList[None]()
         self._wanted_until = self._ended = float("-inf")
         self._going = self._stopped = self._outdated = False
+        self._is_cold = True
+        """Whether the next round is the first after a pause."""
         self._timer: Timer | None = None
         self._on_report = on_report
         self._after = after
@@ -81,7 +83,7 @@ class ReportRounds:
 
     def _start(self) -> None:
         if not self._going:
-            self._going = True
+            self._going = self._is_cold = True
             Deferred.fromCoroutine(self._go_on()).addErrback(self._failed)
 
     def _failed(self, failure: Failure) -> None:
@@ -91,8 +93,10 @@ class ReportRounds:
 
     async def _go_on(self) -> None:
         began = self._clock.seconds()
-        self._outdated = False
+        is_first, self._outdated, self._is_cold = self._is_cold, False, False
         await self._round()
+        # Only two reports tell a replica that is behind from one whose acknowledgement is in flight.
+        self._outdated |= is_first and self.snapshot.totals.has_behind
         if self._outdated and not self._stopped:
             self._timer = self._clock.callLater(FRESH_S, self._again)
             return
