@@ -13,7 +13,7 @@ from nebula.storage import CorruptLog
 from tests.simulator.cluster import reactor
 from tests.simulator.cluster.files import UNLIMITED
 from tests.simulator.cluster.member import NEVER
-from tests.simulator.cluster.partial import PartialFailureWorld
+from tests.simulator.cluster.partial import PartialFailureWorld, Prober
 from tests.simulator.cluster.scene import Scene
 
 
@@ -193,6 +193,36 @@ class CutLinkTests(SynchronousTestCase):
             )
             self.assertEqual(two.node.view.live_leader(group)[0], "n1")
 
+    def test_an_announcement_that_its_relay_has_lost_is_repeated(self) -> None:
+        """If this failed, a node would never learn of a leader behind a cut link, and its transactions would stall."""
+        with Scene(size=5) as scene:
+            topic = scene.create("t", on=("n2", "n3", "n4"))
+            old, outsider = scene.leader_of(topic), scene.members["n1"]
+            heirs = [each for each in others(scene, old) if scene.replica(each.name, topic)]
+            cut(scene, outsider, *heirs)
+            scene.run_for(8.0)
+            for heir in heirs:
+                heir.node.fitness.links._known["n1"].relay = heir.node.peers.relays["n1"] = old.name
+            old.away_s = NEVER
+            old.kill()
+            scene.wait("another node leads", lambda: scene.leads(topic))
+            group, leader = scene.replica(scene.leads(topic), topic).group, scene.leads(topic)
+            scene.wait("n1 knows the leader", lambda: outsider.node.view.leader(group)[0] == leader, 8.0, every=20)
+            old.start()
+
+    def test_a_transaction_does_not_wait_for_an_isolated_node(self) -> None:
+        """If this failed, calls to the former coordinator or leader would stall transactions for ten seconds."""
+        world = PartialFailureWorld(4)
+        with world as scene:
+            scene.do(scene.admin.create_topic("probes", 3, 3))
+            scene.prober = Prober(scene)
+            scene._probe("before the fault")
+            scene.run_for(3.0)
+            node = scene.members["n1"].node
+            coordinator = scene.members[node.view.leader(node.broker.transactions.place_of("prober")[1])[0]]
+            cut(scene, coordinator, *others(scene, coordinator))
+            self.assertLess(scene._probe("after the cut"), 8.0)
+
     def test_an_isolated_node_lists_all_brokers(self) -> None:
         """If this failed, clients that ask an isolated node first would forget the nodes that work."""
         with Scene() as scene:
@@ -223,3 +253,13 @@ class DiagnosisTests(SynchronousTestCase):
     def test_a_hung_disk_is_named(self) -> None:
         """If this failed, `doctor` would say that everything works, and allow a stop that ends all writes."""
         PartialFailureWorld(1, "hung_syncs").run()
+
+    def test_an_acknowledgement_in_flight_is_no_alarm(self) -> None:
+        """If this failed, `doctor` would report a replica as catching up because it is a few milliseconds further away."""
+        with PartialFailureWorld(1) as scene:
+            topic = scene.create("t")
+            leader = scene.leader_of(topic)
+            scene.run_for(3.0)
+            scene.network.extra_delay[others(scene, leader)[0].machine.address] = 0.05
+            scene.publish(topic)
+            self.assertEqual(scene.ask(leader, "cluster")["verdict"]["status"], "ok")

@@ -42,6 +42,8 @@ class OperatedTopic:
     """How many members the topic's group has now."""
     resting: bool = False
     """Consumers shall leave the topic's group, because its offsets are going to be set."""
+    was_recompressed: bool = False
+    """Whether the brokers have ever been told to compress its batches."""
     setting: Lock = field(default_factory=Lock)
     """Held while the group's offsets are set or fetched, so that a response from before a reset is not recorded after it."""
     growing: Lock = field(default_factory=Lock)
@@ -59,6 +61,7 @@ class OperatedTopic:
     def configure(self, changes: dict[str, str]) -> None:
         """Remember changes of configs. Call it before the cluster is asked for them."""
         self.configs |= changes
+        self.was_recompressed |= changes.get("compression.type", "producer") != "producer"
         self.recorded.retained |= "retention.bytes" in changes or "retention.ms" in changes
         self.recorded.compacted |= "compact" in changes.get("cleanup.policy", "")
 

@@ -267,7 +267,7 @@ class SimulatedCluster:
     def acknowledged(self, topic: OperatedTopic, partition: int, value: bytes) -> None:
         """A client got an acknowledgement: a majority of the voters must have the record on disk."""
         self.acks += 1
-        packed = topic.configs.get("compression.type", "producer") != "producer"
+        packed = topic.was_recompressed
         if topic.ended is not None or packed or topic.recorded.retained or topic.recorded.compacted:
             return
         replica = self.leader(topic.name, partition)

@@ -112,6 +112,11 @@ class Process:
             self.clock.later(0.0, lambda thread=thread, call=call: self._run(thread, call))  # type: ignore[misc]
 
     @property
+    def is_blocked(self) -> bool:
+        """Whether the reactor's thread is in an event that lasts for at least another second."""
+        return self._busy_until > self.clock.now + 1.0
+
+    @property
     def stands_still(self) -> bool:
         return self._missed is not None
 

@@ -136,7 +136,7 @@ class PartialFailureWorld(Scene):
                 self.fail("a false alarm")
         elif verdict["status"] == "ok" or not all(name in verdict["text"] for name in expected.named):
             self.fail(f"the verdict does not name {expected.named}")
-        elif not expected.is_silent:
+        elif not expected.is_silent and not victim.machine.process.is_blocked:  # by a sync of its ballots, say
             alerts = [labels for name, labels, _value in victim.node.observer.samples() if name == "nebula_trouble"]
             if "Everything works" in verdict["text"] or ("fitness", victim.name) not in alerts:
                 self.fail(f"{victim.name} is not reported as unfit: {alerts}")

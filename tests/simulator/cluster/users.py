@@ -209,5 +209,9 @@ class LastReader(User):
             found = [decode(each.offset, each.key, each.value) async for each in reader]
         except OffsetOutOfRange:
             return False
+        if topic.recorded.retained:  # the consumer has looked up the log start by itself, and later
+            info = await self.client.describe_topic(topic.name)
+            if next(each for each in info.partitions if each.partition == partition).low != ends.low:
+                return False
         topic.recorded.read_back(partition, ends.low, ends.high, found)
         return True
