@@ -10,12 +10,15 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.monitoring.node_report import FRESH_S
+from nebula.broker.monitoring.partition_health import Totals
 from nebula.broker.monitoring.report_rounds import ReportRounds
 from nebula.broker.process.turns import Turns
 
 
 class OneNode:
     """A snapshot of one node, which keeps its last account."""
+
+    totals = Totals()
 
     def __init__(self) -> None:
         self.news = {"n1": self}
