@@ -1,4 +1,4 @@
-"""What catches a mutant: a test of the quick suite, or a kind of simulated world."""
+"""What catches a mutant: a test of the quick suite, a kind of simulated world, or a scenario of the model checker."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ from unittest import TestResult
 
 from twisted.trial.runner import TestLoader
 
+from tests.raft.model.scenarios import SCENARIOS
+from tests.raft.model.search import Search, Violation
+from tests.raft.model.trace import script_of
 from tests.simulator.kinds import WORLDS
 
 
@@ -54,6 +57,25 @@ class Test:
     def catch(self) -> str:
         failed = failures([f"tests.{self.name}"])
         return f"{failed[0][0]}: {failed[0][1]}" if failed else ""
+
+
+@dataclass(frozen=True, slots=True)
+class Model:
+    """A scenario of the model checker (`tests.raft.model`)."""
+
+    name: str
+
+    def __str__(self) -> str:
+        return f"the model of {self.name}"
+
+    def catch(self) -> str:
+        search = Search(SCENARIOS[self.name])
+        try:
+            search.run()
+        except Violation as violation:
+            script_of(search, violation.trace)  # raises unless the history is also possible outside the model
+            return f"{self}, after {len(search.visited):,} states: {violation}"
+        return f"{self} never reaches: {', '.join(search.unreached)}" if search.unreached else ""
 
 
 def alarm(kind: str, seed: int) -> str:

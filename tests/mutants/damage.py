@@ -13,7 +13,7 @@ from nebula.storage.journal import NodeJournal
 from nebula.storage.journal_replay import JournalContents
 from nebula.storage.recovery import Recovery
 from nebula.storage.small_files import Quarantine
-from tests.mutants.catchers import Seeds, Test
+from tests.mutants.catchers import Model, Seeds, Test
 from tests.mutants.mutation import Mutant
 
 FILES = "storage.test_damage"
@@ -66,25 +66,25 @@ DAMAGE = (
            (Test(f"{JOURNAL}.test_two_frames_at_the_end"),)),
     Mutant("durability 13: the vote of a node that may have forgotten makes a majority",
            LeaderElector._won, "granted - self.campaign.if_unanimous", "granted",
-           (Test(f"{ELECTIONS}.test_it_makes_no_majority"), Seeds("damaged files"))),
+           (Test(f"{ELECTIONS}.test_it_makes_no_majority"), Seeds("damaged files"), Model("a damaged follower"))),
     Mutant("durability 13: only its pre-vote is conditional",
            LeaderElector.vote, "granted and raft.former_end_unknown", "False",
-           (Test(f"{ELECTIONS}.test_its_vote_makes_no_majority_without_pre_votes"),)),
+           (Test(f"{ELECTIONS}.test_its_vote_makes_no_majority_without_pre_votes"), Model("a damaged follower"))),
     Mutant("durability 13: its vote for itself makes a majority",
            LeaderElector.ballot_persisted, "self._raft.former_end_unknown", "False",
-           (Test(f"{ELECTIONS}.test_its_vote_makes_no_majority_without_pre_votes"),)),
+           (Test(f"{ELECTIONS}.test_its_vote_makes_no_majority_without_pre_votes"), Model("a damaged follower"))),
     Mutant("durability 13: a unanimous election is not won",
            LeaderElector._won, "len(granted) == len(voters) > 0", "False",
-           (Test(f"{ELECTIONS}.test_all_are_damaged"),)),
+           (Test(f"{ELECTIONS}.test_all_are_damaged"), Model("one of two is damaged"))),
     Mutant("durability 13: the quarantine ends before the leader's commit",
            Follower.append, "bound_quarantine(message.commit)", "bound_quarantine(START)",
-           (Test(f"{CATCHING_UP}.test_it_waits_for_the_commit"),)),
+           (Test(f"{CATCHING_UP}.test_it_waits_for_the_commit"), Model("a damaged follower"))),
     Mutant("durability 13: the quarantine ends before the leader's marker",
            RaftNode.bound_quarantine, ", Position(self.term, 0)", "",
-           (Test(f"{CATCHING_UP}.test_a_leader_that_has_committed_nothing_yet"),)),
+           (Test(f"{CATCHING_UP}.test_a_leader_that_has_committed_nothing_yet"), Model("a damaged leader"))),
     Mutant("durability 13: an idle leader is not made to probe",
            Follower.heartbeat, "match = START", "pass",
-           (Test(f"{CATCHING_UP}.test_an_idle_leader"),)),
+           (Test(f"{CATCHING_UP}.test_an_idle_leader"), Model("a damaged follower"))),
     Mutant("durability 13: a replica becomes dormant before its quarantine is bounded",
            Replica.busy, " or self.raft.former_end_unknown", "",
            (Test(f"{JOURNAL}.test_the_quarantine_ends"),)),

@@ -10,7 +10,7 @@ from nebula.raft import RaftNode
 from nebula.raft.election import LeaderElector
 from nebula.storage.outline import Outline
 from nebula.storage.recovery import Recovery
-from tests.mutants.catchers import Seeds, Test
+from tests.mutants.catchers import Model, Seeds, Test
 from tests.mutants.mutation import Mutant
 
 RAFT = "raft.test_members_in_markers"
@@ -21,23 +21,23 @@ MEMBERS_IN_MARKERS = (
     Mutant("a planned change holds for any later term",
            LeaderElector.planned_change, "planned.term == self._raft.term", "True",
            (Test(f"{RAFT}.NextTermTests.test_a_later_term_drops_the_change"),
-            Test(f"{RAFT}.NextTermTests.test_a_repeated_election_drops_the_change"))),
+            Test(f"{RAFT}.NextTermTests.test_a_repeated_election_drops_the_change"), Model("markers of two voters"))),
     Mutant("a leader that stood alone stays alone after it has followed another",
            LeaderElector.stand_to_change, "self.stand()",
            "voters == (raft.me,) and raft.members.continue_alone(raft.me); self.stand()",
-           (Test(f"{RAFT}.StandingAloneTests.test_it_ends_with_the_election"),)),
+           (Test(f"{RAFT}.StandingAloneTests.test_it_ends_with_the_election"), Model("markers of two voters"))),
     Mutant("a leader needs the vote of the silent voter that it takes back",
            LeaderElector._won, "voters = change.voters", "pass",
-           (Test(f"{RAFT}.StandingAloneTests.test_a_silent_second_voter_is_taken_back"),)),
+           (Test(f"{RAFT}.StandingAloneTests.test_a_silent_second_voter_is_taken_back"), Model("markers of two voters"))),
     Mutant("a new leader takes back a change that it has inherited",
            RaftNode.change, " and self.changing_in_marker", "",
-           (Test(f"{RAFT}.StandingAloneTests.test_an_inherited_change_is_not_taken_back"),)),
+           (Test(f"{RAFT}.StandingAloneTests.test_an_inherited_change_is_not_taken_back"), Model("a lost marker"))),
     Mutant("a start overlooks the members in a marker",
            Recovery._control, "not batch.header.count", "batch.header.is_marker",
            (Test(f"{RAFT}.StandingAloneTests.test_a_lost_disk"),)),
     Mutant("a start record overlooks the members in a marker",
            Outline.note, "entry.changes_members", "entry.kind != MARKER and entry.changes_members",
-           (Test(f"{RAFT}.LogTests.test_start_record"),)),
+           (Test(f"{RAFT}.LogTests.test_start_record"), Model("markers of two voters"))),
     Mutant("a move takes offsets of a topic that is being restored",
            ReplicaMover._change, "self._in_marker(replica.group)", "False",
            (Seeds("moves during a restore", (3,)),)),

@@ -10,7 +10,8 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.replicas.steady import SteadyGroups
 from nebula.raft.election import LeaderElector
-from tests.mutants.catchers import Test
+from nebula.raft.follower import Follower
+from tests.mutants.catchers import Model, Test
 from tests.mutants.mutation import Mutant
 
 
@@ -49,10 +50,13 @@ STEADY = (
            _by("TrafficTests.test_compaction_progress")),
     Mutant("a follower becomes steady without records that it has acknowledged",
            SteadyGroups._accept, "raft.commit < commit or ", "",
-           _by("FollowerFaultTests.test_a_follower_that_has_lost_records")),
+           (*_by("FollowerFaultTests.test_a_follower_that_has_lost_records"), Model("steady groups with faults"))),
     Mutant("a follower confirms the reads of an earlier term",
            SteadyGroups._accept, " or not raft.is_settled(term)", "",
-           _by("LeaderFaultTests.test_a_read_of_a_deposed_leader")),
+           (*_by("LeaderFaultTests.test_a_read_of_a_deposed_leader"), Model("steady groups with faults"))),
+    Mutant("a steady follower takes a commit that is not in its log",
+           Follower.learn, "self._raft.tail.contains(commit)", "True",
+           (Model("steady groups with faults"),)),
     Mutant("a greeting declares the end of a steady log committed",
            Dormancy._greet_some, " and replica.commit == replica.end", "",
            _by("FollowerFaultTests.test_a_greeting_commits_nothing")),

@@ -30,13 +30,29 @@ Commands (A, B are nodes; one or more of them where it says ...):
     compact A                           A's log begins at its commit
     watch | hush                        show messages; stop showing them
     status
+
+Single steps, in which the model checker (`tests.raft.model`) prints its counterexamples:
+
+    untimed [KIND ...]                  from now on all timers have expired, and messages of these kinds are lost
+    next A B | lose A B                 deliver the oldest message from A to B; lose it
+    delay A B | repeat A B              put that message aside; deliver it, and put a copy aside
+    late A B [N]                        deliver the first message from A to B that was put aside, or the Nth
+    campaign A                          A asks for votes without pre-votes, as after a transfer
+    beat A | probe A B                  A sends heartbeats; A asks B with an empty append how far it is
+    steady A B                          A sends B the state of a steady group
+    read A                              A begins a heartbeat round for a read
+    sync A ballot | sync A log          A's slow disk finishes its oldest write of that kind
+    reboot A                            crash and restart
+    damage A POSITION known|unknown     A restarts with its log cut to POSITION, and knows or does not know where it ended
 """
 
 from __future__ import annotations
 
+import math
 import random
 import sys
-from collections import deque
+from collections import defaultdict, deque
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -48,6 +64,7 @@ from nebula.raft.runs import entries_of
 from nebula.records.entries import DATA, MARKER, StartRecord
 from nebula.records.record import build_batch
 from nebula.storage import NebulaLog
+from tests.raft.steady_call import SteadyCall, make_call, serve_call
 from tests.simulator.disk import SimulatedDisk
 
 STEP = 0.02
@@ -67,12 +84,14 @@ class Member:
 
     def __init__(self, script: Script, name: str, voters: tuple[Voter, ...], learners: tuple[Voter, ...]) -> None:
         self.script = script
-        self.me = Voter(name, name)
+        self.me = voter(name)
         self.disk = SimulatedDisk()
         NebulaLog.create(self.disk, "/d/p", StartRecord(START, (), voters, learners, b"", b""))
         self.ballot = Ballot(0, None)
         self.slow = self.asleep = False
-        self.unsynced: list[tuple[Position | None, Ballot | None]] = []
+        self.unsynced: list[Ballot | Position] = []
+        self.damage: tuple[Position, bool] | None = None
+        """The quarantine of a `damage` command, and whether the former end is unknown."""
         self.raft: RaftNode | None = None
         self.start()
 
@@ -84,9 +103,8 @@ class Member:
     def start(self) -> None:
         self.log = NebulaLog.open(self.disk, "/d/p")
         rng = random.Random(self.me.node)
-        self.raft = RaftNode(
-            self.me, 1, self.log, self.ballot, rng, self.script.now, self.script.settings, self.log.quarantine
-        )
+        quarantine = self.damage or (self.log.quarantine, False)
+        self.raft = RaftNode(self.me, 1, self.log, self.ballot, rng, self.script.now, self.script.settings, *quarantine)
         self.told = self.seen = self._state()
         self.invariants = SeenState.of(self.raft)
 
@@ -113,32 +131,41 @@ class Member:
             if ready.truncate is not None:
                 self.script.say(f"{self.me.node} cuts {self.log.end()} back to {ready.truncate}")
                 self.log.truncate(ready.truncate)
+            if ready.reset is not None or ready.truncate is not None:  # as in `Replica.persisted`
+                self.unsynced = [write for write in self.unsynced if isinstance(write, Ballot)]
+            if ready.ballot is not None:
+                self.unsynced.append(ready.ballot)
             if ready.entries:
                 self.log.append(ready.entries)
-            if ready.entries or ready.ballot is not None:
-                self.unsynced.append((ready.entries[-1].end if ready.entries else None, ready.ballot))
+                self.unsynced.append(ready.entries[-1].end)
             self.raft.applied(ready.commit)
-            if self.slow or not (ready.entries or ready.ballot):
+            if self.unsynced and not self.slow:
+                self.sync()
+            elif ready.reset is None:
                 break
-            self.sync()
+        if self.script.untimed and self.raft is not None:
+            self.raft.elector.allow_for_delay(-math.inf)
         self.tell()
 
-    def sync(self) -> None:
-        done, self.unsynced = self.unsynced, []
-        for end, ballot in done:
-            if ballot is not None:
-                self.ballot = ballot
-                self.up.ballot_persisted(ballot)
-            if end is not None:
+    def sync(self, kind: type | None = None) -> None:
+        """Finish all writes, or the oldest one of a kind."""
+        for write in [each for each in self.unsynced if isinstance(each, kind)][:1] if kind else list(self.unsynced):
+            self.unsynced.remove(write)
+            if isinstance(write, Ballot):
+                self.ballot = write
+                self.up.ballot_persisted(write)
+            else:
                 for file in self.log.dirty_files():
                     file.sync()
-                self.log.synced(end, self.up.commit)
-                self.up.persisted(end)
+                self.log.synced(write, self.up.commit)
+                self.up.persisted(write)
 
     def tell(self) -> None:
         """Say what changed, and check what must hold."""
         if self.raft is None:
             return
+        if self.raft.quarantine is None:
+            self.damage = None
         check_state(self.raft)
         check_step(self.invariants, self.raft)
         self.invariants = SeenState.of(self.raft)
@@ -167,8 +194,24 @@ class Member:
         )
 
 
+def voter(name: str) -> Voter:
+    return Voter(name, name)
+
+
+def position(text: str) -> Position:
+    """The position that is written offset@term."""
+    offset, term = text.split("@")
+    return Position(int(term), int(offset))
+
+
+def members_in(words: Sequence[str]) -> tuple[tuple[Voter, ...], tuple[Voter, ...]]:
+    """The voters and the learners in `A ... [learners B ...]`."""
+    cut = words.index("learners") if "learners" in words else len(words)
+    return tuple(map(voter, words[:cut])), tuple(map(voter, words[cut + 1 :]))
+
+
 def names(voters: tuple[Voter, ...]) -> str:
-    return " ".join(voter.node for voter in voters)
+    return " ".join(each.node for each in voters)
 
 
 def shown(message: Any) -> str:
@@ -193,6 +236,8 @@ def shown(message: Any) -> str:
             return f"start over at {message.start.position}, term {message.term}"
         case m.TimeoutNow():
             return f"stand at once, term {message.term}"
+        case SteadyCall():
+            return f"steady, committed up to {message.commit}, term {message.term}"
     return ""
 
 
@@ -205,8 +250,11 @@ class Script:
         self.members: dict[str, Member] = {}
         self.mail: deque[tuple[str, str, Any]] = deque()
         self.held: dict[tuple[str, str], list[Any]] = {}
+        self.aside: dict[tuple[str, str], list[Any]] = defaultdict(list)
         self.cuts: set[tuple[str, str]] = set()
         self.watching = False
+        self.untimed = False
+        self.ignored: tuple[str, ...] = ()
         self.in_markers = False
         self.lines: list[str] = []
 
@@ -218,6 +266,8 @@ class Script:
         return lines or ["(nothing)"]
 
     def send(self, sender: str, to: str, message: Any) -> None:
+        if type(message).__name__ in self.ignored:
+            return
         if (sender, to) in self.held:
             self.held[sender, to].append(message)
         elif to in self.members and (sender, to) not in self.cuts:
@@ -241,7 +291,10 @@ class Script:
             return
         if self.watching and shown(message):
             self.say(f"  {sender} → {to}  {shown(message)}")
-        member.raft.step(Voter(sender, sender), message)
+        if not isinstance(message, SteadyCall):
+            member.raft.step(voter(sender), message)
+        elif serve_call(member.raft, voter(sender), message):
+            self.say(f"{to} is steady in term {member.raft.term}")
         member.drain()
 
     # ── commands ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -250,9 +303,7 @@ class Script:
         self.settings = RaftSettings(run_bytes=int(size))
 
     def do_cluster(self, *words: str) -> None:
-        cut = words.index("learners") if "learners" in words else len(words)
-        voters = tuple(Voter(name, name) for name in words[:cut])
-        learners = tuple(Voter(name, name) for name in words[cut + 1 :])
+        voters, learners = members_in(words)
         self.members = {v.node: Member(self, v.node, voters, learners) for v in (*voters, *learners)}
 
     def do_join(self, name: str) -> None:
@@ -340,9 +391,10 @@ class Script:
     def do_slow(self, name: str) -> None:
         self.members[name].slow = True
 
-    def do_sync(self, name: str) -> None:
-        self.members[name].slow = False
-        self.members[name].sync()
+    def do_sync(self, name: str, what: str = "") -> None:
+        member = self.members[name]
+        member.slow = member.slow and bool(what)
+        member.sync({"ballot": Ballot, "log": Position, "": None}[what])
 
     def do_crash(self, name: str) -> None:
         self.members[name].crash()
@@ -359,20 +411,16 @@ class Script:
         self.members[name].up.tick(self.now)
 
     def do_transfer(self, name: str, target: str) -> None:
-        self.members[name].up.transfer(Voter(target, target))
+        self.members[name].up.transfer(voter(target))
 
-    def do_change(self, name: str, *words: str) -> None:
-        cut = words.index("learners") if "learners" in words else len(words)
-        voters, learners = words[1:cut], words[cut + 1 :]
-        self.members[name].up.change(
-            tuple(Voter(each, each) for each in voters), tuple(Voter(each, each) for each in learners), self.in_markers
-        )
+    def do_change(self, name: str, _voters: str, *words: str) -> None:
+        self.members[name].up.change(*members_in(words), self.in_markers)
 
     def do_markers(self) -> None:
         self.in_markers = True
 
     def do_outlive(self, name: str, lost: str) -> None:
-        self.members[name].up.continue_without(Voter(lost, lost), self.in_markers)
+        self.members[name].up.continue_without(voter(lost), self.in_markers)
 
     def do_compact(self, name: str) -> None:
         member = self.members[name]
@@ -389,6 +437,60 @@ class Script:
     def do_status(self) -> None:
         for member in self.members.values():
             self.say(member.describe())
+
+    # ── single steps ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _take_oldest(self, sender: str, to: str) -> Any:
+        at = [row[:2] for row in self.mail].index((sender, to))
+        message = self.mail[at][2]
+        del self.mail[at]
+        return message
+
+    def do_untimed(self, *ignored: str) -> None:
+        self.untimed, self.ignored = True, ignored
+
+    def do_next(self, sender: str, to: str) -> None:
+        self._deliver_now([(sender, to, self._take_oldest(sender, to))])
+
+    def do_lose(self, sender: str, to: str) -> None:
+        self._take_oldest(sender, to)
+
+    def do_delay(self, sender: str, to: str) -> None:
+        self.aside[sender, to].append(self._take_oldest(sender, to))
+
+    def do_repeat(self, sender: str, to: str) -> None:
+        self.do_delay(sender, to)
+        self._deliver_now([(sender, to, self.aside[sender, to][-1])])
+
+    def do_late(self, sender: str, to: str, number: str = "1") -> None:
+        self._deliver_now([(sender, to, self.aside[sender, to][int(number) - 1])])
+
+    def do_campaign(self, name: str) -> None:
+        raft = self.members[name].up
+        raft.step(raft.me, m.TimeoutNow(raft.term))
+
+    def do_beat(self, name: str) -> None:
+        self.members[name].up.beat_soon()
+
+    def do_probe(self, name: str, peer: str) -> None:
+        self.members[name].up.probe(voter(peer))
+
+    def do_steady(self, name: str, peer: str) -> None:
+        self.send(name, peer, make_call(self.members[name].up, voter(peer)))
+
+    def do_read(self, name: str) -> None:
+        self.members[name].up.confirm()
+
+    def do_reboot(self, name: str) -> None:
+        self.do_crash(name)
+        self.do_restart(name)
+
+    def do_damage(self, name: str, keep: str, former_end: str) -> None:
+        self.do_reboot(name)
+        member = self.members[name]
+        member.damage = (START, True) if former_end == "unknown" else (member.log.end(), False)
+        member.log.truncate(position(keep))
+        self.do_reboot(name)
 
 
 def replay(path: Path, script: Any = None) -> tuple[str, str]:
