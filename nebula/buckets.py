@@ -207,6 +207,10 @@ def _check_options(keys: BucketKeys, source: str) -> None:
             raise InvalidBucket(f"{name} in {source} is invalid. Use true or false")
     if keys.server_side_encryption not in ("", "AES256", "aws:kms", "aws:kms:dsse", "sse-c"):
         raise InvalidBucket(f"AWS_SERVER_SIDE_ENCRYPTION in {source} is invalid. Use AES256, aws:kms or aws:kms:dsse")
+    if keys.sse_kms_key_id and not keys.server_side_encryption.startswith("aws:kms"):
+        raise InvalidBucket(
+            f"AWS_SSE_KMS_KEY_ID in {source} would not be used. Set AWS_SERVER_SIDE_ENCRYPTION=aws:kms, or remove the key"
+        )
     if keys.checksum_algorithm.upper() not in ("", "SHA256", "CRC64NVME"):
         raise InvalidBucket(f"AWS_CHECKSUM_ALGORITHM in {source} is invalid. Use SHA256 or CRC64NVME")
     if keys.virtual_hosted.lower() in TRUE and re.match(r"https?://(\[|[\d.]+(:|/|$))", keys.endpoint):

@@ -77,6 +77,8 @@ class ValidationTests(SynchronousTestCase):
             KEYS + "AWS_SESSION_TOKEN=hunter2 é": "AWS_SESSION_TOKEN",
             KEYS + "AWS_CA_BUNDLE=absent.pem": "absent.pem",
             KEYS + "AWS_SERVER_SIDE_ENCRYPTION=yes": "Use AES256",
+            KEYS + "AWS_SSE_KMS_KEY_ID=hunter2": "ENCRYPTION=aws:kms",
+            KEYS + "AWS_SSE_KMS_KEY_ID=hunter2\nAWS_SERVER_SIDE_ENCRYPTION=AES256": "ENCRYPTION=aws:kms",
             KEYS + "AWS_CHECKSUM_ALGORITHM=md5": "Use SHA256",
             KEYS + "AWS_DISABLE_BULK_DELETE=perhaps": "Use true or false",
             KEYS + "AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true": "with a host name",
