@@ -192,6 +192,21 @@ class FollowingTests(SynchronousTestCase):
         eventually("the table is refused", lambda: "topic table is not mirrored: it exists" in pair.old.problems())
         eventually("the group follows back", lambda: old.group_offsets("billing") == {place: 1})
 
+    def test_compaction_by_default(self) -> None:
+        """If this failed, the cluster's log.cleanup.policy would delete mirrored records, and no promotion would notice."""
+        pair = self.enterContext(Pair()).start()
+        new = ClusterAccess(pair.new.client)
+        pair.old.client.create_topic("orders", 1)
+        new.set_configs(None, {"log.cleanup.policy": "compact"})
+        pair.new.mirror("create", "old")
+        pair.wait_for_copy("orders")
+        self.assertRaisesRegex(ClientError, "records of orders", new.set_configs, "orders", {"cleanup.policy": None})
+        new.set_configs(None, {"log.cleanup.policy": None})
+        eventually("the policy is inherited", lambda: new.client.topic_configs("orders")["cleanup.policy"].source != 1)
+        self.assertRaisesRegex(
+            ClientError, "records of orders", new.set_configs, None, {"log.cleanup.policy": "compact"}
+        )
+
     def test_a_topic_is_deleted_during_a_round(self) -> None:
         """If this failed, groups and the status would stand still while a round waits for a topic that no longer exists."""
         pair = self.enterContext(Pair()).start()

@@ -30,13 +30,13 @@ from nebula.cluster.access.acls import CLUSTER_NAME, Operation
 from nebula.cluster.access.acls import Resource as Resource
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.commands import EditConfigs
-from nebula.cluster.config_edits import BROKER, CLUSTER, OPERATIONS, Edit, edited, validate_topic
+from nebula.cluster.config_edits import BROKER, CLUSTER, OPERATIONS, Edit, edited, topic_defaults, validate_topic
 from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
 from nebula.cluster.group_configs import GROUPS, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
 from nebula.cluster.mirrors import MIRROR, PROMOTED
 from nebula.cluster.tiering import validate_tiering
-from nebula.cluster.topics import validate_name
+from nebula.cluster.topics import Topic, validate_name
 from nebula.levels import FIRST
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
@@ -350,11 +350,16 @@ class ConfigApi:
         after = edited({} if edit.replace else current, edit.edits, known)
         if kind == "topic":
             check_mirror_unchanged(current, after)
+            _check_mirror_compaction(state.topics.topics[edit.name], {**state.topics.defaults, **after})
             validate_topic(after, state.cluster_configs, state.level)
             in_force = {**state.topics.defaults, **after}
             validate_tiering(edit.name, current, in_force, state.level, bool(self.settings.tier))
         elif kind == "cluster":
             validate_defaults(after)
+            defaults = topic_defaults(after)
+            for topic in state.topics.topics.values():
+                if MIRROR in topic.own:
+                    _check_mirror_compaction(topic, {**defaults, **topic.own})
         elif kind == "group":
             changed = [name for name in {*current, *after} if current.get(name) != after.get(name)]
             validate_group(after, changed, state.cluster_configs, usual_configs(self.settings))
@@ -448,9 +453,16 @@ def check_mirror_unchanged(before: Mapping[str, str], after: Mapping[str, str]) 
     """:raises BadConfig: a client sets or removes the config that belongs to `nebula mirror`."""
     if before.get(MIRROR) != after.get(MIRROR):
         raise BadConfig(f"{MIRROR} is read-only. Use `nebula mirror create` and `nebula mirror promote`.")
-    was_compacted, is_compacted = ("compact" in each.get("cleanup.policy", "") for each in (before, after))
+
+
+def _check_mirror_compaction(topic: Topic, after: Mapping[str, str]) -> None:
+    """:raises BadConfig: these configs, which include the cluster's defaults, enable compaction for a mirrored topic."""
+    was_compacted, is_compacted = ("compact" in each.get("cleanup.policy", "") for each in (topic.configs, after))
     if MIRROR in after and is_compacted and not was_compacted:
-        raise BadConfig("Compaction would delete records that the mirror's source has. Set cleanup.policy there.")
+        raise BadConfig(
+            f"Compaction would delete records of {topic.name} that the mirror's source has. Set cleanup.policy there, or promote"
+            " the mirror first."
+        )
 
 
 def _unsupported(kind: int) -> ConfigRefused:
