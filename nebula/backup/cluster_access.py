@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
+from nebula.backup.catalog import BackupFailed
 from nebula.client import GroupRow, NebulaClient
 from nebula.client.core.admin import BROKER, GROUP, SET, TOPIC, Config
 from nebula.client.core.apis import ALTER_CONFIGS, ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, PRODUCE
@@ -19,7 +20,8 @@ from nebula.client.core.positions import whole
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.cluster.shares.records import pack_spans, unpack_spans
 from nebula.errors.client import ClientError, ConnectError, TimedOut, UnsupportedByBroker, from_kafka
-from nebula.model import Offset, TopicPartition
+from nebula.model import InvalidBatch, Offset, TopicPartition
+from nebula.records.legacy import in_format_v2
 from nebula.wire.errors import NONE
 
 S = TypeVar("S")
@@ -122,15 +124,25 @@ class ClusterAccess:
         return {place: span for found in side_by_side(alone, places) for place, span in found.items()}
 
     def fetch(self, place: TopicPartition, offset: Offset) -> Fetched:
-        """Batches from the one with `offset` on. :raises nebula.errors.OffsetOutOfRange: the partition begins behind it."""
-        return self._run(lambda deadline: fetch_batches(self._core.cluster, place, offset, FETCHED, deadline))
+        """Batches of format v2 from the one with `offset` on.
+
+        :raises nebula.errors.OffsetOutOfRange: the partition begins behind it. :raises BackupFailed: an old message is corrupt.
+        """
+        return self._fetch(place, offset, FETCHED)
+
+    def _fetch(self, place: TopicPartition, offset: Offset, size: int, timeout: float | None = None) -> Fetched:
+        found = self._run(lambda deadline: fetch_batches(self._core.cluster, place, offset, size, deadline), timeout)
+        try:
+            return Fetched(in_format_v2(found.data), found.aborted)
+        except InvalidBatch as error:
+            raise BackupFailed(
+                f"{place} cannot be read from offset {offset} on: {error}. Repair that partition, or name the other topics with -t"
+            ) from error
 
     def epoch_at(self, place: TopicPartition, offset: Offset) -> int | None:
         """The leader epoch of the batch with this offset; None if the cluster cannot say."""
         with suppress(ClientError):
-            data = self._run(
-                lambda deadline: fetch_batches(self._core.cluster, place, offset, 1, deadline), LAST_TRY_S
-            ).data
+            data = self._fetch(place, offset, 1, LAST_TRY_S).data
             return epoch_at(data[: whole(data)[0]], offset)
         return None
 

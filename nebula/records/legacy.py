@@ -57,6 +57,22 @@ def converted(data: memoryview) -> list[bytearray]:
     return batches
 
 
+def in_format_v2(data: memoryview) -> memoryview:
+    """The records of a fetch response, with its whole messages converted. :raises InvalidBatch: one of those is corrupt."""
+    parts: list[bytearray | memoryview] = []
+    at = unchanged = 0
+    while len(data) - at > MAGIC_AT:
+        end = at + message_size(data, at)
+        if data[at + MAGIC_AT] < 2:
+            parts.append(data[unchanged:at])
+            parts += converted(data[at : max(at, end)]) if end <= len(data) else []
+            unchanged = end
+        elif end <= at:
+            break
+        at = end
+    return memoryview(b"".join([*parts, data[unchanged:]])) if parts else data
+
+
 def _message(data: memoryview) -> LegacyMessage:
     offset, _size, crc, magic, attributes = _PREFIX.unpack_from(data)
     if zlib.crc32(data[MAGIC_AT:]) != crc:

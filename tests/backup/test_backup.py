@@ -21,10 +21,12 @@ from nebula.backup.restoring import Restorer, TopicToRestore
 from nebula.client import NebulaClient
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import TopicCalls
+from nebula.client.core.offsets import Fetched
 from nebula.errors import ClientError
 from nebula.errors.client import OutOfOrderSequence, UnsupportedByBroker
 from nebula.model import DecodeError, TopicPartition
 from nebula.testing import Broker
+from tests.broker.mirrors.test_old_sources import message_set
 from tests.cli.running import nebula
 
 
@@ -88,6 +90,27 @@ class BackupTests(SynchronousTestCase):
             making = back_up(self.client, self.place)
         self.assertIn("quotas are not backed up", " ".join(making.notes))
         self.assertEqual(chosen(self.place, None).records, 100)
+
+    def test_old_message_formats(self):
+        """Broken: a topic with records from before Kafka 0.11 would end the backup, with an error that does not name it."""
+        self.client.create_topic("old", 1, 1, {"retention.ms": -1})
+        for count in (5, 1):
+            self.client.publish_many("old", [("k", "new")] * count)
+        newest = ClusterAccess(self.client).fetch(TopicPartition("old", 0), 5).data
+        log = {0: message_set(0, 0, [0, 1]), 2: message_set(1, 1, [2, 4]), 5: newest}
+
+        async def fetch(_cluster, _place, offset, _size, _deadline):
+            data = b"".join(part for first, part in log.items() if first >= offset)
+            return Fetched(memoryview(data if offset else data[: len(log[0]) + 70]), [])
+
+        with mock.patch("nebula.backup.cluster_access.fetch_batches", fetch):
+            back_up(self.client, self.place)
+            log[2][-1] ^= 1
+            failed = self.assertRaises(BackupFailed, back_up, self.client, BackupDirectory(self.mktemp()))
+        self.assertIn("old-0 cannot be read from offset 2", str(failed))
+        self.assertEqual(put_back(self.other, self.place).missing, {})
+        found = {offset: row[0] for (_number, offset), row in records(self.other, "old").items()}
+        self.assertEqual(found, {0: b"k0", 1: b"k1", 2: b"k2", 4: b"k4", 5: b"k"})
 
     def test_all_comes_back(self):
         """Broken: after the loss of all nodes offsets, times, headers, configs or groups would not be what they were."""
