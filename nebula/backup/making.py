@@ -14,7 +14,7 @@ from typing import TypeVar
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, TierPartition, is_transient, side_by_side
 from nebula.backup.places import BackupBucket, Place
-from nebula.backup.tier_references import OffsetSpan, TierListing
+from nebula.backup.tier_references import OffsetSpan, TierListing, clusters_in
 from nebula.client import GroupRow, Node
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import Config
@@ -104,6 +104,11 @@ def readable(place: Place, every: Iterable[str], unreadable: list[str]) -> Itera
 def moments(place: Place) -> list[str]:
     """The moments of a place that should have some. :raises BackupFailed: it has none."""
     every = made_at(place)
+    if not every and isinstance(place, BackupBucket) and clusters_in(place):
+        raise BackupFailed(
+            f"{place.path} contains no complete backup, but a cluster has used it for tiered storage. `nebula backup restore` "
+            "without --at restores the uploaded records from there. To create a backup, run `nebula backup create`"
+        )
     if not every:
         raise BackupFailed(
             f"{place.path} contains no complete backup. Check the name, or create one with `nebula backup create`"

@@ -13,13 +13,13 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
-from nebula.backup.checking import DOWNLOADS, BackupChunk, Gap, batches_between, merged
+from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
+from nebula.backup.checking import DOWNLOADS, BackupChunk, Gap, batches_between, listed, merged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
 from nebula.backup.making import RESTORING, TIERED, chunks
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.state_writer import StateWriter
-from nebula.backup.tier_references import TierListing, current_topic
+from nebula.backup.tier_references import TierListing, current_topic, lost_ends
 from nebula.client.core.commits import CommittedOffset
 from nebula.client.core.committed_batches import kept, placed
 from nebula.client.core.positions import whole
@@ -30,6 +30,7 @@ from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
 from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition
 from nebula.records.compaction import filler
 from nebula.records.record import Record, build_batch, read_records
+from nebula.records.tier_metadata import DESCRIBE_UPLOADS_S
 
 WHILE_FILLED = {
     RESTORING: "true",
@@ -138,20 +139,37 @@ class Restorer:
     def _include_tier(self, names: set[str]) -> None:
         """Add the objects of tiered topics to their chunks, and adjust their offsets."""
         tier = TierListing(self._place, self._catalog.cluster)
+        is_described: dict[str, bool] = {}
         for name in sorted(names):
             before = self._catalog.topics[name]
+            is_extended = self._latest and before.id[:ID_DIGITS] in tier.topic_ids
+            descriptions = tier.descriptions(before.id[:ID_DIGITS]) if is_extended else {}
             objects = tier.usable(self._catalog, name, self._latest)
-            if not objects and name not in self._catalog.tier_ends:
+            if not objects and not descriptions and name not in self._catalog.tier_ends:
                 continue
             current = current_topic(self._catalog, name, objects, self._copied, self._latest, tier.log_start)
             self._catalog.topics[name] = current.topic
             for number, row in objects.items():
                 self._chunks[before.id, number] = merged(self._copied.get((before.id, number), ()), row)
             self.notes += [f"not restored: {what}" for what in current.expired]
-            self.missing |= dict.fromkeys(current.lost)
+            self.missing |= dict.fromkeys(
+                [*current.lost, *lost_ends(name, current.topic, descriptions, tier.log_start)]
+            )
+            if is_extended:
+                is_described |= {f"{name}-{n}": n in descriptions for n in range(len(current.topic.partitions))}
             later = sum(end for _, end in current.topic.partitions) - sum(end for _, end in before.partitions)
             if later and self._catalog.made:
                 self.notes.append(f"{name} includes {later:,} offsets that were uploaded to the tier after the backup")
+        if any(is_described.values()):
+            self.notes.append(
+                f"not verified: the ends of tiered partitions. The bucket records an upload within {DESCRIBE_UPLOADS_S:.0f} s, so it"
+                " cannot show the loss of an object from the cluster's last seconds, or of records that were never uploaded"
+            )
+        if unknown := [partition for partition, known in is_described.items() if not known]:
+            self.notes.append(
+                "not verified: the bucket has no intact description of these partitions, so it cannot show whether their oldest"
+                f" or newest objects are lost: {listed(unknown)}"
+            )
 
     def _are_full(self, wishes: list[TopicToRestore]) -> bool:
         """Whether the cluster's topics reach the end offsets in the backup."""

@@ -5,8 +5,9 @@ They are added to the catalog as topics whose records are all in the tier. The r
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import replace
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
@@ -20,6 +21,8 @@ UNDESCRIBED = {"retention.ms": "-1"}
 """The configs of a topic whose own are unknown."""
 UNKNOWN_REPLICAS = 3
 """The replication factor of such a topic. A restore lowers it to the number of nodes."""
+NAMED_TOPICS = 3
+"""Topics that a message lists for each cluster."""
 
 
 class RestorePlan(NamedTuple):
@@ -41,11 +44,17 @@ class _FoundTopic(NamedTuple):
 
 
 def restore_plan(
-    place: Place, moment: str | None, tier_only: bool = False, cluster: str = "", asked: Collection[str] = ()
+    place: Place,
+    moment: str | None,
+    tier_only: bool = False,
+    cluster: str = "",
+    asked: Collection[str] = (),
+    target: Callable[[], str] = str,
 ) -> RestorePlan:
     """The data that a restore from this location can recover.
 
     :param asked: the names and ids of the topics that the user has named.
+    :param target: returns the id of the cluster that is restored into. It is called only if several clusters have used the URL.
     :raises BackupFailed: there is nothing, or the place has the objects of several clusters and none is chosen.
     """
     if moment is not None or not isinstance(place, BackupBucket):
@@ -53,7 +62,10 @@ def restore_plan(
     catalog = chosen(place, None) if not tier_only and made_at(place) else None
     clusters, notes = clusters_in(place), []
     if catalog is None or cluster not in ("", catalog.cluster):
-        catalog = Catalog("", _chosen_cluster(place, clusters, cluster))
+        tiers = {each: TierListing(place, each) for each in clusters}
+        own = target() if len(clusters) > 1 and cluster not in clusters else ""
+        clusters = clusters if cluster else _possible_sources(tiers, own, asked)
+        catalog = Catalog("", _chosen_cluster(place, {each: tiers[each] for each in clusters}, cluster, own))
         notes.append("no backup is used, so records that were not uploaded, groups, users and ACLs are not restored")
     notes += [
         f"{place.path} also has objects of the cluster {other}. To restore those, add --cluster={other}"
@@ -77,13 +89,39 @@ def _nothing_in(place: Place) -> BackupFailed:
     )
 
 
-def _chosen_cluster(place: Place, clusters: list[str], wanted: str) -> str:
+def _possible_sources(tiers: dict[str, TierListing], own: str, asked: Collection[str]) -> list[str]:
+    """The clusters whose objects the user may mean. The one that is restored into uploads to the same URL if that is its tier.
+
+    It is a source only of named topics, and not while it is in the middle of a restore.
+    """
+    if own not in tiers:
+        return list(tiers)
+    if by_id := [cluster for cluster, tier in tiers.items() if not tier.topic_ids.isdisjoint(asked)]:
+        return by_id
+    is_source = bool(asked and tiers[own].topic_ids) and not any(
+        each.configs.get(RESTORING) == "true" for each in tiers[own].topic_descriptions
+    )
+    return [cluster for cluster in tiers if cluster != own or is_source]
+
+
+def _summary(tier: TierListing, is_own: bool) -> str:
+    """The facts by which a user can recognize a cluster."""
+    names = sorted({each.topic for each in tier.topic_descriptions})[:NAMED_TOPICS]
+    facts = ["the cluster that is restored into"] * is_own
+    facts.append(f"tiered topics: {len(tier.topic_ids)}" + (f", including {', '.join(names)}" if names else ""))
+    if (written_ms := tier.last_described_ms()) is not None:
+        facts.append(f"last written {datetime.fromtimestamp(written_ms / 1000, UTC):%Y-%m-%d %H:%M} UTC")
+    return "; ".join(facts)
+
+
+def _chosen_cluster(place: Place, clusters: dict[str, TierListing], wanted: str, own: str) -> str:
     if not clusters:
         raise _nothing_in(place)
     if wanted in clusters or (not wanted and len(clusters) == 1):
-        return wanted or clusters[0]
+        return wanted or next(iter(clusters))
     what = f"no objects of the cluster {wanted}" if wanted else "the objects of several clusters"
-    raise BackupFailed(f"{place.path} has {what}. Choose one with --cluster=ID: {', '.join(clusters)}")
+    choices = ", ".join(f"{cluster} ({_summary(tier, cluster == own)})" for cluster, tier in clusters.items())
+    raise BackupFailed(f"{place.path} has {what}. Choose one with --cluster=ID: {choices}")
 
 
 def _add_topics(plan: RestorePlan, tier: TierListing, asked: Collection[str]) -> None:
@@ -115,7 +153,8 @@ def _found_topic(tier: TierListing, topic_id: str) -> _FoundTopic | None:
             partitions.append((known.log_start, max(known.log_start, known.uploaded)))
         else:
             first = tier.first_offset(topic_id, number) if number in numbers else 0
-            partitions.append((first, first))
+            # Only the description could show that the offsets before the first object have expired.
+            partitions.append((0 if tier.is_described else first, first))
     if newest is None:
         topic = CatalogTopic(topic_id, UNKNOWN_REPLICAS, dict(UNDESCRIBED), partitions)
         return _FoundTopic(topic_id, topic, -1, "the bucket does not have their topic's name")

@@ -149,7 +149,8 @@ class TierListing:
 
     # ── descriptions ────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _description(self, topic_id: str, number: int) -> PartitionDescription | None:
+    def description(self, topic_id: str, number: int) -> PartitionDescription | None:
+        """A partition's description; None if it is missing or corrupt."""
         with store_errors(), suppress(ObjectMissing, DecodeError):
             if self._store is not None:
                 data = self._store.get(description_path(self._cluster_id, topic_id, number))
@@ -163,11 +164,23 @@ class TierListing:
                 self._store.list(descriptions_prefix(self._cluster_id, topic_id)) if self._store is not None else ()
             )
         numbers = [int(found[1]) for each in stored if (found := re.search(r"/([0-9]{1,6})\.json$", each.name))]
-        read = side_by_side(lambda number: self._description(topic_id, number), numbers)
+        read = side_by_side(lambda number: self.description(topic_id, number), numbers)
         return {number: each for number, each in zip(numbers, read, strict=True) if each is not None}
 
     @cached_property
-    def _is_described(self) -> bool:
+    def topic_descriptions(self) -> list[PartitionDescription]:
+        """The intact descriptions of the topics' first partitions."""
+        return list(filter(None, side_by_side(lambda topic_id: self.description(topic_id, 0), sorted(self.topic_ids))))
+
+    def last_described_ms(self) -> int | None:
+        """When the cluster last wrote a description or its marker; None below level 6."""
+        with store_errors():
+            stored = self._store.list(f"{METADATA}/{self._cluster_id}") if self._store is not None else ()
+        return max((each.modified_ms for each in stored), default=None)
+
+    @cached_property
+    def is_described(self) -> bool:
+        """Whether the cluster has written descriptions, as it does from level 6 on."""
         return self._cluster_id in self._folders(METADATA)
 
     def log_start(self, topic_id: str, number: int) -> Offset | None:
@@ -177,8 +190,8 @@ class TierListing:
         """
         key = topic_id[:ID_DIGITS], number
         if key not in self._log_starts:
-            found = self._description(*key)
-            self._log_starts[key] = found.log_start if found is not None else 0 if self._is_described else None
+            found = self.description(*key)
+            self._log_starts[key] = found.log_start if found is not None else 0 if self.is_described else None
         return self._log_starts[key]
 
 
@@ -250,6 +263,22 @@ def current_topic(
     return result
 
 
+def lost_ends(
+    name: str,
+    topic: CatalogTopic,
+    descriptions: Mapping[int, PartitionDescription],
+    log_start: Callable[[str, int], Offset | None],
+) -> Iterator[str]:
+    """Sentences about the records after a topic's ends that the cluster has uploaded.
+
+    :param descriptions: from before the objects were listed, because the cluster may still be uploading.
+    """
+    for number, known in sorted(descriptions.items()):
+        end = topic.partitions[number][1] if number < len(topic.partitions) else 0
+        if end < known.uploaded and (first := max(end, log_start(topic.id, number) or 0)) < known.uploaded:
+            yield f"offsets {first} to {known.uploaded - 1} of {name}-{number} (they were uploaded, and their objects are lost)"
+
+
 def _explain(result: CurrentTopic, partition: str, gone: OffsetSpan, log_start: Offset | None, expires: bool) -> None:
     """Add sentences about the offsets at the beginning of a partition that the bucket no longer has."""
     first, end = gone
@@ -261,5 +290,8 @@ def _explain(result: CurrentTopic, partition: str, gone: OffsetSpan, log_start: 
         if expires and log_start is None:
             result.unverified.append(text)
     if deleted < end:
-        why = "they are no longer in the tier, and retention has not deleted them: their objects are lost, or their topic is deleted"
+        why = (
+            "they are no longer in the tier, and the bucket does not show that retention has deleted them: their objects are lost, or"
+            " their topic is deleted"
+        )
         result.lost.append(f"offsets {deleted} to {end - 1} of {partition} ({why})")

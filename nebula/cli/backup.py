@@ -185,7 +185,8 @@ def restore(
     where = _open(place, s3_keys_file, s3_role)
     if (tier_only or cluster) and (moment is not None or not is_url(place)):
         raise click.UsageError("--tier-only and --cluster need the URL of a bucket, and cannot be combined with --at")
-    plan = restore_plan(where, moment, tier_only, cluster, [each.partition("=")[0] for each in topics])
+    asked = [each.partition("=")[0] for each in topics]
+    plan = restore_plan(where, moment, tier_only, cluster, asked, lambda: _cluster_id(brokers))
     catalog = plan.catalog
     wishes = _wishes(topics, list(catalog.topics), plan.names)
     with connect(brokers) as client:
@@ -215,6 +216,11 @@ def restore(
     if restoring.missing:
         done = "all records are restored" if keep_closed else "everything is restored and open to producers"
         raise BackupFailed(f"{done}, except for {listed(list(restoring.missing))}")
+
+
+def _cluster_id(brokers: Any) -> str:
+    with connect(brokers) as client:
+        return client.cluster_id() or ""
 
 
 def _wishes(given: tuple[str, ...], every: list[str], by_id: Mapping[str, str]) -> list[TopicToRestore]:

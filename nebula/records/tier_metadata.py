@@ -16,6 +16,8 @@ from nebula.model import DecodeError, Offset
 
 METADATA = "metadata"
 FORMAT = 1
+DESCRIBE_UPLOADS_S = 10.0
+"""Seconds after which a description includes an upload, at the latest. Uploads within that time share one request."""
 
 
 def marker_path(cluster_id: str, store_id: str) -> str:
@@ -33,7 +35,7 @@ def description_path(cluster_id: str, topic_id: str, partition: int) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartitionDescription:
-    """A tiered partition and its topic. A change of the last two fields alone is not worth a request, so they are not compared."""
+    """A tiered partition and its topic. A change of the last two fields alone is not written at once, so they are not compared."""
 
     topic: str
     partitions: int

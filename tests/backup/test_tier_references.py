@@ -5,13 +5,16 @@ from __future__ import annotations
 import json
 import threading
 from collections.abc import Sequence
+from dataclasses import replace
+from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, Gap, batches_between, checked, merged
-from nebula.backup.making import ChunkName, chunks, thin_out
+from nebula.backup.making import ChunkName, chunks, moments, thin_out
 from nebula.backup.places import BackupBucket
+from nebula.backup.restoring import Restorer, TopicToRestore
 from nebula.backup.tier_recovery import restore_plan
 from nebula.backup.tier_references import CurrentTopic, TierListing, current_topic
 from nebula.buckets import ObjectMissing, StoredObject
@@ -88,10 +91,18 @@ class ReferenceTests(SynchronousTestCase):
         objects = tier.usable(self.catalog, "clicks")
         return current_topic(self.catalog, "clicks", objects, chunks(self.place.names()), extend, tier.log_start)
 
-    def describe(self, log_start: int = 0, topic_id: str = TOPIC_ID, name: str = "clicks", revision: int = 1) -> None:
+    def describe(
+        self, log_start: int = 0, topic_id: str = TOPIC_ID, name: str = "clicks", revision: int = 1, uploaded: int = 20
+    ) -> None:
         configs = {"remote.storage.enable": "true"}
         description = PartitionDescription(
-            topic=name, partitions=2, replicas=1, configs=configs, log_start=log_start, uploaded=20, revision=revision
+            topic=name,
+            partitions=2,
+            replicas=1,
+            configs=configs,
+            log_start=log_start,
+            uploaded=uploaded,
+            revision=revision,
         )
         self.store.put(description_path("cluster", topic_id, 0), description.encode())
 
@@ -206,9 +217,42 @@ class ReferenceTests(SynchronousTestCase):
         self.assertEqual(plan.catalog.topics["views"].partitions, [(8, 20), (0, 0)])
         self.assertEqual([text[-42:-10] for text in plan.left_out], [older, namesake, nameless])
         plan = restore_plan(self.place, None, asked=[nameless])
-        self.assertEqual(plan.catalog.topics[plan.names[nameless]].partitions, [(5, 5)])
+        self.assertEqual(plan.catalog.topics[plan.names[nameless]].partitions, [(0, 5)])
         self.assertEqual(restore_plan(self.place, None, tier_only=True).catalog.topics["clicks"].id, namesake)
         self.assertEqual(list(restore_plan(self.place, "latest").catalog.topics), ["clicks"])
+
+    def reported(self, name: str = "clicks", tier_only: bool = False) -> tuple[str, str]:
+        """What a restore of one topic into an empty cluster names as missing, and its notes."""
+        cluster = mock.Mock(**{"client.topics.return_value": []})
+        catalog = restore_plan(self.place, None, tier_only, asked=[name]).catalog
+        restorer = Restorer(cluster, self.place, catalog, latest=True)
+        restorer.check_topics([TopicToRestore(name, name)])
+        cluster.client.nodes.return_value = [1]
+        cluster.offsets.side_effect = lambda places: dict.fromkeys(places, (0, 0))
+        restorer.topics([TopicToRestore(name, name)], lambda _count: None)
+        return " ".join(restorer.missing), " ".join(restorer.notes)
+
+    def test_the_newest_objects_are_lost(self) -> None:
+        """If this failed, a restore would end with status 0 without records that the bucket knows to be uploaded."""
+        self.describe(uploaded=40)
+        self.upload(20, 30)
+        self.assertRegex(self.reported()[0], "^offsets 30 to 39 of clicks-0")
+        self.assertRegex(self.reported(tier_only=True)[0], "^offsets 30 to 39 of clicks-0")
+        self.upload(30, 40)
+        missing, notes = self.reported(tier_only=True)
+        self.assertEqual(missing, "")
+        self.assertRegex(notes, "not verified: the ends .* no intact description .*: clicks-1$")
+
+    def test_a_lost_first_object_and_a_corrupt_description(self) -> None:
+        """If this failed, the lost records would pass as expired ones."""
+        self.describe()
+        self.upload(5, 9, partition=1)
+        self.store.put(description_path("cluster", TOPIC_ID, 1), b"corrupt")
+        self.assertRegex(self.reported(tier_only=True)[0], "^offsets 0 to 4 of clicks-1")
+        self.store.delete([each.name for each in self.store.list("metadata")])  # as release 0.3.0 leaves a bucket
+        missing, notes = self.reported(TOPIC_ID, tier_only=True)
+        self.assertEqual(missing, "")
+        self.assertIn("whether their oldest or newest objects are lost", notes)
 
     def test_a_topic_that_became_tiered_later(self) -> None:
         """If this failed, its uploaded records would be left out, or outdated objects would replace a compacted copy."""
@@ -222,13 +266,35 @@ class ReferenceTests(SynchronousTestCase):
         """If this failed, a restore without a backup would guess which cluster's records the user wants."""
         self.store.put("metadata/other/store-1", b"1")
         self.assertIn("--cluster=other", restore_plan(self.place, None).notes[0])
-        self.assertIn("cluster, other", str(self.assertRaises(BackupFailed, restore_plan, self.place, None, True)))
+        failed = self.assertRaises(BackupFailed, restore_plan, self.place, None, True)
+        self.assertIn("cluster (tiered topics: 1), other (tiered topics: 0; last written 1970-01-01", str(failed))
         self.assertRaises(BackupFailed, restore_plan, self.place, None, cluster="third")
         self.assertIn(
             "no tiered topic", str(self.assertRaises(BackupFailed, restore_plan, self.place, None, True, "other"))
         )
         self.store.put(f"{partition_prefix('other', TOPIC_ID, 0)}/{self.first.rpartition('/')[2]}", b"1")
         self.assertIn(f"tiers/other/{TOPIC_ID}", restore_plan(self.place, None, cluster="other").left_out[0])
+
+    def test_a_rerun_into_a_cluster_with_the_same_tier(self) -> None:
+        """If this failed, the uploads of an interrupted restore would stop its rerun, or a cluster's own topic would be passed over."""
+
+        def source(restoring: str, *asked: str) -> str:
+            copy = replace(described, configs={"nebula.restoring": restoring})
+            self.store.put(description_path("new", "1" * 32, 0), copy.encode())
+            return restore_plan(self.place, None, True, asked=asked, target=lambda: "new").catalog.cluster
+
+        self.describe()
+        described = TierListing(self.place, "cluster").description(TOPIC_ID, 0)
+        self.assertEqual({source("false"), source("true", "clicks"), source("false", TOPIC_ID)}, {"cluster"})
+        failed = self.assertRaises(BackupFailed, source, "false", "clicks")
+        self.assertIn("new (the cluster that is restored into; tiered topics: 1, including clicks; last", str(failed))
+
+    def test_a_tier_without_a_backup(self) -> None:
+        """If this failed, `backup list` and `backup check` would let an operator believe that nothing can be restored."""
+        self.store.delete([each.name for each in self.store.list("backup")])
+        self.assertIn("`nebula backup restore`", str(self.assertRaises(BackupFailed, moments, self.place)))
+        self.store.objects.clear()
+        self.assertIn("Check the name", str(self.assertRaises(BackupFailed, moments, self.place)))
 
     def test_catalogs_of_earlier_releases(self) -> None:
         """If this failed, a restore would not say that such a backup repeats finished jobs, or 0.3.0 could not read a new one."""

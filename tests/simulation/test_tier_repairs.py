@@ -14,7 +14,7 @@ from nebula.broker.tiers import service
 from nebula.broker.tiers.partition import TieredPartition
 from nebula.broker.tiers.store import TierStore
 from nebula.cluster.state import ClusterState
-from nebula.records.tier_metadata import PartitionDescription
+from nebula.records.tier_metadata import DESCRIBE_UPLOADS_S, PartitionDescription
 from nebula.records.tier_objects import ObjectName, ObjectWriter
 from nebula.storage import NotLocal
 from tests.simulation.test_tiers import NOW_MS, TierCase
@@ -120,7 +120,8 @@ class TheStore(RepairCase):
         self.assert_all_readable()
 
     def test_the_description(self):
-        """A restore from the bucket would lack the topic's name or configs, or would take deleted records for lost ones."""
+        """A restore from the bucket would lack the topic's name or configs, would take deleted records for lost ones, or would miss
+        the loss of the newest objects."""
         self.fill(8, retention_ms="-1")
         (path,) = (name for name in self.bucket.names("metadata") if name.endswith("/0.json"))
         at_deletion = []
@@ -128,7 +129,9 @@ class TheStore(RepairCase):
         writes = self.bucket.requests["put metadata"]
         self.produce(8)
         self.offload()
-        self.assertEqual(self.bucket.requests["put metadata"], writes)
+        self.scene.run_for(DESCRIBE_UPLOADS_S + 1)
+        self.assertEqual(PartitionDescription.decode(self.bucket.objects[path]).uploaded, self.names()[-1].end)
+        self.assertIn(self.bucket.requests["put metadata"] - writes, (1, 2))
         self.do(self.admin.delete_records("t", 0, 7))
         self.wait("an object is deleted", lambda: at_deletion)
         found = at_deletion[0]

@@ -28,7 +28,7 @@ from nebula.cluster.tiering import ListedObject, ObjectList, TierConfig
 from nebula.levels import TIER_METADATA
 from nebula.model import DecodeError, InvalidBatch, NebulaError, Offset
 from nebula.records.batch import read_header
-from nebula.records.tier_metadata import PartitionDescription, description_path
+from nebula.records.tier_metadata import DESCRIBE_UPLOADS_S, PartitionDescription, description_path
 from nebula.records.tier_objects import (
     OBJECT_BYTES,
     ObjectName,
@@ -98,6 +98,7 @@ class TieredPartition(ColdReader):
         self._number = number
         self._description_path = description_path(cluster_id, topic_id, number)
         self._described: PartitionDescription | None = None
+        self._described_at = -math.inf
         self._topic_id = topic_id
         self._context = context
         self._is_working = False
@@ -366,10 +367,13 @@ class TieredPartition(ColdReader):
             uploaded=self.uploaded or 0,
             revision=view.controller.applied,
         )
-        if description == self._described:
+        now = self._clock.seconds()
+        if description == (old := self._described) and (
+            description.uploaded == old.uploaded or now < self._described_at + DESCRIBE_UPLOADS_S
+        ):
             return False
         await self._tracked("put", self._context.marker.put(self._description_path, description.encode))
-        self._described = description
+        self._described, self._described_at = description, now
         return True
 
     async def _delete_expired(self, objects: ObjectList) -> bool:
