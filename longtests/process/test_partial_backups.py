@@ -132,7 +132,7 @@ class PartialTests(SynchronousTestCase):
         """If this failed, a group whose coordinator is down would stop the backup, or be missing from it without a word."""
         self.client.reset_group("billing", "orders", 2)
         before = back_up(self.client, self.place, now=DAY).catalog
-        with mock.patch.object(ClusterAccess, "commits", side_effect=TimedOut("no coordinator")):
+        with mock.patch.object(ClusterAccess, "stored_offsets", side_effect=TimedOut("no coordinator")):
             ran = self.create()
         self.assertEqual((ran.code, "except group billing" in ran.err), (1, True))
         self.assertEqual(chosen(self.place, None).groups, before.groups)

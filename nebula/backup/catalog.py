@@ -8,8 +8,8 @@ from typing import Any
 
 from nebula.model import DecodeError, NebulaError, Offset
 
-FORM = 2
-"""The newest version of the catalog's form. A reader refuses one that it does not know."""
+FORM = 3
+"""The newest version of the catalog's form. A reader refuses one that it does not know. Form 3 is used only for offsets with origins."""
 SINCE_FORM_2 = (
     "group_configs",
     "node_configs",
@@ -54,6 +54,10 @@ class CatalogOffset:
     partition: int
     offset: Offset
     metadata: str
+    source_offset: Offset = -1
+    """In a mirrored topic, the group's offset at the source; otherwise -1."""
+    writer: int = 0
+    """In a mirrored topic, an `OffsetWriter`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +105,12 @@ class Catalog:
     def encode(self) -> bytes:
         fields = {name: value for name, value in asdict(self).items() if value or name not in SINCE_FORM_2}
         del fields["is_before_0_3"]
-        form = 1 if fields.keys().isdisjoint(SINCE_FORM_2) else FORM
+        form = 1 if fields.keys().isdisjoint(SINCE_FORM_2) else 2
+        for row in (row for rows in fields["groups"].values() for row in rows):
+            if row["source_offset"] < 0:
+                del row["source_offset"], row["writer"]
+            else:
+                form = 3
         return json.dumps({"form": form, **fields}, indent=1, ensure_ascii=False).encode()
 
     @classmethod

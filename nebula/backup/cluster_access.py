@@ -11,7 +11,7 @@ from nebula.backup.catalog import BackupFailed
 from nebula.client import GroupRow, NebulaClient
 from nebula.client.core.admin import BROKER, GROUP, SET, TOPIC, Config
 from nebula.client.core.apis import ALTER_CONFIGS, ALTER_SHARE_OFFSETS, DESCRIBE_SHARE_OFFSETS, PRODUCE
-from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, commit
+from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_offset_rows
 from nebula.client.core.committed_batches import epoch_at
 from nebula.client.core.groups import GROUP_TOPICS
 from nebula.client.core.loop import Loop
@@ -43,6 +43,15 @@ class ShareProgress(NamedTuple):
     spans: Sequence[StoredSpan] | None = ()
     """Records after the start that are settled, delayed, or were delivered before. None: there may be some, but the cluster does not
     report them."""
+
+
+class StoredOffset(NamedTuple):
+    """A group's offset, with its origin if its topic is mirrored (`nebula.cluster.groups.Committed`)."""
+
+    offset: Offset
+    metadata: str
+    source_offset: Offset = -1
+    writer: int = 0
 
 
 class Hole(NamedTuple):
@@ -198,13 +207,30 @@ class ClusterAccess:
         """All committed offsets of a group."""
         return self._run(lambda deadline: self._core.groups.offsets(group, deadline))
 
-    def commit(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+    def stored_offsets(self, group: str) -> dict[TopicPartition, StoredOffset]:
+        """All committed offsets of a consumer group, with their origins."""
+        coordinator = NonMemberCoordinator(self._core.cluster, group)
+        return {
+            place: StoredOffset(
+                row["committed_offset"], row["metadata"] or "", row.get("source_offset", -1), row.get("writer", 0)
+            )
+            for place, row in self._run(lambda deadline: fetch_offset_rows(coordinator, None, deadline, False)).items()
+            if row["committed_offset"] >= 0
+        }
+
+    def commit(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset | StoredOffset]) -> None:
         """Set a group's offsets. :raises nebula.errors.ClientError: it has members."""
         cluster = self._core.cluster
+        plain = {place: CommittedOffset(at.offset, at.metadata) for place, at in offsets.items()}
+        origins = {
+            place: {"source_offset": at.source_offset, "writer": at.writer}
+            for place, at in offsets.items()
+            if isinstance(at, StoredOffset) and at.source_offset >= 0
+        }
         self._run(
             lambda deadline: cluster.retried(
                 f"setting the offsets of group {group!r}",
-                lambda: commit(NonMemberCoordinator(cluster, group), offsets, deadline),
+                lambda: commit(NonMemberCoordinator(cluster, group), plain, deadline, tags=origins),
                 deadline,
             )
         )

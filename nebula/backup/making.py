@@ -354,7 +354,7 @@ class BackupWriter:
 
         try:
             if group.kind != SHARE:
-                if commits := chosen(self._cluster.commits(group.name)):
+                if commits := chosen(self._cluster.stored_offsets(group.name)):
                     self.catalog.groups[group.name] = [CatalogOffset(*place, *at) for place, at in commits]
             elif positions := chosen(self._cluster.share_positions(group.name)):
                 self.catalog.share_groups[group.name] = [

@@ -10,17 +10,16 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, CancelledError, ThreadPoolExecutor, wait
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import astuple, replace
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, BackupChunk, Gap, batches_between, listed, merged
-from nebula.backup.cluster_access import ClusterAccess, ShareProgress, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.making import RESTORING, TIERED, chunks
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.tier_references import TierListing, current_topic, lost_ends
-from nebula.client.core.commits import CommittedOffset
 from nebula.client.core.committed_batches import kept, placed
 from nebula.client.core.positions import whole
 from nebula.cluster.config_edits import INHERITED, topic_defaults
@@ -380,9 +379,9 @@ class Restorer:
             side_by_side(self._share_group, self._catalog.share_groups)
 
     def _group(self, group: str) -> None:
-        rows = self._within((row.topic, row.partition, row.offset, row.metadata) for row in self._catalog.groups[group])
+        rows = self._within(map(astuple, self._catalog.groups[group]))
         self._writer.commit(
-            group, {place: CommittedOffset(min(offset, end), text) for place, end, (offset, text) in rows}
+            group, {place: StoredOffset(min(offset, end), *rest) for place, end, (offset, *rest) in rows}
         )
 
     def _share_group(self, group: str) -> None:

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from nebula.backup.catalog import Catalog
-from nebula.backup.cluster_access import ClusterAccess, ShareProgress, is_transient, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, is_transient, side_by_side
 from nebula.client import Node
 from nebula.client.core.acls import Acl
 from nebula.client.core.commits import CommittedOffset
@@ -92,7 +92,7 @@ class StateWriter:
 
     # ── groups ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def commit(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+    def commit(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset | StoredOffset]) -> None:
         """Set the offsets of a group without members."""
         if offsets:
             with self.unless_refused(f"group {group}"):

@@ -105,10 +105,18 @@ async def fetch_committed(
 
     :param stable: wait for transactions that are about to commit others (KIP-447): a consumer needs that, and monitoring does not.
     """
+    rows = await fetch_offset_rows(coordinator, places, deadline, stable)
+    return {place: CommittedOffset(row["committed_offset"], row["metadata"] or "") for place, row in rows.items()}
+
+
+async def fetch_offset_rows(
+    coordinator: Coordinator, places: Iterable[TopicPartition] | None, deadline: float, stable: bool
+) -> dict[TopicPartition, dict[str, Any]]:
+    """Like `fetch_committed`, with each partition's whole row of the response."""
     rows = None if places is None else apis.numbers_by_topic(places, "partition_indexes")
     body = {"group_id": coordinator.group, "topics": rows, "require_stable": stable}
 
-    async def ask() -> dict[TopicPartition, CommittedOffset]:
+    async def ask() -> dict[TopicPartition, dict[str, Any]]:
         response = await coordinator.call("commit", apis.OFFSET_FETCH, body, coordinator.cluster.timeout(deadline))
         found = {}
         for topic in response["topics"]:
@@ -116,7 +124,7 @@ async def fetch_committed(
                 place = TopicPartition(topic["name"], row["partition_index"])
                 if row["error_code"]:
                     coordinator.refused(row["error_code"], f", {place}")
-                found[place] = CommittedOffset(row["committed_offset"], row["metadata"] or "")
+                found[place] = row
         return found
 
     return await coordinator.cluster.retried("reading committed offsets", ask, deadline)
@@ -131,23 +139,27 @@ async def commit(
     instance: str | None = None,
     producer: Mapping[str, Any] | None = None,
     highest: int | None = None,
+    tags: Mapping[TopicPartition, Mapping[str, int]] | None = None,
 ) -> None:
     """Commit offsets, without retries. :raises ClientError: one was refused.
 
     :param producer: they count with its open transaction: `transactional_id`, `producer_id` and `producer_epoch`.
     :param highest: the highest version of the request, if it is not the usual one.
+    :param tags: Nebula's own fields for the rows of some partitions.
     """
-    rows = (
-        (place, {"partition_index": place.partition, "committed_offset": offset, "committed_metadata": metadata})
+    rows = {
+        place: {"partition_index": place.partition, "committed_offset": offset, "committed_metadata": metadata}
         for place, (offset, metadata) in offsets.items()
-    )
+    }
+    for place, fields in (tags or {}).items():
+        rows[place].update(fields)
     body = {
         **(producer or {}),
         "group_id": coordinator.group,
         "generation_id_or_member_epoch" if producer is None else "generation_id": generation,
         "member_id": member,
         "group_instance_id": instance,
-        "topics": apis.by_topic(rows),
+        "topics": apis.by_topic(rows.items()),
     }
     api_key = apis.OFFSET_COMMIT if producer is None else apis.TXN_OFFSET_COMMIT
     response = await coordinator.call("commit", api_key, body, coordinator.cluster.timeout(deadline), highest)

@@ -12,6 +12,8 @@ class OffsetCommitRequestPartitions(TypedDict, total=False):
     committed_offset: int
     committed_leader_epoch: int  # v6+
     committed_metadata: str | None
+    source_offset: int  # v8+
+    writer: int  # v8+
 
 
 class OffsetCommitRequestTopics(TypedDict, total=False):
@@ -76,6 +78,8 @@ class OffsetFetchResponsePartitions(TypedDict, total=False):
     committed_leader_epoch: int  # v5+
     metadata: str | None
     error_code: int
+    source_offset: int  # v6+
+    writer: int  # v6+
 
 
 class OffsetFetchResponseTopics(TypedDict, total=False):
@@ -89,6 +93,8 @@ class OffsetFetchResponseGroupsTopicsPartitions(TypedDict, total=False):
     committed_leader_epoch: int  # v5+
     metadata: str | None
     error_code: int
+    source_offset: int  # v6+
+    writer: int  # v6+
 
 
 class OffsetFetchResponseGroupsTopics(TypedDict, total=False):

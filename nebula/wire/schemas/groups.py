@@ -15,6 +15,8 @@ request 8 OffsetCommit 8 served 2-10
       committed_offset int64
       committed_leader_epoch int32 6+ = -1
       committed_metadata string 0+ null 0+
+      source_offset int64 8+ tag 10000 8+ = -1
+      writer int8 8+ tag 10001 8+
 response 8 OffsetCommit 8
   throttle_time_ms int32 3+
   topics []
@@ -47,6 +49,8 @@ response 9 OffsetFetch 6
       committed_leader_epoch int32 5+ = -1
       metadata string 0+ null 0+
       error_code int16
+      source_offset int64 6+ tag 10000 6+ = -1
+      writer int8 6+ tag 10001 6+
   error_code int16 2-7
   groups [] 8+
     group_id string
@@ -59,6 +63,8 @@ response 9 OffsetFetch 6
         committed_leader_epoch int32 5+ = -1
         metadata string 0+ null 0+
         error_code int16
+        source_offset int64 6+ tag 10000 6+ = -1
+        writer int8 6+ tag 10001 6+
     error_code int16
 request 11 JoinGroup 6 served 0-9
   group_id string

@@ -20,13 +20,16 @@ from nebula.client import NebulaClient
 from nebula.client.core.acls import Acl, AclFilter
 from nebula.client.core.commits import CommittedOffset
 from nebula.client.core.committed_batches import placed
+from nebula.cluster.groups.records import OffsetWriter
 from nebula.errors.client import ClientError, InvalidConfig, InvalidPartitions, NoSuchTopic, NotEnoughReplicas
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
+from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import records
 from tests.backup.test_state import PASSWORD, SUBJECT, registry
 from tests.broker.mirrors.pair import Pair
+from tests.cli.running import nebula
 
 
 def publish(client: NebulaClient, topic: str, count: int, word: str = "v") -> None:
@@ -191,6 +194,30 @@ class FollowingTests(SynchronousTestCase):
         pair.wait_for_copy("orders")
         eventually("the table is refused", lambda: "topic table is not mirrored: it exists" in pair.old.problems())
         eventually("the group follows back", lambda: old.group_offsets("billing") == {place: 1})
+
+    def test_a_backup_has_who_wrote_an_offset(self) -> None:
+        """If this failed, a restored group would stay ahead of a source that has gone back, or would lose its progress here."""
+        pair = self.enterContext(Pair()).start()
+        old, place, kept = pair.old.client, TopicPartition("orders", 0), str(pair.folder / "kept")
+        old.create_topic("orders", 1)
+        publish(old, "orders", 9)
+        for group in ("copied", "moved"):
+            old.reset_group(group, "orders", 5)
+        pair.new.mirror("create", "old")
+        eventually(
+            "the groups follow",
+            lambda: all(pair.new.client.group_offsets(g) == {place: 5} for g in ("copied", "moved")),
+        )
+        pair.new.client.reset_group("moved", "orders", 7)
+        self.assertEqual(pair.new.run("backup", "create", kept).code, 0)
+        old.reset_group("copied", "orders", 2)
+        restored = self.enterContext(Broker(sources_file=str(pair.sources), offsets_partitions=1))
+        self.assertEqual(nebula("backup", "restore", kept, "-b", restored.bootstrap).code, 0)
+        cluster = ClusterAccess(restored.client())
+        eventually(
+            "the group goes back", lambda: cluster.stored_offsets("copied") == {place: (2, "", 2, OffsetWriter.MIRROR)}
+        )
+        self.assertEqual(cluster.stored_offsets("moved"), {place: (7, "", 5, OffsetWriter.CLIENT)})
 
     def test_compaction_by_default(self) -> None:
         """If this failed, the cluster's log.cleanup.policy would delete mirrored records, and no promotion would notice."""

@@ -2,6 +2,8 @@
 
 From version 10, the first two identify topics by ID. IDs are translated on the way in and out, so groups see only
 names. The partitions of an unknown ID get UNKNOWN_TOPIC_ID, and the rest of the request is served.
+
+Nebula's own tags `source_offset` and `writer` take the origin of a mirrored topic's offsets into a backup, and back.
 """
 
 from __future__ import annotations
@@ -29,10 +31,12 @@ from nebula.cluster.groups.assigned.group import check_reader, committing_member
 from nebula.cluster.groups.assigned.member import AssignedMember
 from nebula.cluster.groups.classic.member import CONSUMER
 from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC
+from nebula.cluster.groups.records import OffsetWriter
 from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
+from nebula.levels import CHECKED_MIRRORS
 from nebula.model import NebulaError, NotLeading, TopicPartition
 from nebula.wire import bodies, errors
 
@@ -104,6 +108,10 @@ class OffsetApi:
                 if topic is not None and not row["error_code"]:
                     epoch, topic_id = part.get("committed_leader_epoch", -1), bytes.fromhex(topic.topic_id)
                     found.offsets[place] = Committed(part["committed_offset"], epoch, metadata, now_ms, topic_id)
+                    if part.get("source_offset", -1) >= 0 and self._takes_origin(topic, part.get("writer", 0)):
+                        found.offsets[place] = found.offsets[place]._replace(
+                            source_offset=part["source_offset"], writer=part.get("writer", 0)
+                        )
                     found.rows[place] = offset_row(body["group_id"], place, found.offsets[place])
                     if MIRROR in topic.own:
                         found.mirrored.append(place)
@@ -111,6 +119,19 @@ class OffsetApi:
                     with requests_paused(caller.connection):  # otherwise a later commit could overtake this one
                         await pace.rest()
         return found
+
+    def _takes_origin(self, topic: Topic, writer: int) -> bool:
+        """Whether a commit may say who wrote its offset. A restore does that before the mirror adopts the topic."""
+        return MIRROR not in topic.own and writer in list(OffsetWriter) and self.cluster.finalized(CHECKED_MIRRORS)
+
+    def _add_origins(self, group: AnyGroup, topics: list[bodies.OffsetFetchResponseGroupsTopics]) -> None:
+        """Add who wrote the offsets of mirrored topics to the rows of a response."""
+        for rows in topics:
+            topic = self.cluster.topic(rows["name"])
+            for row in rows["partitions"] if topic is not None and MIRROR in topic.own else ():
+                stored = group.offsets[rows["name"], row["partition_index"]]
+                if stored.source_offset >= 0:
+                    row["source_offset"], row["writer"] = stored.source_offset, stored.writer
 
     async def _commit(
         self,
@@ -196,6 +217,8 @@ class OffsetApi:
                 # Released Python clients ask for share offsets only after this error. Other clients get Kafka's empty response.
                 return {"group_id": name, "error_code": errors.GROUP_ID_NOT_FOUND, "topics": []}
             topics = self._offsets(shard.groups.get(name), asked, caller, stable)
+            if asked is None and caller.connection.software == "nebula" and name in shard.groups:
+                self._add_origins(shard.groups[name], topics)
             if version >= BY_ID:
                 topics = self._identified(topics) + [_unknown_offsets(topic) for topic in strange]
             return {"group_id": name, "error_code": 0, "topics": topics}
