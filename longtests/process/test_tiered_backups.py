@@ -137,6 +137,23 @@ class TieredBackupTests(TierCase):
             said = self.backup("restore", plain, "-c", "remote.storage.enable=false", code=1).err
             self.assertIn(f"restore them with -t {description[:32]}=NEW_NAME", said)
 
+    def test_the_newest_object_is_lost(self) -> None:
+        """If this failed, a restore would not name those records, or its rerun into a cluster with the same tier would be refused."""
+        self.publish(1)
+        self.wait_for_uploads(self.old)
+        end = self.client.offsets("clicks")[1][1]
+        (path,) = (name for name in self.names("metadata") if name.endswith("/1.json"))
+        eventually("the upload is described", lambda: json.loads(bytes(self.store.get(path)))["uploaded"] == end)
+        self.old.stop()
+        newest = max(self.names("tiers"))
+        self.store.delete([newest])
+        hole = f"offsets {ObjectName.parse(newest.rpartition('/')[2]).first} to {end - 1} of clicks-1"
+        self.assertIn("`nebula backup restore`", self.backup("check", None, code=1).err)
+        new = self.tiered_broker(self.url)
+        self.assertIn(hole, self.backup("restore", new, "--keep-closed", code=1).err)
+        eventually("the new cluster uses the bucket", lambda: len(self.store.folders("metadata")) == 2)
+        self.assertIn(hole, self.backup("restore", new, code=1).err)
+
     def test_a_lost_object(self) -> None:
         """If this failed, one lost object would keep the records after it out of backups, or a backup would hide the loss."""
         before = self.names("tiers")
