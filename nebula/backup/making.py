@@ -355,7 +355,9 @@ class BackupWriter:
         try:
             if group.kind != SHARE:
                 if commits := chosen(self._cluster.stored_offsets(group.name)):
-                    self.catalog.groups[group.name] = [CatalogOffset(*place, *at) for place, at in commits]
+                    self.catalog.groups[group.name] = [
+                        CatalogOffset(place.topic, place.partition, *at) for place, at in commits
+                    ]
             elif positions := chosen(self._cluster.share_positions(group.name)):
                 self.catalog.share_groups[group.name] = [
                     [*place, at.start, *(at.spans or ())] for place, at in positions
