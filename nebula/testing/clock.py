@@ -13,9 +13,27 @@ from collections.abc import Callable, Collection
 from nebula.broker.disk.system import RealSystem
 from nebula.broker.node import NebulaNode
 from nebula.broker.process.clock import NodeClock, pause
+from nebula.testing.faults.named import is_number
 from nebula.testing.processes import PATIENT_S, ClusterFailed
+from nebula.testing.record_ages import ClockAdvances
 
 POLL_S = 0.01
+UNITS_S = {"days": 86_400, "hours": 3600, "minutes": 60, "seconds": 1}
+MAX_DAYS = 36_500
+"""The longest advance. Dates must stay within the range of Python's `datetime`."""
+
+
+def total_seconds(**duration: float) -> float:
+    """The seconds of an advance by days, hours, minutes and seconds. :raises ValueError: the clock cannot advance by that."""
+    for unit, count in duration.items():
+        if not is_number(count) or math.isnan(count):
+            raise ValueError(f"advance: {unit} must be a number, not {count!r}")
+    total = sum(UNITS_S[unit] * count for unit, count in duration.items())
+    if total < 0:
+        raise ValueError("the broker's clock cannot be set back")
+    if not total <= MAX_DAYS * UNITS_S["days"]:
+        raise ValueError(f"the broker's clock can advance by at most {MAX_DAYS} days at once")
+    return total
 
 
 class AdjustableSystem(RealSystem):
@@ -23,16 +41,23 @@ class AdjustableSystem(RealSystem):
 
     def __init__(self) -> None:
         self.ahead_s = 0.0
+        self._advances = ClockAdvances()
         self.time = lambda: time.time() + self.ahead_s
 
     def adopt(self, node: NebulaNode) -> None:
-        """Let the locks and delays of a node that has not started yet follow this clock."""
+        """Let the locks, delays and record ages of a node that has not started yet follow this clock."""
         clock = NodeClock(node.reactor, lambda: time.monotonic() + self.ahead_s, self.time)
         node.broker.shares._clock = clock
+        node.replicas.listen(self._advances)
+        for replica in node.replicas.groups.values():
+            self._advances.opened(replica)
 
     async def advance(self, nodes: Collection[NebulaNode], seconds: float) -> None:
         """Set the clock forward. Return when locks and delays that are due have ended, and retention has been applied."""
+        for node in nodes:
+            await until(node, "the replicas are open", lambda: not node.replicas.opening)
         self.ahead_s += seconds
+        self._advances.add(nodes, self.ahead_s)
         for node in nodes:
             shares = node.broker.shares
             for led in list(shares._led.values()):

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from nebula.client import NebulaClient
 from nebula.errors import ClientError, InvalidGroup
+from nebula.testing.faults.named import is_number
 
 POLL_S = 0.02
 
@@ -18,6 +19,7 @@ class NotConsumed(AssertionError):
 def wait_until_consumed(client: NebulaClient, group: str, topics: Sequence[str], timeout: float) -> None:
     """Wait until a group has committed, or acknowledged, all records of the topics that it reads and of `topics`."""
     __tracebackhide__ = True
+    _check_arguments(group, topics, timeout)
     deadline = time.monotonic() + timeout
     while True:
         late = time.monotonic() >= deadline
@@ -34,6 +36,16 @@ def wait_until_consumed(client: NebulaClient, group: str, topics: Sequence[str],
                 "\n  ".join([f"group {group} has not consumed all records within {timeout:g} s", *missing])
             )
         time.sleep(POLL_S)
+
+
+def _check_arguments(group: str, topics: Sequence[str], timeout: float) -> None:
+    __tracebackhide__ = True
+    for what, name in (("the group", group), *(("a topic", topic) for topic in topics)):
+        if not isinstance(name, str) or not name:
+            hint = f"; for a timeout, pass timeout={name!r}" if is_number(name) else ""
+            raise ValueError(f"wait_until_consumed: {what} must be a name, not {name!r}{hint}")
+    if not is_number(timeout) or not timeout >= 0:
+        raise ValueError(f"wait_until_consumed: timeout must be a number of seconds, 0 or more, not {timeout!r}")
 
 
 def _missing(client: NebulaClient, group: str, topics: Sequence[str], every: bool) -> list[str]:

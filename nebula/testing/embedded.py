@@ -30,6 +30,7 @@ from nebula.platforms import LINUX, raise_open_files
 from nebula.ports import Ports
 from nebula.testing.clock import AdjustableSystem, until
 from nebula.testing.directories import new_directory, remove_directory
+from nebula.testing.faults.kinds import ANY
 from nebula.testing.processes import free_base
 
 
@@ -153,19 +154,29 @@ class EmbeddedCluster:
         return len(leaders)
 
     async def move_leaders(self, topic: str) -> None:
-        """Elect new leaders for all partitions of a topic. :raises ValueError: there is no such topic."""
-        known = next(filter(None, (node.view.state.topics.topics.get(topic) for node in self.nodes.values())), None)
-        if known is None:
-            raise ValueError(f"the topic {topic!r} does not exist; create it first, or pass nth")
+        """Elect new leaders for all partitions of a topic, or with "*" of all but the internal ones.
+
+        :raises ValueError: there is no such topic.
+        """
+        sizes = {
+            name: len(known.partitions)
+            for node in self.nodes.values()
+            for name, known in node.view.state.topics.topics.items()
+            if name == topic or (topic == ANY and not name.startswith("__"))
+        }
+        if not sizes:
+            missing = (
+                "no topic exists; create one" if topic == ANY else f"the topic {topic!r} does not exist; create it"
+            )
+            raise ValueError(f"{missing} first, or pass nth")
 
         def led() -> bool:
             replicas = [row for node in self.nodes.values() for row in node.replicas.by_name.items()]
-            return len({place for place, each in replicas if place.topic == topic and each.serving}) >= len(
-                known.partitions
-            )
+            served = {place for place, each in replicas if place.topic in sizes and each.serving}
+            return len(served) >= sum(sizes.values())
 
         await until(self.node, f"{topic} has leaders", led)
-        await self.depose_leaders([topic])
+        await self.depose_leaders(sizes)
         await until(self.node, f"{topic} has new leaders", led)
 
     def stop(self) -> Deferred[None]:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
-from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
@@ -12,8 +10,9 @@ from twisted.internet.defer import Deferred, DeferredLock
 from twisted.python.failure import Failure
 
 from nebula.broker.process.reactor import close_reactor, new_reactor
+from nebula.testing.clock import total_seconds
 from nebula.testing.embedded import EmbeddedCluster
-from nebula.testing.faults.injector import FaultInjector
+from nebula.testing.faults.injector import SHORT_FETCHES_S, FaultInjector
 from nebula.testing.faults.kinds import FaultNotInjected, RequestFault
 from nebula.testing.faults.named import NamedFaults
 from nebula.testing.processes import ClusterFailed
@@ -50,6 +49,8 @@ class Broker(NamedFaults):
         self._lock = DeferredLock()
         """Held during each `_call`, and while a fault restarts the nodes."""
         self._injector: FaultInjector | None = None
+        self._stopping = threading.Event()
+        """Ends a pause."""
         self._thread = threading.Thread(target=self._reactor.run, args=(False,), name="nebula-broker", daemon=True)
 
     @property
@@ -75,9 +76,7 @@ class Broker(NamedFaults):
 
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
         """Set the broker's clock forward, for retention, locks, delays and schedules. Group members and transactions do not time out."""
-        total = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds).total_seconds()
-        if total < 0:
-            raise ValueError("the broker's clock cannot be set back")
+        total = total_seconds(days=days, hours=hours, minutes=minutes, seconds=seconds)
         self._call(lambda: self.cluster.system.advance(list(self.cluster.nodes.values()), total))
 
     def wait_until_consumed(self, group: str, *topics: str, timeout: float = 30.0) -> None:
@@ -112,7 +111,13 @@ class Broker(NamedFaults):
         def attach() -> FaultInjector:
             if self._injector is None:
                 cluster = self.cluster
-                self._injector = FaultInjector(self._reactor, self._restart_unless_stopped, cluster.depose_leaders)
+                self._injector = FaultInjector(
+                    self._reactor,
+                    self._restart_unless_stopped,
+                    cluster.depose_leaders,
+                    self._stopping.wait,
+                    SHORT_FETCHES_S,
+                )
                 cluster.on_begin.append(self._injector.attach)
                 for node in cluster.nodes.values():
                     self._injector.attach(node)
@@ -134,7 +139,7 @@ class Broker(NamedFaults):
         elif kind == "restart":
             self._call(self.cluster.restart)
         else:
-            self._call(lambda: None, then=lambda: time.sleep(seconds))
+            self._call(lambda: None, then=lambda: self._stopping.wait(seconds))
 
     def start(self) -> Broker:
         """Start the nodes, and return when they are ready. :raises nebula.model.StartRefused: a setting is not possible."""
@@ -147,7 +152,8 @@ class Broker(NamedFaults):
         return self
 
     def stop(self) -> None:
-        """Close the clients, stop the nodes, and remove their data. May be called more than once."""
+        """End a pause, close the clients, stop the nodes, and remove their data. May be called more than once."""
+        self._stopping.set()
         while self._clients:
             self._clients.pop().close(timeout=1.0)
         if self._thread.is_alive():
@@ -163,7 +169,7 @@ class Broker(NamedFaults):
         if not self._thread.is_alive():
             close_reactor(self._reactor)
 
-    def _call(self, act: Callable[[], Any], then: Callable[[], None] = lambda: None) -> Any:
+    def _call(self, act: Callable[[], Any], then: Callable[[], object] = lambda: None) -> Any:
         """Call `act` in the reactor's thread, and wait for its result. `then` is called there immediately afterwards."""
         if not self._thread.is_alive():
             raise ClusterFailed("the broker is not running")

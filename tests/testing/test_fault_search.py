@@ -91,12 +91,19 @@ class DrawTests(SynchronousTestCase):
         self.assertEqual(self.drawn("1"), self.drawn("1"))
         self.assertNotEqual(self.drawn("1"), self.drawn("2"))
 
+    def test_delayed_requests(self):
+        """Broken: reordering would not be found, or a late commit would fail a correct application."""
+        delays = {fault for run in self.drawn("1", 100) for fault in run if fault.kind == "delay_request"}
+        self.assertEqual({(each.nth, each.overtaken_by) for each in delays if each.target == ORDERS}, {(1, 2), (2, 1)})
+        self.assertEqual({each.overtaken_by for each in delays if each.target != ORDERS}, {0})
+
     def test_printed_faults_are_parsed(self):
         """Broken: the printed command would inject other faults, or execute what it is given."""
         faults = [*(fault for run in self.drawn("1") for fault in run), RequestFault("delay_request", BILLING, 2, 1.5)]
         self.assertEqual(parse_faults("; ".join(fault.call() for fault in faults)), faults)
         for wrong in ("lose_ack(", "stop()", "restart()", "lose_ack(str(1))", "lose_ack('t', times=2)", "x = 1"):
             self.assertRaises(ValueError, parse_faults, wrong)
+        self.assertIn("a name in quotes", str(self.assertRaises(ValueError, parse_faults, "lose_ack(t)")))
 
 
 class PytestTests(SynchronousTestCase):

@@ -1,6 +1,7 @@
 """The named faults of `Broker`, its clock, and waiting for a group, with real clients."""
 
 import asyncio
+import json
 import subprocess
 import sys
 import time
@@ -14,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.errors import ClientError, CommitFailed, ProducerFenced
 from nebula.testing import Broker, ExternalBroker
 from nebula.testing.consumed import NotConsumed
+from nebula.testing.faults.injector import SHORT_FETCH_MS
 from nebula.testing.faults.kinds import FaultNotInjected
 from nebula.testing.processes import eventually
 from nebula.testing.storm.late_requests import LateRequests
@@ -64,6 +66,18 @@ class ProduceTests(BrokerCase):
         self.broker.delay_request("t")
         self.publish("b")
         self.assertEqual(self.values(), b"aab")
+
+    def test_overtaken_request(self):
+        """Broken: a producer without idempotence would never reorder records, or a fault that is half done would count."""
+        plain = self.broker.client(idempotence=False)
+        self.broker.delay_request("t", overtaken_by=2)
+        self.broker.lose_ack("t", nth=3)
+        self.publish("abcd", plain)
+        self.assertEqual(self.values(), b"abbcad")
+        self.broker.delay_request("t", overtaken_by=2)
+        self.publish("ef", plain)
+        missed = self.assertRaises(FaultNotInjected, self.broker.check_faults)
+        self.assertIn("overtaken_by=2, nth=1): only 1 of these requests followed the retry", str(missed))
 
     def test_other_producers(self):
         """Broken: faults would miss the request versions of another library, or a client in another process."""
@@ -124,6 +138,41 @@ class ProduceTests(BrokerCase):
         with urlopen(f"{url}/subjects", timeout=60) as page:
             self.assertEqual(page.read(), b"[]")
 
+    def test_all_leaders_move(self):
+        """Broken: "*" would be taken for a topic's name."""
+
+        def terms():
+            replicas = self.broker.cluster.node.replicas.by_name
+            return [replicas[topic, 0].term for topic in "tu"]
+
+        self.publish("a")
+        self.client.publish("u", None, "a", partition=0)
+        before = terms()
+        self.broker.move_leader("*")
+        self.assertEqual(terms(), [term + 1 for term in before])
+
+    def test_a_stop_ends_pauses(self):
+        """Broken: the end of a test would wait for the rest of a pause."""
+        self.broker.pause(60, "t")
+        producer = confluent_kafka.Producer({"bootstrap.servers": self.broker.bootstrap, "log_level": 0})
+        producer.produce("t", b"a")
+        eventually("the pause begins", lambda: self.broker._injector.injected)
+        began = time.monotonic()
+        self.broker.stop()
+        producer.purge()
+        with Broker() as other:
+            other.pause(60)
+        self.assertLess(time.monotonic() - began, 50)
+
+    def test_no_faults_unless_requested(self):
+        """Broken: a node would intercept requests, or offer the console's faults, although nobody has asked for a fault."""
+        self.publish("a")
+        with urlopen(f"{self.broker.registry_url}/api/chaos", timeout=60) as page:
+            self.assertEqual(json.load(page)["deeds"], [])
+        node = self.broker.cluster.node
+        self.assertEqual(node.server.dispatch, node.broker.calls.dispatch)
+        self.assertIs(node.server.produce_shortcut, node.broker.produce_shortcut)
+
     def test_a_fault_that_never_happens(self):
         """Broken: a test with a misspelled name would pass without its fault."""
         self.broker.lose_ack("t", nth=2)
@@ -140,8 +189,12 @@ class ProduceTests(BrokerCase):
             broker.lose_ack, lambda: broker.lose_ack("t", group="g"), lambda: broker.rebalance("g", nth=0),
             lambda: broker.pause(-1), lambda: broker.pause("t"), lambda: broker.restart(nth=2),
             lambda: broker.move_leader("missing"), lambda: broker.advance(days=-1),
+            lambda: broker.lose_ack("t", nth=True), lambda: broker.restart(nth=True), lambda: broker.pause(True),
+            lambda: broker.delay_request("t", overtaken_by=-1), lambda: broker.advance(days="1"), lambda: broker.advance(days=1e9),
+            lambda: broker.wait_until_consumed("g", timeout=None), lambda: broker.wait_until_consumed(None),
         ):  # fmt: skip
             self.assertRaises(ValueError, wrong)
+        self.assertIn("pass timeout=0.3", str(self.assertRaises(ValueError, broker.wait_until_consumed, "g", 0.3)))
         self.assertRaises(NotImplementedError, ExternalBroker(broker.bootstrap).lose_ack, "t")
 
 
@@ -233,6 +286,25 @@ class GroupTests(BrokerCase):
             newer.subscribe(["t"])
             self.assertRaises(confluent_kafka.KafkaException, newer.commit, newer.poll(60), asynchronous=False)
 
+    def test_librdkafka_retries_a_commit(self):
+        """Broken: with its default settings, librdkafka would drop its coordinator again and again, for up to a minute."""
+        self.publish("a")
+        self.broker.lose_ack(group="g")
+        fetch, waits = self.broker.cluster.node.broker.calls.dispatch, []
+
+        def dispatch(request, caller):
+            if self.broker._injector.injected and "max_wait_ms" in request.body:
+                waits.append(request.body["max_wait_ms"])
+            return fetch(request, caller)
+
+        self.patch(self.broker.cluster.node.broker.calls, "dispatch", dispatch)
+        config = {"group.id": "g", "auto.offset.reset": "earliest", "enable.auto.commit": False, "log_level": 0}
+        with confluent_kafka.Consumer({"bootstrap.servers": self.broker.bootstrap, **config}) as consumer:
+            consumer.subscribe(["t"])
+            consumer.commit(consumer.poll(60), asynchronous=False)
+            self.assertEqual(eventually("a fetch follows the fault", lambda: waits)[0], SHORT_FETCH_MS)
+        self.assertEqual(self.client.group_offsets("g"), {("t", 0): 1})
+
     def test_expired_lock(self):
         """Broken: the acknowledgement would succeed, or the job would not be delivered again."""
         self.publish("a")
@@ -278,6 +350,20 @@ class ClockTests(BrokerCase):
             self.assertEqual(next(records).value, b"b")
             records.commit()
             self.assertEqual(self.client.describe_group("g").members, members)
+
+    def test_records_after_an_advance(self):
+        """Broken: records would be as old as the clients' clocks are behind, or those with the broker's time would be kept too long."""
+        self.client.create_topic("stamped", 1, configs={"message.timestamp.type": "LogAppendTime"})
+        self.publish("a")
+        self.broker.advance(days=8)
+        self.publish("b")
+        self.client.publish("stamped", None, "c")
+        self.broker.advance(seconds=1)
+        self.broker.restart()
+        self.broker.advance(days=6)
+        self.assertEqual((self.values(), self.values("stamped")), (b"b", b"c"))
+        self.broker.advance(days=1)
+        self.assertEqual((self.values(), self.values("stamped")), (b"", b""))
 
     def test_delays_and_locks(self):
         """Broken: a test of a delayed retry would have to wait for it."""

@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
 from nebula import wire
-from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.connection import LIBRDKAFKA, Caller
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.server import ClientProtocol
 from nebula.broker.node import NebulaNode
@@ -23,6 +23,12 @@ from nebula.testing.faults.requests import ClientRequest, has_error
 from nebula.wire import errors
 
 RETRY_S = 0.01
+SHORT_FETCH_MS, SHORT_FETCHES_S = 20, 5.0
+"""How long librdkafka's fetches wait at most after a fault has closed a connection, and for how long.
+
+librdkafka queues the retry of a commit after 100 ms. If it learns its coordinator only after that, it fails the queued retry, drops the
+coordinator, and begins again. With one broker, its FindCoordinator waits behind a Fetch for 500 ms each time, so this can go on for
+a minute."""
 
 
 @dataclass(eq=False)
@@ -36,10 +42,14 @@ class PendingFault:
     """The request into which it is being injected."""
     number: int = 0
     """The position of that request among those of its API."""
+    overtaken: int = 0
+    """How many requests have succeeded since that one was delayed, beginning with its retry."""
 
     def explain(self) -> str:
         """Why the fault has not happened."""
         fault, count = self.fault, len(self.apis)
+        if self.overtaken:
+            return f"{fault.call()}: only {self.overtaken - 1} of these requests followed the retry"
         if self.request is not None:
             return f"{fault.call()}: the client did not retry the request"
         apis = " or ".join(sorted(set(self.apis) or KINDS[fault.kind].apis & _APIS_OF[fault.target.scope]))
@@ -62,11 +72,16 @@ class FaultInjector:
         reactor: Any,
         restart: Callable[[], Awaitable[object]] | None = None,
         depose_leaders: Callable[[Sequence[str]], Awaitable[object]] | None = None,
+        sleep: Callable[[float], object] = time.sleep,
+        short_fetches_s: float = 0.0,
     ) -> None:
-        """`restart` and `depose_leaders` act on the whole cluster, for the faults "restart" and "move_leader"."""
+        """`restart`, `depose_leaders` and `sleep` act on the whole cluster, for the faults "restart", "move_leader" and "pause"."""
         self._reactor = reactor
         self._restart = restart
         self._depose_leaders = depose_leaders
+        self._sleep = sleep
+        self._short_fetches_s = short_fetches_s
+        self._short_fetches_until = 0.0
         self._began = time.monotonic()
         self.pending: list[PendingFault] = []
         self.injected: list[FaultEvent] = []
@@ -93,6 +108,8 @@ class FaultInjector:
 
     def _dispatch(self, node: NebulaNode, received: wire.Request, caller: Caller) -> Any:
         request = ClientRequest(node, received, caller)
+        if request.api == "Fetch" and self._shortens_fetches(caller):
+            request.body["max_wait_ms"] = min(request.body["max_wait_ms"], SHORT_FETCH_MS)
         targets = request.targets()
         if not targets:
             return node.broker.calls.dispatch(received, caller)
@@ -101,14 +118,26 @@ class FaultInjector:
         matching = [each for each in self.pending if any(map(each.fault.target.covers, targets))]
         for each in matching:
             each.apis.append(request.api)
+        overtaken = [each for each in matching if each.overtaken]
+        response = self._respond(request, matching)
+        for each in overtaken:
+            response.addCallback(self._overtake, each)
+        return response
+
+    def _shortens_fetches(self, caller: Caller) -> bool:
+        return time.monotonic() < self._short_fetches_until and bool(LIBRDKAFKA.search(caller.connection.software))
+
+    def _respond(self, request: ClientRequest, matching: list[PendingFault]) -> Deferred[Any]:
+        """Handle a request as the retry of a delayed one, with the first fault that is due, or as usual."""
         for each in matching:
-            if each.fault.kind == "delay_request" and each.request and each.request.contents() & request.contents():
-                return request.handle().addCallback(self._after_retry, each)
+            awaits_retry = each.fault.kind == "delay_request" and not each.overtaken
+            if awaits_retry and each.request and each.request.contents() & request.contents():
+                return request.handle().addCallback(self._overtake, each)
         for each in matching:
             if each.request is None and len(each.apis) >= each.fault.nth and _applies(each.fault, request):
                 each.request, each.number = request, each.apis.count(request.api)
                 return Deferred.fromCoroutine(self._inject(each, request))
-        return node.broker.calls.dispatch(received, caller)
+        return request.handle()
 
     async def _inject(self, pending: PendingFault, request: ClientRequest) -> Any:
         """Later requests of the connection wait meanwhile. If the fault closes the connection, they are lost."""
@@ -118,14 +147,18 @@ class FaultInjector:
             """Do nothing: the fault continues if the client disconnects."""
 
         connection.pause_requests(leave)
-        response = await getattr(self, f"_inject_{pending.fault.kind}")(pending, request)
+        try:
+            response = await getattr(self, f"_inject_{pending.fault.kind}")(pending, request)
+        except CloseConnection:
+            self._short_fetches_until = time.monotonic() + self._short_fetches_s
+            raise
         connection.resume_requests(leave)
         return response
 
     def _record(self, pending: PendingFault, happened: bool = True) -> None:
         """Record that a fault has happened, or let it wait for the next request."""
         if not happened:
-            pending.request = None
+            pending.request, pending.overtaken = None, 0
         elif pending.request is not None and pending in self.pending:
             self.pending.remove(pending)
             at_s = time.monotonic() - self._began
@@ -144,13 +177,19 @@ class FaultInjector:
         """The client loses its connection while the request is still on its way, as behind a proxy."""
         raise CloseConnection
 
-    def _after_retry(self, response: Any, pending: PendingFault) -> Any:
-        """Deliver a delayed request. Without a further delay, the retry's response waits for it, so that the outcome is repeatable."""
+    def _overtake(self, response: Any, pending: PendingFault) -> Any:
+        """Count a request that has overtaken a delayed one, and deliver the delayed one after the last.
+
+        Without a further delay, the last response waits for it, so that the outcome is repeatable.
+        """
         late = pending.request
         if late is None or pending not in self.pending or has_error(response):
             return response
         if not late.node.running:
             self._record(pending, False)
+            return response
+        pending.overtaken += 1
+        if pending.overtaken <= pending.fault.overtaken_by:
             return response
         self._record(pending)
 
@@ -214,7 +253,7 @@ class FaultInjector:
 
     async def _inject_pause(self, pending: PendingFault, request: ClientRequest) -> Any:
         self._record(pending)
-        time.sleep(pending.fault.seconds)
+        self._sleep(pending.fault.seconds)
         return await request.handle()
 
     async def _inject_restart(self, pending: PendingFault, request: ClientRequest) -> Any:

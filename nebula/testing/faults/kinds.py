@@ -64,6 +64,8 @@ class RequestFault(NamedTuple):
     target: FaultTarget
     nth: int = 1
     seconds: float = 0.0
+    overtaken_by: int = 0
+    """How many requests after its retry overtake a delayed request."""
 
     def call(self) -> str:
         """The method call that requests this fault, as source text."""
@@ -73,6 +75,8 @@ class RequestFault(NamedTuple):
             arguments.insert(0, f"{self.seconds:g}")
         elif self.seconds:
             arguments.append(f"seconds={self.seconds:g}")
+        if self.overtaken_by:
+            arguments.append(f"overtaken_by={self.overtaken_by}")
         return f"{self.kind}({', '.join(arguments)}, nth={self.nth})"
 
 
@@ -88,7 +92,9 @@ class FaultEvent(NamedTuple):
 
     def __str__(self) -> str:
         request = f"the {ordinal(self.number)} {self.api} of {self.fault.target}"
-        return KINDS[self.fault.kind].text.format(request=request, seconds=self.fault.seconds)
+        text = KINDS[self.fault.kind].text.format(request=request, seconds=self.fault.seconds)
+        count = self.fault.overtaken_by
+        return f"{text} and {count} later request{'s' * (count != 1)}" if count else text
 
 
 def ordinal(number: int) -> str:

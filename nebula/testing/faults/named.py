@@ -5,7 +5,7 @@ from __future__ import annotations
 from nebula.testing.faults.kinds import ANY, GROUP, KINDS, TOPIC, TRANSACTIONAL_ID, FaultTarget, RequestFault
 
 MAX_SECONDS = 60.0
-"""The longest pause or delay. A broker must be able to stop afterwards within its timeout."""
+"""The longest pause or delay. A call of `Broker` during a pause must not time out."""
 
 
 class NamedFaults:
@@ -35,9 +35,16 @@ class NamedFaults:
         transactional_id: str | None = None,
         nth: int = 1,
         seconds: float = 0.0,
+        overtaken_by: int = 0,
     ) -> None:
-        """Close the connection while a request is on its way, and deliver the request `seconds` after its retry has succeeded."""
-        self._add_fault(_fault("delay_request", nth, topic, group, transactional_id, seconds))
+        """Close the connection while a request is on its way, and deliver the request late.
+
+        It arrives `seconds` after its retry and `overtaken_by` later requests for the target have succeeded.
+        """
+        if type(overtaken_by) is not int or overtaken_by < 0:
+            raise ValueError(f"delay_request: overtaken_by is a number of requests, and cannot be {overtaken_by!r}")
+        fault = _fault("delay_request", nth, topic, group, transactional_id, seconds)
+        self._add_fault(fault._replace(overtaken_by=overtaken_by))
 
     def rebalance(self, group: str, *, nth: int = 1) -> None:
         """Take a member's partitions away just before its commit, as if its session had expired. The commit is rejected."""
@@ -73,7 +80,7 @@ class NamedFaults:
         nth: int = 1,
     ) -> None:
         """Let the broker stand still before a request. Without a target, the pause begins now, and the call does not wait for its end."""
-        if (topic, group, transactional_id, nth) == (None, None, None, 1):
+        if (topic, group, transactional_id, _checked_nth("pause", nth)) == (None, None, None, 1):
             self._inject_now("pause", seconds=_checked_seconds(seconds))
         else:
             self._add_fault(_fault("pause", nth, topic, group, transactional_id, seconds))
@@ -82,7 +89,7 @@ class NamedFaults:
         self, topic: str | None = None, *, group: str | None = None, transactional_id: str | None = None, nth: int = 1
     ) -> None:
         """Restart all nodes instead of handling a request. Without a target, restart them now, and return when they are ready."""
-        if (topic, group, transactional_id, nth) == (None, None, None, 1):
+        if (topic, group, transactional_id, _checked_nth("restart", nth)) == (None, None, None, 1):
             self._inject_now("restart")
         else:
             self._add_fault(_fault("restart", nth, topic, group, transactional_id))
@@ -102,12 +109,21 @@ def _fault(
         raise ValueError(f"{kind} needs exactly one topic, group or transactional ID, such as {KINDS[kind].scope}='*'")
     if not isinstance(targets[0].name, str) or not targets[0].name:
         raise ValueError(f"{kind}: {targets[0].scope} must be a name, not {targets[0].name!r}")
-    if not isinstance(nth, int) or nth < 1:
+    return RequestFault(kind, targets[0], _checked_nth(kind, nth), _checked_seconds(seconds))
+
+
+def _checked_nth(kind: str, nth: int) -> int:
+    if type(nth) is not int or nth < 1:
         raise ValueError(f"{kind}: nth counts requests from 1, and cannot be {nth!r}")
-    return RequestFault(kind, targets[0], nth, _checked_seconds(seconds))
+    return nth
+
+
+def is_number(value: object) -> bool:
+    """Whether a value is an int or a float, and not a bool."""
+    return isinstance(value, int | float) and not isinstance(value, bool)
 
 
 def _checked_seconds(seconds: float) -> float:
-    if not isinstance(seconds, int | float) or not 0 <= seconds <= MAX_SECONDS:
+    if not is_number(seconds) or not 0 <= seconds <= MAX_SECONDS:
         raise ValueError(f"seconds must be a number from 0 to {MAX_SECONDS:g}, not {seconds!r}")
     return seconds

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import combinations
 from random import Random
 
-from nebula.testing.faults.kinds import ANY, KINDS, FaultTarget, RequestFault
+from nebula.testing.faults.kinds import ANY, KINDS, TOPIC, FaultTarget, RequestFault
 from nebula.testing.faults.named import NamedFaults
 
 MAX_FAULTS = 3
@@ -48,13 +48,23 @@ class FaultDraw:
         for kind, target in list(self._deck):
             if len(faults) < MAX_FAULTS and not (kind in SLOW and any(each.kind in SLOW for each in faults)):
                 self._deck.remove((kind, target))
-                nth = self._random.choice(self._positions[kind, target])
-                if self._recurring is not None and target not in self._recurring:
-                    target = target._replace(name=ANY)
-                faults.append(RequestFault(kind, target, nth, PAUSE_S if kind == "pause" else 0.0))
+                faults.append(self._fault(kind, target))
         if all(kind in SLOW for kind, _target in self._deck):  # or the next runs would have one fault each
             self._deck += self._random.sample(list(self._positions), len(self._positions))
         return faults
+
+    def _fault(self, kind: str, target: FaultTarget) -> RequestFault:
+        """A delayed produce request arrives after the topic's last one, where no later record hides the reordering.
+
+        Other requests arrive just after their retry: Kafka's protocol does not protect the next commit against a late one.
+        """
+        positions = self._positions[kind, target]
+        reorders = kind == "delay_request" and target.scope == TOPIC and len(positions) > 1
+        nth = self._random.choice(positions[:-1] if reorders else positions)
+        if self._recurring is not None and target not in self._recurring:
+            target = target._replace(name=ANY)
+        seconds = PAUSE_S if kind == "pause" else 0.0
+        return RequestFault(kind, target, nth, seconds, positions[-1] - nth if reorders else 0)
 
 
 def subsets(faults: Sequence[RequestFault]) -> Iterator[list[RequestFault]]:
@@ -74,6 +84,13 @@ class _Parsed(NamedFaults):
         raise ValueError(f"{kind} needs a target and nth")
 
 
+def _literal(argument: ast.expr) -> object:
+    try:
+        return ast.literal_eval(argument)
+    except ValueError:
+        raise ValueError(f"the argument {ast.unparse(argument)} must be a number, or a name in quotes") from None
+
+
 def parse_faults(text: str) -> list[RequestFault]:
     """Parse calls as `RequestFault.call` writes them, with semicolons between them. :raises ValueError: the text is anything else."""
     parsed = _Parsed()
@@ -81,10 +98,12 @@ def parse_faults(text: str) -> list[RequestFault]:
         for statement in ast.parse(text.strip()).body:
             match statement:
                 case ast.Expr(ast.Call(ast.Name(kind), arguments, keywords)) if kind in KINDS:
-                    named = {str(each.arg): ast.literal_eval(each.value) for each in keywords}
-                    getattr(parsed, kind)(*map(ast.literal_eval, arguments), **named)
+                    named = {str(each.arg): _literal(each.value) for each in keywords}
+                    getattr(parsed, kind)(*map(_literal, arguments), **named)
                 case _:
                     raise ValueError(f"{ast.unparse(statement)} is not a call of {', '.join(KINDS)}")
-    except (SyntaxError, TypeError) as error:
-        raise ValueError(str(error)) from None
+    except SyntaxError:
+        raise ValueError(f'{text.strip()} is not a list of calls such as lose_ack("orders", nth=1)') from None
+    except TypeError as error:
+        raise ValueError(str(error).removeprefix(f"{NamedFaults.__name__}.")) from None
     return parsed.faults
