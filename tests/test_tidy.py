@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import gc
 import re
 from collections.abc import Iterator
 from functools import cache
@@ -74,6 +75,10 @@ def types(path: Path) -> Iterator[str]:
 
 class TidyTests(SynchronousTestCase):
     """How long files and functions may be, and what none of them may contain."""
+
+    def setUp(self) -> None:
+        gc.disable()  # syntax trees have no cycles, and the collector would scan the cached ones again and again
+        self.addCleanup(gc.enable)
 
     def test_files(self) -> None:
         """If this failed, a file would have grown past what one reads at a sitting."""
