@@ -20,6 +20,8 @@ from collections.abc import Mapping
 from typing import Any
 
 Level = int
+LEVEL_FEATURE = "nebula.level"
+"""The name under which clients see the finalized level, as a feature (KIP-584)."""
 
 FIRST: Level = 1
 """Topics, groups, reassignments."""
@@ -93,6 +95,8 @@ BALLOT_COPY: Level = SIXTH
 """A node keeps its terms and votes in two files. Earlier releases would leave the second one outdated."""
 JOURNAL_SIZE: Level = SIXTH
 """A file beside the journal records its size, so that a start notices a truncated or missing journal."""
+SCHEDULES: Level = SIXTH
+"""Schedule topics, and the peer calls that deliver their records."""
 
 
 class FinalizedLevel:

@@ -12,7 +12,7 @@ The layers
     node            the composition
     start_checks    the checks of the settings, without a node
     http            the console, the REST API and the schema registry    cluster_secret    joining, and rotating the secret
-    mirrors         topics that follow another cluster
+    mirrors         topics that follow another cluster                  schedules         delivers scheduled records
     kafka           Kafka's APIs, authentication and authorization       monitoring        metrics, health checks and events
     coordinators    consumer groups, transactions                        tiers             tiered storage
     fitness         hands over leaderships when a disk or a link fails
@@ -62,6 +62,7 @@ Where to look
     a replica that moves, or is to move             `control/replica_mover.py`
     a consumer group's rebalance                    `coordinators/consumer_groups.py`, then `nebula.cluster.groups`
     a transaction that does not end                 `coordinators/transaction_coordinators.py`, then `nebula.cluster.transactions`
+    a scheduled record that is late                 `schedules/scheduler.py`
     records that are deleted or compacted           `upkeep/retention.py`, `upkeep/compaction.py`
     uploads, and reads from the bucket              `tiers/partition.py`, `tiers/reading.py`
     a node that steps aside, a cut link             `fitness/checks.py`, `network/link_monitor.py`

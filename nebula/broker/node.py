@@ -69,6 +69,7 @@ from nebula.broker.replicas.host import TICK, ReplicaHost
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.samples import ReplicaSamples
+from nebula.broker.schedules.service import REPORTS, Schedules
 from nebula.broker.settings import NodeSettings
 from nebula.broker.start_checks import tier_bucket
 from nebula.broker.tiers.service import TIER_ORDERS, Tiers
@@ -244,6 +245,7 @@ class NebulaNode(MultiService):
         )  # fmt: skip
         self.coordinators, self.server, self.publisher = broker.groups, broker.server, broker.publisher
         self.mirrors = Mirrors(broker, self.calls, self.clock)
+        self.schedules = Schedules(broker, self.calls, self.clock)
 
     def _thread(self) -> StoppableJobRunner:
         """A thread for jobs, which stops with the node."""
@@ -302,7 +304,7 @@ class NebulaNode(MultiService):
             self.stall_profiler,
             lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
             self.tiers.health,
-            others=[lambda: rejected_peers(self.foreign_peers.problems()), self.mirrors.problems],
+            others=[lambda: rejected_peers(self.foreign_peers.problems()), self.mirrors.problems, self.schedules.problems],
             unfit=self.fitness.problems,
         )  # fmt: skip
         self.health = Health(
@@ -321,6 +323,7 @@ class NebulaNode(MultiService):
             self.upkeep.samples, health_checks.samples, self.stall_profiler.samples,
             lambda: [("nebula_insecure", (), int(bool(open_to(self.settings, self.identity))))],
             self.broker.samples, self.drain.samples, self.tiers.samples, self.mirrors.samples, self.fitness.samples,
+            self.schedules.samples,
         )  # fmt: skip
 
     def _serve_peers(self) -> None:
@@ -406,6 +409,8 @@ class NebulaNode(MultiService):
             return await self.mirrors.report(reader)
         if path.startswith("mirror/verify/"):
             return await self.mirrors.verify(path.removeprefix("mirror/verify/"), reader)
+        if path.startswith(REPORTS):
+            return await self.schedules.report(path, reader)
         if path == "security":
             return self.security.security_report(reader)
         if path == "tier/check":
@@ -519,6 +524,7 @@ class NebulaNode(MultiService):
         self.exit_code = 5
         self._housekeeping_timer.stop()  # the controller's replica may be gone already
         self.fitness.stop()
+        self.schedules.stop()
         self.health.disk_failed()
         self.server.close_all()
         self.peers.stop()
@@ -533,6 +539,7 @@ class NebulaNode(MultiService):
         self.health.stopping()
         self.console.stop()
         await self.mirrors.stop()
+        self.schedules.stop()
         self.membership.stop()
         self.fitness.stop()
         self.observer.events.emit("node", "stopping")

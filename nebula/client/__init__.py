@@ -20,14 +20,39 @@ from nebula.client.core.client import Consume, Node
 from nebula.client.core.dead_letters import Resent
 from nebula.client.core.groups import GroupInfo, GroupRow, Lag, MemberInfo
 from nebula.client.core.open_transactions import OpenTransaction
+from nebula.client.core.schedules import PendingSchedule, TopicSchedules
 from nebula.client.core.settings import Settings
 from nebula.client.serialization.serializers import Serializer
 from nebula.model import TopicPartition
 
 __all__ = [
-    "Acl", "AclFilter", "Block", "Config", "Consume", "GroupInfo", "GroupRow", "Lag", "MemberInfo", "Message", "Moving",
-    "NebulaClient", "Node", "OpenTransaction", "PartitionInfo", "Published", "Quorum", "Quota", "Records", "Resent", "Serializer",
-    "Settings", "TopicInfo", "TopicPartition", "User",
+    "Acl",
+    "AclFilter",
+    "Block",
+    "Config",
+    "Consume",
+    "GroupInfo",
+    "GroupRow",
+    "Lag",
+    "MemberInfo",
+    "Message",
+    "Moving",
+    "NebulaClient",
+    "Node",
+    "OpenTransaction",
+    "PartitionInfo",
+    "PendingSchedule",
+    "Published",
+    "Quorum",
+    "Quota",
+    "Records",
+    "Resent",
+    "Serializer",
+    "Settings",
+    "TopicInfo",
+    "TopicPartition",
+    "TopicSchedules",
+    "User",
 ]  # fmt: skip
 _LAZY = {"Subscription": "nebula.client.deferred", "TableBatches": "nebula.client.table_reading"}
 """Types that are imported on first use, because they load Twisted or pyarrow."""

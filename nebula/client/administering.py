@@ -25,6 +25,7 @@ from nebula.client.core.admin import (
 from nebula.client.core.dead_letters import Resent, resend
 from nebula.client.core.groups import GroupInfo, GroupRow, Lag, MemberInfo
 from nebula.client.core.open_transactions import OpenTransaction, abort_transaction, open_transactions
+from nebula.client.core.schedules import TopicSchedules, list_schedules
 from nebula.client.core.values import MAX_TIMEOUT_S
 from nebula.model import TopicPartition
 
@@ -63,6 +64,16 @@ class Administration:
     async def room(self, timeout: float | None = None) -> None:
         """Wait until fewer than `buffer_bytes` are unacknowledged. :raises nebula.errors.BufferFull: the buffer stayed full."""
         return await self._ask(lambda deadline: self._core.publisher.room_by(deadline), timeout)
+
+    @call
+    async def schedules(
+        self, topic: str | None = None, *, limit: int = 100, timeout: float | None = None
+    ) -> list[TopicSchedules]:
+        """How many scheduled records are pending and late: one row for `topic`, or one for each topic that has had schedules.
+
+        :param limit: with a `topic`, how many of its next schedules to list; at most 1,000.
+        """
+        return await self._ask(lambda deadline: list_schedules(self._core.admin, topic, limit, deadline), timeout)
 
     @call
     async def resend_dead_letters(self, topic: str, *, dry_run: bool = False, timeout: float | None = None) -> Resent:

@@ -10,11 +10,13 @@ from __future__ import annotations
 import struct
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from itertools import islice
 from typing import NamedTuple
 
 from crc32c import crc32c
 
 from nebula.cluster.configs import DEFINITIONS, allows_shortcut, effective
+from nebula.cluster.schedules import invalid_schedules
 from nebula.model import NebulaError
 from nebula.records.batch import (
     CODEC_MASK,
@@ -64,6 +66,8 @@ class Admission(NamedTuple):
     """Which of "key" and "value" must name a registered schema."""
     refusal: str = ""
     """Why no producer's batch is accepted, as a sentence without its subject; empty if they are."""
+    schedules: bool = False
+    """Whether each record must be a schedule or a tombstone. The topic's name decides that, so `of` does not set it."""
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> Admission:
@@ -100,6 +104,8 @@ class Admission(NamedTuple):
         :raises RecordsRefused: names each record that the topic does not take.
         :raises RefusedBatch: the batch has become too large. :raises InvalidBatch: the records cannot be read.
         """
+        if self.schedules and (problems := list(islice(invalid_schedules(batch, header), NAMED))):
+            _refuse(place, problems, len(problems), False)
         header = validated(self, place, batch, header, now_ms)
         if self.codec is None or self.codec == header.codec:
             return batch, header

@@ -59,6 +59,6 @@ verify = (EXTENSION or reference).verify
 remember = (EXTENSION or reference).remember
 columns = getattr(EXTENSION, "columns", None)
 json_lines = getattr(EXTENSION, "json_lines", None)
-"""These two fill Arrow's buffers. Without the extension they are None, and `nebula/tables/batches.py` does their work."""
+"""These two fill Arrow's buffers. Without the extension they are None, and their callers do their work."""
 murmur2: Callable[[bytes, int], int] | None = getattr(EXTENSION, "murmur2", None)
 """The hash of keys. Without the extension it is None, and `nebula/records/partitioner.py` has replacements."""

@@ -10,9 +10,9 @@ import pyarrow as pa
 from nebula import native
 from nebula.errors.client import CorruptRecords
 from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition
-from nebula.records.batch import CODEC_MASK, HEADER, HEADER_SIZE, LENGTH_FROM, Header, crc_ok, read_header, walk
-from nebula.records.compression import decompress
-from nebula.records.record import MAX_RECORDS_BYTES, read_records
+from nebula.records.batch import HEADER_SIZE, Header, crc_ok, read_header, walk
+from nebula.records.columns import decompressed
+from nebula.records.record import read_records
 
 Hidden = Callable[[memoryview, int, Header], bool]
 """Returns whether a batch belongs to an aborted transaction. Called in order, with the bytes, the batch's position and its header."""
@@ -48,7 +48,7 @@ def raw_rows(
                 raise InvalidBatch("its checksum is wrong")
             wanted = not (hidden is not None and hidden(view, at, header)) and not header.is_control
             if wanted and header.base_offset < end and header.end_offset > first:
-                plain += _decompressed(view[at : at + header.size], header)
+                plain += decompressed(view[at : at + header.size], header)
             at, behind = at + header.size, header.end_offset
             if len(plain) >= PIECE:
                 yield _of_plain(plain, place, first, end), behind
@@ -57,15 +57,6 @@ def raw_rows(
         raise CorruptRecords(f"the batch at offset {max(first, behind)} of {place}: {corrupt}") from corrupt
     if behind >= 0:
         yield _of_plain(plain, place, first, end), behind
-
-
-def _decompressed(batch: memoryview, header: Header) -> Buffer:
-    """The same batch without compression, and so with a checksum that does not fit."""
-    if not header.codec:
-        return batch
-    records = decompress(header.codec, bytes(batch[HEADER_SIZE:]), MAX_RECORDS_BYTES)
-    length = HEADER_SIZE - LENGTH_FROM + len(records)
-    return HEADER.pack(*header._replace(length=length, attributes=header.attributes & ~CODEC_MASK)) + records
 
 
 def _of_plain(plain: bytearray, place: TopicPartition, first: Offset, end: Offset) -> pa.RecordBatch:

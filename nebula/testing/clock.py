@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection
 from nebula.broker.disk.system import RealSystem
 from nebula.broker.node import NebulaNode
 from nebula.broker.process.clock import NodeClock, pause
+from nebula.records.schedules import target_of
 from nebula.testing.faults.named import is_number
 from nebula.testing.processes import PATIENT_S, ClusterFailed
 from nebula.testing.record_ages import ClockAdvances
@@ -53,7 +54,7 @@ class AdjustableSystem(RealSystem):
             self._advances.opened(replica)
 
     async def advance(self, nodes: Collection[NebulaNode], seconds: float) -> None:
-        """Set the clock forward. Return when locks and delays that are due have ended, and retention has been applied."""
+        """Set the clock forward. Return when due locks and delays have ended, due schedules are delivered, and retention is applied."""
         for node in nodes:
             await until(node, "the replicas are open", lambda: not node.replicas.opening)
         self.ahead_s += seconds
@@ -65,6 +66,7 @@ class AdjustableSystem(RealSystem):
                 led.tick(shares.now())
         for node in nodes:
             await until(node, "the nodes agree on the time", lambda: _has_the_time(node))
+        await _deliver_schedules(nodes, int(self.time() * 1000))
         for node in nodes:
             node.coordinators._shards.sweeps._next = node.upkeep.compaction._looked_at = -math.inf
             await node.upkeep.retention._round()
@@ -73,6 +75,20 @@ class AdjustableSystem(RealSystem):
             await until(
                 node, "retention is applied", lambda: all(r.log_start >= r.start_goal for r in replicas if r.serving)
             )
+
+
+async def _deliver_schedules(nodes: Collection[NebulaNode], due_ms: int) -> None:
+    """Return when the schedules that are due at `due_ms` are refused, or their records can be read."""
+    for node in nodes:
+        schedulers = node.schedules.schedulers.values()
+        for scheduler in schedulers:
+            scheduler.wake()
+        await until(node, "due schedules are delivered", lambda: all(each.is_done_until(due_ms) for each in schedulers))
+    for node in nodes:
+        shards = node.broker.transactions.shards
+        await until(
+            node, "deliveries are committed", lambda: not any(target_of(n) for each in shards() for n in each.ending)
+        )
 
 
 def _has_the_time(node: NebulaNode) -> bool:

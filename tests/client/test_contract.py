@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import time
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Future
 from contextlib import asynccontextmanager
+from datetime import datetime, timedelta
 from functools import wraps
 from os import getpid
 from socket import gethostname
@@ -97,6 +99,28 @@ class Contract:
                     await got(jobs.release(job, delay=0.2) if job.text() == "later" else jobs.reject(job))
         self.assertEqual(sorted(seen), [("later", 1), ("later", 2), ("never", 1), ("now", 1)])
         self.assertEqual([each.lag for each in self.other.group_lag("g")], [0])
+
+    @program
+    async def test_records_are_scheduled_replaced_and_cancelled(self: Any) -> None:
+        """If this failed, a scheduled record would come early, changed, or after its cancellation, or `advance` would not make it due."""
+        hour = timedelta(hours=1)
+        async with self.client() as client:
+            await got(client.publish("out", "k", "replaced", at=hour, schedule_id="a"))
+            await got(
+                client.publish("out", "k", "second", headers={"h": "1"}, at=datetime.now() + 3 * hour, schedule_id="a")
+            )
+            await got(await got(client.publish_later("out", None, "first", at=time.time() + 7200)))
+            await got(client.publish("out", "k", "cancelled", at=hour, schedule_id="b"))
+            await got(client.publish("out", "k", "next week", at=168 * hour, schedule_id="c"))
+            await got(client.cancel_schedule("out", "b"))
+            (status,) = await got(client.schedules("out"))
+            self.assertEqual((status.pending, status.due, [each.id for each in status.next][1:]), (3, 0, ["a", "c"]))
+            with self.assertRaisesRegex(InvalidArgument, "timedelta"):
+                await got(client.publish("out", "k", "v", at=60))
+        self.assertEqual(self.stored(), [])
+        self.broker.advance(days=1)
+        delivered = [(each.key, each.value, list(each.headers)) for each in self.other.consume("out", until_end=True)]
+        self.assertEqual(delivered, [(None, b"first", []), (b"k", b"second", [("h", b"1")])])
 
     @program
     async def test_records_keep_the_order_of_the_calls(self: Any) -> None:

@@ -29,10 +29,13 @@ from nebula.cluster.commands import AddPartitions, CreateTopic, Reassign
 from nebula.cluster.config_edits import validate_topic
 from nebula.cluster.configs import validated
 from nebula.cluster.placement import place
+from nebula.cluster.schedules import ONE_PARTITION, default_configs, validate_new, validate_schedule_configs
 from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import COORDINATED, BadTopicName, validate_name
+from nebula.levels import SCHEDULES
 from nebula.model import NebulaError, NodeName
+from nebula.records.schedules import target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.worker_names import machine_of
 
@@ -94,7 +97,16 @@ class TopicCreation:
             raise TopicNameTaken(f"Topic '{name}' already exists.")
         if (other := state.topics.colliding(name)) is not None:
             raise BadTopicName(f"Topic '{name}' collides with existing topic: {other}")
+        if target_of(name):
+            validate_new(name, state.level)
+            if partitions not in (-1, 1) or len(assignments) > 1:
+                raise PartitionCountRefused(ONE_PARTITION)
+            asked, partitions = (
+                {**default_configs(self._view.topic(target_of(name))), **asked},
+                -1 if assignments else 1,
+            )
         valid = validated(asked)
+        validate_schedule_configs(name, valid)
         validate_topic(valid, state.cluster_configs, state.level)
         validate_tiering(name, {}, {**state.topics.defaults, **valid}, state.level, bool(self._settings.tier))
         if not assignments:
@@ -144,6 +156,15 @@ class TopicCreation:
         if not self._settings.auto_create or len(self.creating) >= MAX_CREATING:
             return succeed(None)
         return self.ensure(name)
+
+    def first_schedule(self, name: str, creates_target: bool) -> Deferred[NebulaError | None]:
+        """Like `first_use`, for a schedule topic. It is created if its target exists, or with it if `creates_target` allows that."""
+        target = target_of(name)
+        if len(self.creating) >= MAX_CREATING:
+            return succeed(None)
+        if creates_target and not target_of(target) and target not in COORDINATED and self._view.finalized(SCHEDULES):
+            self.first_use(target)
+        return self.ensure(name) if target in self.creating or self._view.topic(target) is not None else succeed(None)
 
     def ensure(self, name: str) -> Deferred[NebulaError | None]:
         """Create `name` with the defaults unless it exists or is being created.

@@ -183,11 +183,29 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_mirror_skipped_records": MetricInfo(
         "counter", ("mirror", "topic"), "Offsets that expired at the source before this node copied them."
     ),
+    "nebula_schedules_pending": MetricInfo(
+        "gauge",
+        ("topic",),
+        "Scheduled records that are neither delivered nor cancelled. The leader of the schedule topic reports it.",
+    ),
+    "nebula_schedules_due": MetricInfo(
+        "gauge", ("topic",), "Pending scheduled records whose time has come. Absent in a mirror and during a restore."
+    ),
+    "nebula_schedules_late_seconds": MetricInfo(
+        "gauge",
+        ("topic",),
+        "Time since the oldest pending scheduled record became due. Absent in a mirror and during a restore.",
+    ),
+    "nebula_schedules_delivered": MetricInfo(
+        "counter",
+        ("topic",),
+        "Scheduled records that this node has delivered since it became the leader of the schedule topic.",
+    ),
     "nebula_trouble": MetricInfo(
         "gauge",
         ("kind", "about"),
         "1 for each health problem that `nebula doctor` reports. The kind is clock, certificate, disk, restore, group, transaction, "
-        "dead_letter, mirror or turn (an event-loop stall).",
+        "dead_letter, schedule, mirror or turn (an event-loop stall).",
     ),
     "nebula_clock_ahead_seconds": MetricInfo(
         "gauge", (), "Offset of the node's clock from the clocks of the majority. It is 0 while they agree within 5 s."

@@ -42,6 +42,7 @@ ProblemKind = Literal[
     "store",
     "tier",
     "mirror",
+    "schedule",
     "replica",
 ]
 

@@ -47,6 +47,7 @@ from nebula.raft.messages import REPLICATION, Append, HeartbeatReply
 from nebula.records.batch import Header, read_header
 from nebula.records.control import read_end
 from nebula.records.entries import MARKER, TRANSACTION_END, Entry
+from nebula.records.schedules import target_of
 from nebula.storage import NebulaLog
 from nebula.storage.disk import is_full
 
@@ -234,6 +235,8 @@ class Replica(ReplicaState):
         self.admission = Admission.of(configs)
         if self.place is not None and self.place.topic in INTERNAL:  # the general path rejects it
             self.admission = self.admission._replace(plain=False)
+        if self.place is not None and target_of(self.place.topic):
+            self.admission = self.admission._replace(schedules=True)
         return self.admission
 
     def drive(self, machine: StateMachine) -> None:

@@ -124,6 +124,16 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
     Panel("Records that mirrors have missed", "short", (
         (f"sum(increase(nebula_mirror_skipped_records_total{{{TOPIC}}}[$__rate_interval])) or vector(0)", "expired"),
     ), "Offsets that expired at the source before they were copied."),
+), open=False), PanelRow("Scheduled records", (
+    Panel("Pending schedules", "short", ((f"max by (topic) (nebula_schedules_pending{{{TOPIC}}}) or on () vector(0)", "{{topic}}"),),
+          "Scheduled records that are neither delivered nor cancelled."),
+    Panel("Delivered schedules", "short", (
+        (f"sum by (topic) (rate(nebula_schedules_delivered_total{{{TOPIC}}}[$__rate_interval])) or on () vector(0)", "{{topic}}"),
+    ), "Scheduled records delivered per second."),
+    Panel("Schedules that are due", "short", ((f"max by (topic) (nebula_schedules_due{{{TOPIC}}}) or on () vector(0)", "{{topic}}"),),
+          "Pending records whose time has come."),
+    Panel("Lateness of schedules", "s", ((f"max by (topic) (nebula_schedules_late_seconds{{{TOPIC}}}) or on () vector(0)", "{{topic}}"),),
+          "Time since the oldest pending record became due. `nebula schedule list` says why it grows."),
 ), open=False), PanelRow("Nodes", (
     Panel("CPU", "percentunit", ((f'rate(process_cpu_seconds_total{{job="nebula",{NODE}}}[$__rate_interval])', "{{instance}}"),),
           "A node uses at most one core, plus a little for background threads."),

@@ -59,6 +59,8 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
      "The topic {{ $labels.about }} accepts no records until its restore is finished. If `nebula backup restore` has exited, rerun it."),
     ("NebulaMirrorProblem", _health_problem("mirror"), "1m",
      "The mirror of {{ $labels.about }} is stopped, is far behind, or has missed records. Run `nebula mirror status`."),
+    ("NebulaSchedulesLate", _health_problem("schedule"), "1m",
+     "Scheduled records for {{ $labels.about }} are late. `nebula schedule list {{ $labels.about }}` says why."),
     ("NebulaGroupUnread", _health_problem("group"), "10m",
      "The group {{ $labels.about }} has lag but no active consumers. Start its consumers, or see `nebula doctor`."),
     ("NebulaTransactionHangs", _health_problem("transaction"), "1m",

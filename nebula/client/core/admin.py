@@ -232,15 +232,16 @@ class TopicCalls:
 
         return _configs(await cluster.retried(what, ask, deadline))
 
-    async def report(self, path: str, deadline: float, node: int | None = None) -> Any:
+    async def report(self, path: str, deadline: float, node: int | None = None, topic: str = "") -> Any:
         """Fetch a console API response (`nebula.broker.http.console.responses`) over the Kafka port; None if the broker
         is not Nebula.
 
         :param node: the node to ask; None for any node.
+        :param topic: the report is about this topic, and needs permissions on it rather than on the cluster.
         """
         cluster, what = self._cluster, f"requesting {path}"
         resource = {
-            "resource_type": BROKER, "resource_name": "" if node is None else str(node),
+            "resource_type": TOPIC if topic else BROKER, "resource_name": topic or ("" if node is None else str(node)),
             "configuration_keys": [f"nebula.api/{path}"],
         }  # fmt: skip
         body = {"resources": [resource], "include_synonyms": False}
@@ -252,11 +253,16 @@ class TopicCalls:
             else:
                 response = await cluster.node(node).call(apis.DESCRIBE_CONFIGS, body, cluster.timeout(deadline))
             row = response.body["results"][0]
+            if row["error_code"] == errors.UNKNOWN_TOPIC_OR_PARTITION:
+                raise NotRetried(from_kafka(row["error_code"], f"topic {topic!r} on {cluster.where()}"))
             if row["error_code"]:
                 raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
             return json.loads("".join(part["value"] for part in row["configs"])) if row["configs"] else None
 
-        return await cluster.retried(what, ask, deadline)
+        try:
+            return await cluster.retried(what, ask, deadline)
+        except NotRetried as missing:
+            raise missing.error from None
 
     async def order(self, node: int, name: str, value: str, deadline: float) -> None:
         """Run a Nebula operation that has no Kafka API on a node, without retries. :raises ClientError: the node refuses."""

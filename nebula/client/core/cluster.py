@@ -27,6 +27,7 @@ from nebula.errors.client import (
 )
 from nebula.errors.permissions import missing
 from nebula.model import TopicPartition
+from nebula.records.schedules import target_of
 from nebula.wire.errors import (
     CLUSTER_AUTHORIZATION_FAILED,
     GROUP_AUTHORIZATION_FAILED,
@@ -323,6 +324,8 @@ class Cluster:
         """The exception for an error code in a response. For an authorization failure, it names the missing permission."""
         user = self.settings.user
         lacks = user and code in LACKS
+        if resource == "TOPIC":
+            name = target_of(name) or name  # a schedule topic has the ACLs of its target
         return from_kafka(code, missing(user, operation, resource, name) if lacks else what)
 
     async def topic(self, name: str, deadline: float, create: bool = False, partition: int = 0) -> KnownTopic:

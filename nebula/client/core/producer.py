@@ -22,6 +22,7 @@ from nebula.client.core.batches import (
 from nebula.client.core.cluster import Cluster, KnownTopic, brief
 from nebula.client.core.loop import Alarm, Loop, Promise
 from nebula.client.core.network import Environment
+from nebula.client.core.schedules import find_schedule_topic
 from nebula.client.core.sender import Sender
 from nebula.client.core.settings import CODECS
 from nebula.client.core.transactions import ClientTransactions
@@ -38,6 +39,7 @@ from nebula.errors.client import (
 from nebula.errors.words import counted
 from nebula.model import TopicPartition
 from nebula.records.partitioner import partition_of
+from nebula.records.schedules import target_of
 
 
 class Producer:
@@ -258,6 +260,8 @@ class Producer:
         try:
             end = self._loop.now + self._settings.delivery_timeout
             wanted = max((each.row[2] or 0 for each in self._unrouted.get(topic, ())), default=0)
+            if target_of(topic):
+                await find_schedule_topic(self._cluster, topic, end)
             await self._cluster.topic(topic, end, create=True, partition=wanted)
         except ClientError as failed:
             self._fail_unrouted(topic, failed)

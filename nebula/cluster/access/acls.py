@@ -24,6 +24,7 @@ from typing import Any, NamedTuple, TypeVar
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused
 from nebula.errors.permissions import describe_operation, describe_resource, user
+from nebula.records.schedules import target_of
 
 ANYBODY, ANYWHERE, EVERY = "User:*", "*", "*"
 """Every principal, every host, every name."""
@@ -383,4 +384,11 @@ def may(
     acls: Acls, super_users: Container[str], who: Requester, operation: Operation, resource: Resource, name: str
 ) -> AccessDecision:
     """The whole decision."""
-    return AccessDecision(True) if who.principal in super_users else acls.verdict(who, operation, resource, name)
+    if who.principal in super_users:
+        return AccessDecision(True)
+    return acls.verdict(who, operation, resource, acl_name(resource, name))
+
+
+def acl_name(resource: Resource, name: str) -> str:
+    """The name whose ACLs apply to a resource. A schedule topic has those of its target, because its records end up there."""
+    return (target_of(name) or name) if resource is Resource.TOPIC else name

@@ -32,14 +32,14 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.commands import UnregisterNode
-from nebula.levels import CONSUMER_PROTOCOL, FIRST, NEWEST, SHARE_GROUPS, THIRD, TRANSACTIONS
+from nebula.levels import CONSUMER_PROTOCOL, FIRST, LEVEL_FEATURE, NEWEST, SHARE_GROUPS, THIRD, TRANSACTIONS
 from nebula.model import GroupID, NebulaError, NodeName, Voter
 from nebula.wire import bodies, errors
 
 SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 BROKERS, CONTROLLERS = 1, 2
 """Endpoint types of DescribeCluster (KIP-919)."""
-LEVEL = "nebula.level"
+LEVEL = LEVEL_FEATURE
 """Which releases of Nebula work together in this cluster (`nebula.levels`)."""
 KAFKA_FEATURES = {
     "metadata.version": (30, FIRST),  # clients and tools infer the broker's version from it

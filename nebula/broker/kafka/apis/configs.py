@@ -35,6 +35,7 @@ from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
 from nebula.cluster.group_configs import GROUPS, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
 from nebula.cluster.mirrors import MIRROR, PROMOTED
+from nebula.cluster.schedules import validate_schedule_configs
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import Topic, validate_name
 from nebula.levels import FIRST
@@ -68,6 +69,8 @@ NOT_BUILT = {
 """Kafka's other resource types, with the reason why each is unsupported."""
 PREFIX = "nebula.api/"
 """The config name prefix of reports. A path below /api follows, with its parameters."""
+TOPIC_PREFIX = PREFIX + "scheduled/"
+"""The reports that may also be requested as configs of a topic. They check the permissions on their topics themselves."""
 MAX_STRING_BYTES = 32_767
 """The maximum string size in the Kafka protocol. A longer report is split into several configs of the same name."""
 
@@ -184,8 +187,9 @@ class ConfigApi:
                     config["synonyms"] = []
                 if not body.get("include_documentation"):
                     config["documentation"] = None
-            if kind == BROKERS:
-                configs += await self._reports([key for key in keys if key.startswith(PREFIX)], caller)
+            if kind in (BROKERS, TOPIC):
+                prefix = PREFIX if kind == BROKERS else TOPIC_PREFIX
+                configs += await self._reports([key for key in keys if key.startswith(prefix)], caller)
             return {"configs": configs}
 
         return await self.DESCRIBED.each(body, describe)
@@ -351,6 +355,7 @@ class ConfigApi:
         if kind == "topic":
             check_mirror_unchanged(current, after)
             _check_mirror_compaction(state.topics.topics[edit.name], {**state.topics.defaults, **after})
+            validate_schedule_configs(edit.name, after)
             validate_topic(after, state.cluster_configs, state.level)
             in_force = {**state.topics.defaults, **after}
             validate_tiering(edit.name, current, in_force, state.level, bool(self.settings.tier))

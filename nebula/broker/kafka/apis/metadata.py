@@ -26,6 +26,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import Buffer, GroupID, TopicPartition
+from nebula.records.schedules import target_of
 from nebula.wire import bodies, errors
 
 IDS = 12
@@ -137,7 +138,7 @@ class _MetadataResponse:
             if name is not None and not self._may(Operation.DESCRIBE, name):
                 lacks = Operation.DESCRIBE
             elif name is not None and topic is None and creates and not self._may(Operation.CREATE, name):
-                lacks = Operation.CREATE
+                lacks = None if self._api.cluster.topic(target_of(name)) else Operation.CREATE
             if name is not None and lacks is not None:
                 refused.add(want)
                 self._api.authorizer.denied(self._caller, lacks, Resource.TOPIC, name)
@@ -209,11 +210,17 @@ class _MetadataResponse:
 
     async def _create(self, wants: list[WantedTopic]) -> bool:
         """Start creating the missing topics. Return whether any is being created."""
-        creating = False
-        if self._creates:
-            for want in wants:
-                creating = self._api.create_used(*want) or creating
-                await self._spend(PARTITION)
+        creating, creates = False, self._creates
+        for name, topic_id in wants if self._body.get("allow_auto_topic_creation", True) else ():
+            if name is not None and target_of(name):
+                if self._may(Operation.WRITE, name):
+                    self._api.topics.first_schedule(name, creates)
+                creating = name in self._api.topics.creating or creating
+            elif creates:
+                creating = self._api.create_used(name, topic_id) or creating
+            else:
+                continue
+            await self._spend(PARTITION)
         return creating
 
     async def _settled(self, wants: list[WantedTopic], creating: bool) -> None:

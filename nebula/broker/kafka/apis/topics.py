@@ -32,8 +32,10 @@ from nebula.cluster import moves
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.commands import AddPartitions, DeleteTopic, Reassign
 from nebula.cluster.mirrors import MIRROR
+from nebula.cluster.schedules import ONE_PARTITION
 from nebula.cluster.topics import COORDINATED, PartitionPlacement, Topic
 from nebula.model import GroupID, NebulaError, NodeName
+from nebula.records.schedules import target_of
 from nebula.wire import bodies, errors
 
 LEADERS_S = 1.0
@@ -196,6 +198,8 @@ class TopicApi:
                 "id."
             )
             raise CallRefused(errors.INVALID_REQUEST, text)
+        if target_of(name):
+            raise PartitionCountRefused(ONE_PARTITION)
         if MIRROR in topic.own:
             raise PartitionCountRefused(f"{name} is a mirror. Add the partitions at its source.")
         have = len(topic.partitions)

@@ -18,6 +18,7 @@ from nebula.cluster.access.acls import (
     Requester,
     Resource,
     Rule,
+    acl_name,
     may,
 )
 from nebula.errors.permissions import missing
@@ -122,7 +123,7 @@ class Authorizer:
     def denied(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
         """Write a denial to the audit log, and return the error message for the client."""
         self.audit.denied(caller, operation.name, f"{resource.name}:{name}")
-        return missing(caller.principal, operation.name, resource.name, name)
+        return missing(caller.principal, operation.name, resource.name, acl_name(resource, name))
 
     def require(self, caller: Caller, operation: Operation, resource: Resource, *names: str) -> None:
         """Require the operation on all named resources. :raises CallRefused: it is denied on one of them, which is audited."""

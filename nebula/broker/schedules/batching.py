@@ -1,0 +1,105 @@
+"""Turns due schedules into batches that their target accepts, and names the schedules that it would refuse."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from nebula.broker.schedules.index import Entry, offset_of
+from nebula.cluster.admission import RecordsRefused
+from nebula.cluster.topics import Topic
+from nebula.cluster.transactions import ProducerEpoch
+from nebula.model import InvalidBatch, TopicPartition
+from nebula.records.batch import TRANSACTIONAL
+from nebula.records.partitioner import partition_of
+from nebula.records.record import HeaderPair, Record, build_batch
+from nebula.records.schedules import Schedule
+
+PlainRow = tuple[bytes | None, bytes | None, Sequence[HeaderPair], int]
+CheckBatch = Callable[[Topic, TopicPartition, bytearray], object]
+"""Raises what the partition's leader would raise for a batch because of the topic's configs."""
+
+
+class DueRecord(NamedTuple):
+    entry: Entry
+    schedule_id: bytes
+    schedule: Schedule
+
+
+class DeliveryPlan:
+    """The records of one delivery. The constructor raises a NebulaError if the target cannot judge them now."""
+
+    def __init__(self, records: Mapping[Entry, Record], target: Topic, check: CheckBatch, now_ms: int) -> None:
+        self.target, self._check, self._now_ms = target, check, now_ms
+        self.batches: dict[int, list[list[DueRecord]]] = {}
+        """The records of each partition in order, in groups that fit into a batch."""
+        self.refused: dict[Entry, str] = {}
+        """The reason for each record that the target refuses."""
+        by_partition: dict[int, list[DueRecord]] = {}
+        for entry, record in records.items():
+            try:
+                due = DueRecord(entry, record.key or b"", Schedule.of(record))
+                by_partition.setdefault(self._partition(due), []).append(due)
+            except InvalidBatch as invalid:
+                self._refuse(entry, record.key or b"", str(invalid))
+        for partition, rows in by_partition.items():
+            if groups := list(self._accepted(TopicPartition(target.name, partition), rows)):
+                self.batches[partition] = groups
+
+    @property
+    def records(self) -> list[DueRecord]:
+        return [due for groups in self.batches.values() for group in groups for due in group]
+
+    def _partition(self, due: DueRecord) -> int:
+        schedule, count = due.schedule, len(self.target.partitions)
+        if schedule.partition is None:
+            return offset_of(due.entry) % count if schedule.key is None else partition_of(schedule.key, count)
+        if schedule.partition >= count:
+            raise InvalidBatch(f"{self.target.name} has no partition {schedule.partition}")
+        return schedule.partition
+
+    def _accepted(self, place: TopicPartition, rows: list[DueRecord]) -> Iterator[list[DueRecord]]:
+        """Split the records into groups that the partition accepts, and refuse the others."""
+        try:
+            self._check(self.target, place, build_batch(self._rows(rows)))
+        except InvalidBatch as refused:
+            named = refused.record_errors if isinstance(refused, RecordsRefused) else []
+            problems = {row["batch_index"]: row["batch_index_error_message"] or str(refused) for row in named}
+            if len(rows) == 1 and not problems:
+                problems = {0: str(refused)}
+            for number, problem in problems.items():
+                self._refuse(rows[number].entry, rows[number].schedule_id, problem)
+            rest = [due for number, due in enumerate(rows) if number not in problems]
+            for part in [rest] if problems else [rest[: len(rest) // 2], rest[len(rest) // 2 :]]:
+                if part:
+                    yield from self._accepted(place, part)
+        else:
+            yield rows
+
+    def _refuse(self, entry: Entry, schedule_id: bytes, problem: str) -> None:
+        self.refused[entry] = f"schedule {schedule_id.decode('utf-8', 'replace')!r}: {problem}"
+
+    def refuse_partition(self, partition: int, problem: str) -> None:
+        for group in self.batches.pop(partition):
+            self.refused |= {due.entry: problem for due in group}
+
+    def _rows(self, rows: Sequence[DueRecord]) -> list[PlainRow]:
+        return [(due.schedule.key, due.schedule.value, due.schedule.headers, self._now_ms) for due in rows]
+
+    def encoded(self, partition: int, is_wanted: Callable[[Entry], bool], producer: ProducerEpoch) -> list[bytearray]:
+        """The batches for a partition, as the first ones of a producer's transaction."""
+        batches, sequence = [], 0
+        for group in self.batches[partition]:
+            if wanted := [due for due in group if is_wanted(due.entry)]:
+                batches.append(_transactional(self._rows(wanted), producer, sequence))
+                sequence += len(wanted)
+        return batches
+
+    def tombstones(self, producer: ProducerEpoch) -> bytearray:
+        """The batch that removes the records from the schedule topic."""
+        return _transactional([(due.schedule_id, None, (), self._now_ms) for due in self.records], producer, 0)
+
+
+def _transactional(rows: Sequence[PlainRow], producer: ProducerEpoch, sequence: int) -> bytearray:
+    number, epoch = producer
+    return build_batch(rows, producer_id=number, producer_epoch=epoch, base_sequence=sequence, attributes=TRANSACTIONAL)

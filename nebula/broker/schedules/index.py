@@ -1,0 +1,224 @@
+"""The pending schedules of one schedule topic, by ID and by due time.
+
+A schedule takes about 160 bytes whatever its size, because it is one integer, an *entry*: its due time, its offset, and a 96-bit
+digest of its ID. Entries therefore sort by due time, and then in the order in which they were written.
+
+An entry stays in its heap when its schedule is replaced or cancelled. It is then *stale*, and is dropped at the top of the heap or by
+`drop_stale`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from hashlib import blake2b
+from heapq import heapify, heappop, heappush
+
+from nebula.model import Offset
+from nebula.records.schedules import CANCELLED, DueRow
+
+Entry = int
+Digest = int
+DIGEST_BYTES = 12
+OFFSET_SHIFT = 8 * DIGEST_BYTES
+DUE_SHIFT = OFFSET_SHIFT + 63
+DIGEST_MASK, OFFSET_MASK = (1 << OFFSET_SHIFT) - 1, (1 << 63) - 1
+TABLES = 64
+"""The number of hash tables. A single one would stall the node, and need twice its memory, whenever it grows."""
+SLICE = 2000
+"""Entries processed between two reactor turns."""
+
+
+def digest_of(schedule_id: bytes) -> Digest:
+    return int.from_bytes(blake2b(schedule_id, digest_size=DIGEST_BYTES).digest())
+
+
+def due_of(entry: Entry) -> int:
+    """The due time in milliseconds; `CANCELLED` for the entry of a tombstone."""
+    return entry >> DUE_SHIFT
+
+
+def offset_of(entry: Entry) -> Offset:
+    return entry >> OFFSET_SHIFT & OFFSET_MASK
+
+
+class ScheduleIndex:
+    """Follows a log in order, as a `read_committed` consumer would. Of an ID's committed records, the last in the log counts."""
+
+    def __init__(self, now_ms: int) -> None:
+        self.pending = 0
+        self.due = 0
+        """The number of pending schedules that `advance` has found due."""
+        self._tables: list[dict[Digest, Entry]] = [{} for _ in range(TABLES)]
+        self._boundary: Entry = max(0, now_ms) << DUE_SHIFT
+        """Entries below this are counted as due, and the others are in `_future`."""
+        self._future: list[Entry] = []
+        self._ready: list[Entry] = []
+        self._refused: list[Entry] = []
+        self._retrying: list[Entry] = []
+        """Refused entries whose turn has come. When none is left, `_refused` takes its place."""
+        self._open: dict[int, dict[Digest, Entry]] = {}
+        """By producer ID, the records of open transactions that no committed record follows."""
+        self._held: dict[Digest, Entry] = {}
+        """Due entries whose IDs an open transaction has written (rule 2)."""
+
+    # ── following the log ───────────────────────────────────────────────────────────────────────────────────────────
+
+    def add(self, rows: Iterable[DueRow], producer_id: int | None = None) -> None:
+        """Apply records. `producer_id`: they belong to its open transaction. Invalid schedules are due at once, to be refused."""
+        written = None if producer_id is None else self._open.setdefault(producer_id, {})
+        for offset, schedule_id, due_ms in rows:
+            if due_ms < CANCELLED:
+                due_ms = max(0, due_of(self._boundary) - 1)
+            digest = digest_of(schedule_id)
+            entry = due_ms << DUE_SHIFT | offset << OFFSET_SHIFT | digest
+            if written is None:
+                self._commit(digest, entry)
+            else:
+                written[digest] = entry
+
+    def end_transaction(self, producer_id: int, committed: bool) -> Iterator[None]:
+        """Apply a transaction marker, a slice at each step."""
+        for count, (digest, entry) in enumerate(self._open.pop(producer_id, {}).items(), 1):
+            if committed:
+                self._commit(digest, entry)
+            elif digest in self._held:
+                heappush(self._ready, self._held.pop(digest))
+            if count % SLICE == 0:
+                yield
+
+    def _commit(self, digest: Digest, entry: Entry) -> None:
+        table = self._tables[digest % TABLES]
+        before = table.pop(digest, None)
+        if before is not None:
+            self.pending -= 1
+            self.due -= before < self._boundary
+            self._held.pop(digest, None)
+        if entry >= 0:
+            table[digest] = entry
+            self.pending += 1
+            if entry < self._boundary:
+                self.due += 1
+                heappush(self._ready, entry)
+            else:
+                heappush(self._future, entry)
+        if self._open:
+            for written in self._open.values():
+                if digest in written and offset_of(written[digest]) < offset_of(entry):
+                    del written[digest]
+
+    def forget(self, entry: Entry) -> None:
+        """Remove a schedule whose record is no longer in the log."""
+        if self.is_current(entry):
+            self._commit(entry & DIGEST_MASK, CANCELLED << DUE_SHIFT | entry & ((1 << DUE_SHIFT) - 1))
+
+    # ── delivering ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def is_current(self, entry: Entry) -> bool:
+        digest = entry & DIGEST_MASK
+        return self._tables[digest % TABLES].get(digest) == entry
+
+    def advance(self, now_ms: int) -> bool:
+        """Count a slice of the schedules that have become due. Return whether there are more."""
+        future, limit = self._future, now_ms + 1 << DUE_SHIFT
+        for _ in range(SLICE):
+            if not future or future[0] >= limit:
+                self._boundary = max(self._boundary, limit)
+                return False
+            entry = heappop(future)
+            self._boundary = entry + 1
+            if self.is_current(entry):
+                self.due += 1
+                heappush(self._ready, entry)
+        return True
+
+    def take(self, now_ms: int, count: int, *, refused: bool = False) -> list[Entry]:
+        """Take up to `count` due entries in order, either new or refused ones. Each must go to `put_back` or `refuse` afterwards."""
+        if refused and not self._retrying:
+            self._retrying, self._refused = self._refused, []
+        heap, taken = self._retrying if refused else self._ready, list[Entry]()
+        for _ in range(count + SLICE):
+            if not heap or len(taken) == count or due_of(heap[0]) > now_ms:  # rule 1: the clock may have been set back
+                break
+            entry = heappop(heap)
+            if self.is_current(entry) and not self._hold(entry):
+                taken.append(entry)
+        return taken
+
+    def _hold(self, entry: Entry) -> bool:
+        """Set an entry aside if an open transaction has written its ID."""
+        digest = entry & DIGEST_MASK
+        for written in self._open.values():
+            if digest in written:
+                self._held[digest] = entry
+                return True
+        return False
+
+    def put_back(self, entries: Iterable[Entry]) -> None:
+        """Return entries after a delivery, whatever its outcome: only the log says whether they were delivered."""
+        for entry in entries:
+            if self.is_current(entry) and not self._hold(entry):
+                heappush(self._ready, entry)
+
+    def refuse(self, entries: Iterable[Entry]) -> None:
+        """Return entries that the target has refused."""
+        for entry in entries:
+            heappush(self._refused, entry)
+
+    def is_rewritten_before(self, entry: Entry, offset: Offset) -> bool:
+        """Whether a tombstone at `offset` could delete another version of the schedule than `entry`."""
+        digest = entry & DIGEST_MASK
+        current = self._tables[digest % TABLES].get(digest, entry)
+        if current != entry and offset_of(current) < offset:
+            return True
+        return any(digest in written and offset_of(written[digest]) < offset for written in self._open.values())
+
+    def has_tombstones_open_before(self, offset: Offset) -> bool:
+        """Whether an open transaction has a tombstone before `offset`."""
+        return any(
+            entry < 0 and offset_of(entry) < offset for written in self._open.values() for entry in written.values()
+        )
+
+    # ── looking ahead ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def next_due_ms(self) -> int | None:
+        """When `take` may next return a new entry; None if there is none."""
+        heap = self._ready or self._future
+        return due_of(heap[0]) if heap else None
+
+    @property
+    def has_refused(self) -> bool:
+        return bool(self._refused or self._retrying)
+
+    def first(self, count: int, until_ms: int | None = None) -> list[Entry]:
+        """The `count` pending schedules that are due first, without those that are taken. Call `drop_stale` to keep this cheap."""
+        heaps = self._future, self._ready, self._refused, self._retrying, sorted(self._held.values())
+        frontier = [(heap[0], 0, heap) for heap in heaps if heap]
+        heapify(frontier)
+        found: list[Entry] = []
+        while frontier and len(found) < count:
+            entry, at, heap = heappop(frontier)
+            if until_ms is not None and due_of(entry) > until_ms:
+                break
+            if self.is_current(entry):
+                found.append(entry)
+            for child in range(2 * at + 1, min(2 * at + 3, len(heap))):
+                heappush(frontier, (heap[child], child, heap))
+        return found
+
+    def drop_stale(self) -> Iterator[None]:
+        """Drop the stale entries at the top of each heap, and all of them if they are many. Each step does a slice of the work."""
+        heaps = self._future, self._ready, self._refused, self._retrying
+        is_wasteful = sum(map(len, heaps)) > self.pending + self.pending // 8 + SLICE
+        for heap in heaps:
+            if is_wasteful:
+                kept: list[Entry] = []
+                for at in range(0, len(heap), SLICE):
+                    for entry in filter(self.is_current, heap[at : at + SLICE]):
+                        heappush(kept, entry)
+                    yield
+                heap[:] = kept
+            while heap and not self.is_current(heap[0]):
+                heappop(heap)
+                if len(heap) % SLICE == SLICE - 1:
+                    yield

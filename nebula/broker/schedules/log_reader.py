@@ -1,0 +1,174 @@
+"""Reads the log of a schedule topic: in order to fill the index, and by offset for the records that are due."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from twisted.logger import Logger
+
+from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.schedules.index import Entry, ScheduleIndex, offset_of
+from nebula.model import Buffer, InvalidBatch, NotLeading, Offset
+from nebula.records.batch import CODEC_MASK, CONTROL, TRANSACTIONAL, Header, crc_ok, read_header, walk
+from nebula.records.columns import RecordColumns, records_at
+from nebula.records.control import ends_transaction, read_end
+from nebula.records.record import Record
+from nebula.records.schedules import DueRow, due_times, due_times_in
+from nebula.storage import CorruptLog
+
+READ_BYTES = 256 << 10
+ROWS_AT_ONCE = 1000
+ROW_COST, BATCH_COST, BYTES_PER_UNIT = 1, 10, 2048
+"""The work of indexing a record, of reading a batch, and of its size, in the units of `Pace`."""
+LARGE_BATCH = 16
+"""The number of records from which a batch is worth reading ahead in."""
+AHEAD_MS, MAX_AHEAD_RECORDS, MAX_AHEAD_BYTES = 3000, 5000, 8 << 20
+"""The limits of reading ahead. Without it, a batch whose records are due at scattered times would be read once for each."""
+
+
+class LogReader:
+    """Each coroutine raises CorruptLog or OSError if the log cannot be read, and NotLeading once the term is over."""
+
+    log = Logger()
+
+    def __init__(self, replica: Replica, index: ScheduleIndex, turns: Turns) -> None:
+        self._replica, self._index, self._turns = replica, index, turns
+        self._term = replica.term
+        self.position: Offset = 0
+        """The index has all records before this offset."""
+        self._ahead: dict[Offset, Record] = {}
+        self._ahead_bytes = 0
+        self._upcoming: list[Offset] = []
+        """The sorted offsets of the schedules that were to be due soon at `_upcoming_at_ms`."""
+        self._upcoming_at_ms = 0
+
+    @property
+    def leads(self) -> bool:
+        return self._replica.leads and self._replica.term == self._term
+
+    def _read(self, offset: Offset, max_bytes: int) -> list[Buffer]:
+        replica = self._replica
+        if not self.leads:
+            raise NotLeading(f"{replica.name} has a new leader")
+        return replica.batches_at(max(offset, replica.log_start), max_bytes, replica.high_watermark).chunks
+
+    def _verify(self, chunk: Buffer, at: int, header: Header) -> None:
+        if not crc_ok(chunk, at):
+            raise CorruptLog(f"{self._replica.name}: the checksum of the batch at offset {header.base_offset} is wrong")
+
+    # ── in order ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def catch_up(self) -> None:
+        """Give the index all records that are committed now."""
+        until, pace = self._replica.high_watermark, Pace(self._turns)
+        while self.position < until:
+            chunks = self._read(self.position, READ_BYTES)
+            if not chunks:  # what ends the log holds no record
+                self.position = until
+            for chunk in chunks:
+                for cost in self._index_chunk(memoryview(chunk)):
+                    if pace.spend(cost):
+                        await pace.rest()
+
+    def _index_chunk(self, chunk: memoryview) -> Iterator[int]:
+        """Index whole batches, and yield the cost of each step. Consecutive ordinary batches are decoded together."""
+        start, end_offset = 0, self.position
+        for at, header in self._batches(chunk):
+            end_offset = header.end_offset
+            if not header.attributes & (CODEC_MASK | TRANSACTIONAL | CONTROL):
+                continue
+            yield from self._index_records(chunk[start:at])
+            start = at + header.size
+            if ends_transaction(header):
+                for _ in self._index.end_transaction(header.producer_id, read_end(chunk[at:start]).committed):
+                    yield Pace.SLICE
+            elif not header.is_control:
+                yield from self._index_batch(chunk[at:start], header)
+            yield BATCH_COST
+        yield from self._index_records(chunk[start:])
+        self.position = end_offset
+
+    def _batches(self, chunk: memoryview) -> list[tuple[int, Header]]:
+        try:
+            batches = list(walk(chunk))
+        except InvalidBatch as bad:
+            raise CorruptLog(f"{self._replica.name} at {self.position}: {bad}") from bad
+        for at, header in batches:
+            self._verify(chunk, at, header)
+        return batches
+
+    def _index_batch(self, batch: memoryview, header: Header) -> Iterator[int]:
+        try:
+            yield from self._add(due_times(batch, header), header.producer_id if header.is_transactional else None)
+        except InvalidBatch as bad:  # produce requests are validated, so it was copied from another cluster
+            self.log.warn("{name} has a batch that cannot be decoded: {bad}", name=self._replica.name, bad=bad)
+
+    def _index_records(self, batches: memoryview) -> Iterator[int]:
+        if not batches:
+            return
+        columns = RecordColumns.of(batches)
+        if columns is not None:
+            yield from self._add(due_times_in(columns), None)
+        else:
+            for at, header in walk(batches):
+                yield from self._index_batch(batches[at : at + header.size], header)
+
+    def _add(self, rows: Iterator[DueRow], producer_id: int | None) -> Iterator[int]:
+        while some := list(islice(rows, ROWS_AT_ONCE)):
+            self._index.add(some, producer_id)
+            yield ROW_COST * len(some)
+
+    # ── by offset ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def records(self, entries: Sequence[Entry], max_bytes: int, now_ms: int) -> dict[Entry, Record | None]:
+        """The records of the first entries, up to about `max_bytes`. None stands for a record that is no longer in the log."""
+        offsets, pace = sorted(map(offset_of, entries)), Pace(self._turns)
+        found: dict[Entry, Record | None] = {}
+        for entry in entries:
+            offset = offset_of(entry)
+            if offset not in self._ahead and pace.spend(self._read_batch(offset, offsets, now_ms)):
+                await pace.rest()
+            found[entry] = record = self._ahead.pop(offset, None)
+            size = size_of(record) if record is not None else 0
+            self._ahead_bytes -= size
+            max_bytes -= size
+            if max_bytes <= 0:
+                break
+        return found
+
+    def _read_batch(self, offset: Offset, taken: Sequence[Offset], now_ms: int) -> int:
+        """Keep the record at `offset`, and others of its batch that are taken or will be soon. Return the cost."""
+        chunks = self._read(offset, 1)
+        if not chunks:
+            return BATCH_COST
+        header = read_header(chunks[0])
+        self._verify(chunks[0], 0, header)
+        wanted = {offset}
+        if header.count > 1 and self._ahead_bytes < MAX_AHEAD_BYTES:
+            for offsets in (taken, self._upcoming_offsets(now_ms) if header.count >= LARGE_BATCH else ()):
+                wanted.update(
+                    offsets[bisect_left(offsets, header.base_offset) : bisect_left(offsets, header.end_offset)]
+                )
+        for record in records_at(memoryview(chunks[0])[: header.size], header, sorted(wanted.difference(self._ahead))):
+            self._ahead[record.offset] = record
+            self._ahead_bytes += size_of(record)
+        return BATCH_COST + ROW_COST * len(wanted) + header.size // BYTES_PER_UNIT
+
+    def _upcoming_offsets(self, now_ms: int) -> list[Offset]:
+        if abs(now_ms - self._upcoming_at_ms) > AHEAD_MS // 4:
+            self._upcoming_at_ms = now_ms
+            self._upcoming = sorted(map(offset_of, self._index.first(MAX_AHEAD_RECORDS, now_ms + AHEAD_MS)))
+        return self._upcoming
+
+    def expire(self, now_ms: int) -> None:
+        """Forget the records that were read ahead and not used."""
+        if abs(now_ms - self._upcoming_at_ms) > AHEAD_MS or len(self._ahead) > 2 * MAX_AHEAD_RECORDS:
+            self._ahead, self._ahead_bytes, self._upcoming = {}, 0, []
+
+
+def size_of(record: Record) -> int:
+    headers = sum(len(name) + len(content or b"") for name, content in record.headers)
+    return len(record.key or b"") + len(record.value or b"") + headers

@@ -1,0 +1,341 @@
+"""The loop that delivers the schedules of one schedule topic, for one term of its leader."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from twisted.internet.defer import CancelledError, Deferred, DeferredList
+from twisted.logger import Logger
+
+from nebula.broker.control.view import ClusterView
+from nebula.broker.process.clock import DatedClock, Timer, pause
+from nebula.broker.process.turns import Turns
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.schedules.batching import DeliveryPlan
+from nebula.broker.schedules.index import Entry, ScheduleIndex, due_of, offset_of
+from nebula.broker.schedules.log_reader import LogReader
+from nebula.broker.schedules.transactions import DeliveryProducer, TransactionCalls
+from nebula.broker.schedules.types import Delivery, PendingSchedule, RecentDeliveries, ScheduleStatus
+from nebula.cluster.admission import Admission
+from nebula.cluster.topics import Topic
+from nebula.cluster.transactions import ProducerEpoch
+from nebula.levels import SCHEDULES
+from nebula.model import NebulaError, Offset
+from nebula.records.schedules import target_of
+from nebula.storage import CorruptLog
+
+MAX_RECORDS, MAX_BYTES = 500, 1 << 20
+"""The size of one delivery, which is prepared in a single reactor turn."""
+INTERVAL_S = 0.025
+"""The minimum time between the starts of two deliveries, unless the first was full. Each costs several commits, whatever its size."""
+RETRY_S = 1.0
+"""Seconds between attempts to deliver refused records, and between looks at the wall clock, which may jump."""
+AFTER_ERROR_S, STATUS_WAIT_S = 0.1, 0.5
+MAX_REMEMBERED = 1000
+"""The number of recent deliveries that are kept for backups."""
+
+
+class Scheduler:
+    """Only the coroutine `_run` changes the index."""
+
+    log = Logger()
+
+    def __init__(
+        self,
+        name: str,
+        replica: Replica,
+        cluster: ClusterView,
+        calls: TransactionCalls,
+        clock: DatedClock,
+        turns: Turns,
+    ) -> None:
+        self.name, self.target, self.replica = name, target_of(name), replica
+        self._cluster, self._calls, self._clock, self._turns = cluster, calls, clock, turns
+        self.index = ScheduleIndex(self._now_ms())
+        self._reader = LogReader(replica, self.index, turns)
+        self._producer = DeliveryProducer(name, calls)
+        self.loaded = False
+        self._first_offset = replica.end.offset
+        """The offset from which the log is of this term."""
+        self.delivered = 0
+        self._serial = 0
+        """The number of deliveries that this leader has tried to commit."""
+        self._recent = deque[Delivery](maxlen=MAX_REMEMBERED)
+        self._taken: Sequence[Entry] = ()
+        self._size = MAX_RECORDS
+        """The number of records in the next delivery. It shrinks while schedules are rewritten just as they are delivered."""
+        self._failing: dict[int, str] = {}
+        """The partitions whose last write failed, with the error. Their records wait with the refused ones."""
+        self._retry_at = 0.0
+        self._refusal = self._error = self._logged = ""
+        self._sleep: tuple[Deferred[None], Timer | None] | None = None
+        self._running: Deferred[None] | None = None
+
+    @property
+    def alive(self) -> bool:
+        return self._reader.leads
+
+    def start(self) -> None:
+        self.replica.watch(self.wake)
+        self._running = Deferred.fromCoroutine(self._run())
+        self._running.addErrback(lambda failure: failure.trap(CancelledError) and None)
+
+    def stop(self) -> None:
+        self.replica.unwatch(self.wake)
+        if self._running is not None:
+            self._running.cancel()
+
+    def _now_ms(self) -> int:
+        """The time that has certainly come (rule 1)."""
+        return self._clock.wall_ms() - self._clock.doubt_ms()
+
+    # ── the loop ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def _run(self) -> None:
+        await pause(self._clock)  # leadership changes in the middle of the drain
+        while self.alive:
+            try:
+                await self._step()
+                continue
+            except CancelledError:
+                raise
+            except (CorruptLog, OSError) as error:
+                self.replica.read_failed(error)
+                self._error = f"{self.name} cannot be read: {error}"
+            except NebulaError as error:
+                self._error = f"the transaction failed: {error}"
+            except Exception as error:
+                self.log.failure("delivering the schedules of {topic} failed", topic=self.target)
+                self._error = f"an internal error: {error!r}"
+                await pause(self._clock, RETRY_S)
+            self._producer.reset()
+            await pause(self._clock, AFTER_ERROR_S)
+
+    async def _step(self) -> None:
+        """Catch up with the log, and then either make one delivery or wait."""
+        if not self.replica.serving:
+            return await self._wait(RETRY_S)
+        await self._reader.catch_up()
+        for _ in self.index.drop_stale():
+            await self._turns.next()
+        self.loaded = True
+        began, now_ms = self._clock.seconds(), self._now_ms()
+        has_more = self.index.advance(now_ms)
+        self._reader.expire(now_ms)
+        if not self.index.pending:
+            self._error = ""
+            return await self._idle(None)
+        target = self._cluster.topic(self.target)
+        if self._pause_reason() or self._target_refusal() or target is None:
+            return await (self._turns.next() if has_more else self._idle(RETRY_S))
+        producer = await self._producer.ready()  # it aborts what an earlier leader, or a failure, has left open
+        is_retry = self.index.has_refused and began >= self._retry_at
+        self._taken = self.index.take(now_ms, self._size, refused=is_retry)
+        is_full = len(self._taken) == self._size
+        if self._taken or is_retry:
+            await self._deliver_taken(target, producer, is_retry)
+            return await pause(self._clock, 0 if is_full else max(0, began + INTERVAL_S - self._clock.seconds()))
+        self._error = ""
+        due_ms = self.index.next_due_ms
+        await self._idle(RETRY_S if due_ms is None else min(RETRY_S, (due_ms - self._now_ms()) / 1000))
+
+    def _pause_reason(self) -> str:
+        """Why this cluster must not deliver the schedules (rule 3); empty if it may."""
+        topic = self._cluster.topic(self.name)
+        if topic is None or not self._cluster.caught_up:
+            return "this node has not caught up with the cluster yet"
+        if not self._cluster.finalized(SCHEDULES):
+            return "the cluster's level is too low: run `nebula upgrade`"
+        return f"{self.name} {Admission.of(topic.configs).refusal}" if topic.copies_offsets else ""
+
+    def _target_refusal(self) -> str:
+        """Why the target accepts no record; empty if it does."""
+        target = self._cluster.topic(self.target)
+        if target is None:
+            return f"the topic {self.target} does not exist"
+        return f"{self.target} {Admission.of(target.configs).refusal}" if target.copies_offsets else ""
+
+    async def _idle(self, seconds: float | None) -> None:
+        """Wait, unless the log has grown meanwhile."""
+        self._log_problem()
+        await self._wait(0 if self._reader.position < self.replica.high_watermark else seconds)
+
+    def _wait(self, seconds: float | None) -> Deferred[None]:
+        """Fires after `seconds`, or after `wake`."""
+        done: Deferred[None] = Deferred()
+        self._sleep = done, None if seconds is None else self._clock.callLater(max(0, seconds), done.callback, None)
+        return done.addBoth(self._awake)
+
+    def _awake(self, outcome: Any) -> Any:
+        timer, self._sleep = self._sleep and self._sleep[1], None
+        if timer is not None and timer.active():
+            timer.cancel()
+        return outcome
+
+    def wake(self) -> None:
+        """End the loop's wait in the next reactor turn."""
+        if self._sleep is not None:
+            done, timer = self._sleep
+            if timer is not None:
+                timer.cancel()
+            self._sleep = done, self._clock.callLater(0, done.callback, None)
+
+    # ── one delivery ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def _deliver_taken(self, target: Topic, producer: ProducerEpoch, is_retry: bool) -> None:
+        refused: dict[Entry, str] = {}
+        before = self.delivered
+        try:
+            plan = await self._plan(target, is_retry)
+            refused = plan.refused
+            if plan.batches:
+                await self._deliver(plan, producer)
+        finally:
+            self.index.refuse(refused)
+            self.index.put_back(entry for entry in self._taken if entry not in refused)
+            self._taken = ()
+            self._refusal = next(iter(refused.values()), self._refusal)
+            if is_retry:
+                is_accepted = self.delivered > before and not refused
+                self._retry_at = self._clock.seconds() + (0 if is_accepted else RETRY_S)
+
+    async def _plan(self, target: Topic, is_retry: bool) -> DeliveryPlan:
+        found = await self._reader.records(self._taken, MAX_BYTES, self._now_ms())
+        for entry in [entry for entry, record in found.items() if record is None]:
+            self.index.forget(entry)
+        records = {entry: record for entry, record in found.items() if record is not None}
+        plan = DeliveryPlan(records, target, self._calls.admitted, self._clock.wall_ms())
+        for partition in list(plan.batches):
+            group = target.partitions[partition].group
+            if self._cluster.live_leader(group)[0] is None and not self._cluster.unled_lately(group):
+                plan.refuse_partition(partition, f"{target.name}-{partition} has no leader")
+            elif partition in self._failing and not is_retry:
+                plan.refuse_partition(partition, self._failing[partition])
+        return plan
+
+    async def _deliver(self, plan: DeliveryPlan, producer: ProducerEpoch) -> None:
+        """Run the transaction that the package's docstring describes."""
+        entries = [due.entry for due in plan.records]
+        first = await self._producer.append_here(self.replica, plan.tombstones(producer))
+        await self._reader.catch_up()
+        if self._reader.position <= first or any(self.index.is_rewritten_before(entry, first) for entry in entries):
+            self._size = max(1, len(entries) // 2)
+            return await self._producer.end(commit=False)
+        self._size = min(MAX_RECORDS, 2 * self._size)
+        written: dict[int, tuple[Offset, Offset]] = {}
+        # A partition that fails again should do so before the others get records that are then aborted.
+        for partitions in (plan.batches.keys() & self._failing.keys(), plan.batches.keys() - self._failing.keys()):
+            if not await self._send(plan, sorted(partitions), producer, written):
+                return await self._producer.end(commit=False)
+        self._serial += 1
+        records = [[partition, *offsets] for partition, offsets in written.items()]
+        self._recent.append({"tombstones": [first, first + len(entries)], "records": records})
+        await self._producer.end(commit=True)
+        self.delivered += sum(map(self.index.is_current, entries))
+        self._error = ""
+
+    async def _send(
+        self,
+        plan: DeliveryPlan,
+        partitions: Iterable[int],
+        producer: ProducerEpoch,
+        written: dict[int, tuple[Offset, Offset]],
+    ) -> bool:
+        """Write to these partitions concurrently, and return whether all have their records. The others' are refused."""
+        sent = {
+            partition: Deferred.fromCoroutine(self._producer.send(plan.target, partition, batches, partition not in self._failing))
+            for partition in partitions
+            if (batches := plan.encoded(partition, self.index.is_current, producer))
+        }  # fmt: skip
+        outcomes: list[tuple[bool, Any]] = await DeferredList(sent.values(), consumeErrors=True)
+        for partition, (is_written, outcome) in zip(sent, outcomes, strict=True):
+            if is_written:
+                written[partition] = outcome
+                self._failing.pop(partition, None)
+            elif outcome.check(NebulaError):
+                self._failing[partition] = f"{plan.target.name}-{partition}: {outcome.value}"
+                plan.refuse_partition(partition, self._failing[partition])
+            else:
+                outcome.raiseException()
+        return all(is_written for is_written, _outcome in outcomes)
+
+    # ── reporting ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _problem(self) -> str:
+        """Why pending schedules are not delivered, although they should be; empty if nothing hinders them."""
+        refusal = self._refusal if self.index.has_refused or self._taken else ""
+        return (self._target_refusal() if self.index.pending else "") or self._error or refusal
+
+    def _log_problem(self) -> None:
+        """Log when delivery begins to fail, and when it has recovered."""
+        if not self.index.has_refused:
+            self._refusal = ""
+        problem = "" if self._pause_reason() else self._problem()
+        if problem and not self._logged:
+            self.log.warn("scheduled records for {topic} are waiting: {problem}", topic=self.target, problem=problem)
+        elif self._logged and not problem:
+            self.log.info("scheduled records for {topic} are no longer waiting", topic=self.target)
+        self._logged = problem
+
+    def status(self) -> ScheduleStatus:
+        if not self.loaded:
+            return unknown_status(self.target, "loading", self._error)
+        paused, problem = self._pause_reason(), self._problem()
+        due_ms = next(map(due_of, self._first(1)), None)
+        return {
+            "topic": self.target, "state": "paused" if paused else "failing" if problem else "running",
+            "pending": self.index.pending, "due": self.index.due, "next_due_ms": due_ms, "error": paused or problem,
+            "late_s": 0.0 if due_ms is None else max(0, self._clock.wall_ms() - due_ms) / 1000, "next": [],
+        }  # fmt: skip
+
+    def is_done_until(self, due_ms: int) -> bool:
+        """Whether the loop has done what it can for the schedules that are due at this time."""
+        if self._sleep is None or not self.loaded or self._reader.position < self.replica.high_watermark:
+            return False
+        next_ms = self.index.next_due_ms
+        return next_ms is None or next_ms > due_ms or bool(self._pause_reason() or self._target_refusal())
+
+    def _first(self, count: int) -> list[Entry]:
+        return sorted([*filter(self.index.is_current, self._taken), *self.index.first(count)])[:count]
+
+    async def current_status(self, count: int) -> ScheduleStatus:
+        """The status with the next `count` schedules. It waits briefly for the loop to read what is already committed."""
+        committed, until = self.replica.high_watermark, self._clock.seconds() + STATUS_WAIT_S
+        while not (self.loaded and self._reader.position >= committed) and self._clock.seconds() < until:
+            await pause(self._clock, INTERVAL_S)
+        status = self.status()
+        try:
+            status["next"] = await self._listed(count)
+        except (CorruptLog, OSError) as error:
+            return unknown_status(self.target, "unavailable", f"{self.name} cannot be read: {error}")
+        return status
+
+    def deliveries(self, after: int) -> RecentDeliveries:
+        """The transactions that follow the first `after` of this term."""
+        count = max(0, self._serial - after)
+        is_settled = self.loaded and not self.index.has_tombstones_open_before(self._first_offset)
+        rows = list(self._recent)[len(self._recent) - count :] if count <= len(self._recent) else None
+        return {"term": self.replica.term, "serial": self._serial, "settled": is_settled, "rows": rows}
+
+    async def _listed(self, count: int) -> list[PendingSchedule]:
+        """The `count` schedules that are due first."""
+        entries = self._first(count) if self.loaded else []
+        reader, rows = LogReader(self.replica, ScheduleIndex(0), self._turns), list[PendingSchedule]()
+        while entries:
+            found = await reader.records(entries, MAX_BYTES, 0)
+            entries = entries[len(found) :]
+            rows += [
+                {"id": (record.key or b"").decode("utf-8", "backslashreplace"), "due_ms": due_of(entry), "offset": offset_of(entry)}
+                for entry, record in found.items()
+                if record is not None
+            ]  # fmt: skip
+        return rows
+
+
+def unknown_status(target: str, state: Any, error: str) -> ScheduleStatus:
+    """The status of a topic whose schedules cannot be counted now."""
+    return {
+        "topic": target, "state": state, "pending": None, "due": None, "late_s": None, "next_due_ms": None, "error": error, "next": [],
+    }  # fmt: skip

@@ -1,0 +1,162 @@
+"""The schedule topics that this node leads, and the reports, metrics and health problems of all of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+from twisted.internet.defer import Deferred, gatherResults
+
+from nebula.broker.control.change_refusals import UnknownTopic
+from nebula.broker.control.cluster_listener import ClusterListener
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.host import ServiceHost
+from nebula.broker.monitoring.types import HealthProblem
+from nebula.broker.network.peer_calls import PeerCalls
+from nebula.broker.process.clock import DatedClock
+from nebula.broker.process.counters import Sample
+from nebula.broker.schedules.scheduler import Scheduler, unknown_status
+from nebula.broker.schedules.transactions import TransactionCalls
+from nebula.broker.schedules.types import RecentDeliveries, ScheduleStatus
+from nebula.cluster.access.acls import Operation, Resource
+from nebula.errors.words import counted, span
+from nebula.model import DecodeError, NebulaError, NotLeading, TopicPartition
+from nebula.records.schedules import schedule_topic, target_of
+
+STATUS_CALL, DELIVERIES_CALL = "schedule_status", "schedule_deliveries"
+REPORTS = "scheduled/"
+"""The prefix of the reports for clients: `all`, `next/TOPIC/COUNT` and `deliveries/TOPIC/SERIAL`."""
+MAX_LISTED, CALLS_AT_ONCE = 1000, 50
+LATE_S, FAILING_S = 60.0, 5.0
+"""Lateness that is a health problem, without and with a known cause."""
+
+
+class Schedules(ClusterListener):
+    """Runs a `Scheduler` for each schedule topic while this node leads it."""
+
+    def __init__(self, broker: ServiceHost, calls: PeerCalls, clock: DatedClock) -> None:
+        self._broker, self._cluster, self._clock = broker, broker.cluster, clock
+        self._calls = TransactionCalls(broker, calls, clock)
+        self.schedulers: dict[str, Scheduler] = {}
+        """By the name of the schedule topic."""
+        self._stopped = False
+        self._cluster.listen(self)
+        calls.serve(STATUS_CALL, lambda *asked: Deferred.fromCoroutine(self._status_here(*asked)), (str, int))
+        calls.serve(DELIVERIES_CALL, lambda name, after: self._leading(name).deliveries(after), (str, int))
+
+    def topic_changed(self, name: str) -> None:
+        if target_of(name) and not self._stopped:
+            self._broker.turns.soon(partial(self._follow, name))
+
+    def _follow(self, name: str) -> None:
+        """Start or stop the scheduler of a topic whose leader may have changed."""
+        replica, running = self._broker.replicas.by_name.get(TopicPartition(name, 0)), self.schedulers.get(name)
+        if running is not None and not running.alive:
+            self.schedulers.pop(name).stop()
+        if name not in self.schedulers and replica is not None and replica.leads and not self._stopped:
+            self.schedulers[name] = Scheduler(
+                name, replica, self._cluster, self._calls, self._clock, self._broker.turns
+            )
+            self.schedulers[name].start()
+
+    def stop(self) -> None:
+        self._stopped = True
+        while self.schedulers:
+            self.schedulers.popitem()[1].stop()
+
+    # ── reports ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _leading(self, name: str) -> Scheduler:
+        scheduler = self.schedulers.get(name)
+        if scheduler is None or not scheduler.alive:
+            raise NotLeading(f"{name} is not led by {self._cluster.me.node}")
+        return scheduler
+
+    async def _status_here(self, name: str, count: int) -> ScheduleStatus:
+        scheduler = self._leading(name)
+        return await scheduler.current_status(min(count, MAX_LISTED))
+
+    async def _ask_leader(self, target: str, method: str, number: int) -> Any:
+        name = schedule_topic(target)
+        topic = self._cluster.topic(name)
+        if topic is None:
+            raise UnknownTopic(f"there is no topic {name!r}")
+        return await self._calls.call_leader(topic.partitions[0].group, name, method, [name, number])
+
+    async def _status(self, target: str, count: int) -> ScheduleStatus:
+        try:
+            return await self._ask_leader(target, STATUS_CALL, count)
+        except NebulaError as error:
+            return unknown_status(target, "unavailable", str(error))
+
+    async def statuses(self, reader: Caller) -> list[ScheduleStatus]:
+        """The status of each topic that has a schedule topic, and that the reader may describe."""
+        may = partial(self._broker.authorizer.may, reader, Operation.DESCRIBE, Resource.TOPIC)
+        targets = sorted(filter(may, filter(None, map(target_of, self._cluster.state.topics.topics))))
+        found: list[ScheduleStatus] = []
+        for at in range(0, len(targets), CALLS_AT_ONCE):
+            found += await gatherResults(
+                [Deferred.fromCoroutine(self._status(target, 0)) for target in targets[at : at + CALLS_AT_ONCE]]
+            )
+        return found
+
+    async def status(self, target: str, count: int, reader: Caller) -> ScheduleStatus:
+        """The status of one topic, with its next `count` schedules if the reader may read it.
+
+        :raises CallRefused: the reader may not describe the topic. :raises UnknownTopic: neither it nor its schedule topic exists.
+        """
+        authorizer = self._broker.authorizer
+        authorizer.require(reader, Operation.DESCRIBE, Resource.TOPIC, target)
+        await self._cluster.wait_for_seen_topics()
+        if self._cluster.topic(schedule_topic(target)) is not None:
+            return await self._status(
+                target, count if authorizer.may(reader, Operation.READ, Resource.TOPIC, target) else 0
+            )
+        if self._cluster.topic(target) is None:
+            raise UnknownTopic(f"there is no topic {target!r}")
+        return {**unknown_status(target, "running", ""), "pending": 0, "due": 0, "late_s": 0.0}
+
+    async def report(self, path: str, reader: Caller) -> list[ScheduleStatus] | RecentDeliveries:
+        """One of the `REPORTS`. :raises NebulaError: it cannot be made, or the reader may not have it."""
+        match path.removeprefix(REPORTS).split("/"):
+            case ["all"]:
+                await self._cluster.wait_for_seen_topics()
+                return await self.statuses(reader)
+            case ["next", target, count] if _is_number(count):
+                return [await self.status(target, int(count), reader)]
+            case ["deliveries", target, after] if _is_number(after):
+                self._broker.authorizer.require(reader, Operation.DESCRIBE, Resource.TOPIC, target)
+                return await self._ask_leader(target, DELIVERIES_CALL, int(after))
+        raise DecodeError(f"there is no report {path[:100]!r}")
+
+    # ── monitoring ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _known_here(self) -> Iterator[tuple[Scheduler, ScheduleStatus]]:
+        return ((each, each.status()) for each in self.schedulers.values() if each.alive and each.loaded)
+
+    def samples(self) -> Iterator[Sample]:
+        """Metrics of the schedule topics that this node leads, by target."""
+        for scheduler, status in self._known_here():
+            labels = (scheduler.target,)
+            yield "nebula_schedules_pending", labels, scheduler.index.pending
+            yield "nebula_schedules_delivered", labels, scheduler.delivered
+            if status["state"] != "paused":
+                yield "nebula_schedules_due", labels, scheduler.index.due
+                yield "nebula_schedules_late_seconds", labels, status["late_s"] or 0.0
+
+    def problems(self) -> Iterator[HealthProblem]:
+        """The topics whose scheduled records are late."""
+        for scheduler, status in self._known_here():
+            late_s, target, error = status["late_s"] or 0.0, scheduler.target, status["error"]
+            if status["state"] != "paused" and late_s >= (FAILING_S if error else LATE_S):
+                records = counted(scheduler.index.due, "scheduled record")
+                yield {
+                    "kind": "schedule", "about": target, "status": "warn",
+                    "text": f"{target} has {records} past due, by up to {span(late_s)}{': ' if error else ''}{error.rstrip('.')}.",
+                    "todo": f"They stay pending and are retried. See `nebula schedule list {target}`.",
+                }  # fmt: skip
+
+
+def _is_number(text: str) -> bool:
+    return text.isdecimal() and len(text) < 20

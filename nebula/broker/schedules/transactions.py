@@ -1,0 +1,176 @@
+"""The transactional producer of a schedule topic, and the peer calls that serve it.
+
+It follows KIP-890: each partition's leader adds the partition to the transaction, and each transaction has an epoch of its own. So a
+partition that refuses its batch needs no marker, and a late batch cannot join the next transaction.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Sequence
+from typing import Any
+
+from twisted.internet.defer import Deferred, TimeoutError
+
+from nebula.broker.coordinators.transaction_coordinators import AGAIN
+from nebula.broker.kafka.apis.produce import checked
+from nebula.broker.kafka.host import ServiceHost
+from nebula.broker.network.peer_calls import PeerCalls
+from nebula.broker.process.clock import Clock, pause, within
+from nebula.broker.replicas.replica import Replica
+from nebula.cluster.admission import Admission
+from nebula.cluster.topics import Topic
+from nebula.cluster.transactions import ProducerEpoch, TransactionRefused
+from nebula.cluster.transactions.records import TOPIC
+from nebula.model import GroupID, NebulaError, NotLeading, Offset, TopicPartition
+from nebula.records.batch import Header, read_header
+from nebula.wire import errors
+
+COORDINATOR_CALL, APPEND_CALL = "schedule_transaction", "append_scheduled"
+TRANSACTION_TIMEOUT_MS = 20_000
+"""The coordinator aborts a delivery after this time if its leader is gone and no other has taken the transactional ID over."""
+CALL_S = 5.0
+"""Seconds to wait for the response to one call."""
+FAILOVER_S, AGAIN_S = 2.0, 0.05
+"""Seconds for which a call is repeated while a leader or coordinator changes, and the interval."""
+TRANSACTIONAL_IDS = 8
+"""The transactional IDs of one schedule topic. The next is used while a partition without a quorum keeps a transaction from ending."""
+
+
+class TransactionCalls:
+    """The calls of all schedulers of a node, and their handlers."""
+
+    def __init__(self, broker: ServiceHost, calls: PeerCalls, clock: Clock) -> None:
+        self._broker, self._cluster, self._calls, self.clock = broker, broker.cluster, calls, clock
+        calls.serve(
+            COORDINATOR_CALL, lambda *asked: Deferred.fromCoroutine(self._coordinate(*asked)), (str, str, int, int)
+        )
+        calls.serve(APPEND_CALL, lambda *asked: Deferred.fromCoroutine(self._append_sent(*asked)), (str, int, str, str))
+
+    async def call_leader(self, group: GroupID, place: str, method: str, params: list[Any]) -> Any:
+        """Call the leader of a partition, which may be this node. :raises NebulaError: there is none, or the call failed."""
+        leader = self._cluster.live_leader(group)[0]
+        if leader is None:
+            raise NotLeading(f"{place} has no leader")
+        is_here = leader == self._cluster.me.node
+        call = self._calls.answer(method, params) if is_here else self._broker.peers.call(leader, method, params)
+        outcome: Deferred[Any] = Deferred()
+        call.chainDeferred(outcome)  # a timeout must not cancel the handler
+        try:
+            return await within(self.clock, CALL_S, outcome)
+        except TimeoutError:
+            raise NotLeading(f"the leader of {place} did not respond within {CALL_S:g} s") from None
+
+    async def call_coordinator(self, name: str, action: str, producer: ProducerEpoch) -> tuple[int, ProducerEpoch]:
+        """Ask once to "begin", "commit" or "abort". Return Kafka's error code, and the producer that may write next."""
+        if self._cluster.topic(TOPIC) is None:
+            await self._broker.topics.ensure(TOPIC)
+        place = self._broker.transactions.place_of(name)
+        if place is None:
+            return errors.COORDINATOR_NOT_AVAILABLE, producer
+        try:
+            code, *after = await self.call_leader(place[1], TOPIC, COORDINATOR_CALL, [name, action, *producer])
+        except NebulaError:
+            return errors.COORDINATOR_NOT_AVAILABLE, producer
+        return code, ProducerEpoch(*after)
+
+    async def _coordinate(self, name: str, action: str, producer_id: int, epoch: int) -> list[int]:
+        coordinators = self._broker.transactions
+        try:
+            if action == "begin":
+                row = await coordinators.begin(name, TRANSACTION_TIMEOUT_MS, None)
+            else:
+                row = await coordinators.end(name, ProducerEpoch(producer_id, epoch), action == "commit", True)
+        except TransactionRefused as refused:
+            return [refused.kafka_code, producer_id, epoch]
+        return [0, *row.producer]
+
+    def admitted(self, topic: Topic, place: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
+        """A batch as the topic would store it. :raises NebulaError: the topic refuses it."""
+        admission, records = Admission.of(topic.configs), memoryview(batch)
+        header = checked(admission, str(place), records, transactional_id=topic.name)
+        if admission.schema_parts:
+            self._broker.schemas.check(topic.name, admission.schema_parts, records)
+        return admission.take(str(place), records, header, self._broker.wall_ms())
+
+    async def _append_sent(self, topic_id: str, partition: int, name: str, batch: str) -> Offset:
+        topic = self._cluster.state.topics.by_id.get(topic_id)
+        place = TopicPartition(topic.name if topic is not None else topic_id, partition)
+        replica = self._broker.replicas.by_name.get(place)
+        if topic is None or replica is None or not replica.leads or replica.group != topic.partitions[partition].group:
+            raise NotLeading(f"{place} is not led by {self._cluster.me.node}")
+        return await self.append(replica, place, name, *self.admitted(topic, place, bytearray(base64.b64decode(batch))))
+
+    async def append(
+        self, replica: Replica, place: TopicPartition, name: str, batch: memoryview, header: Header
+    ) -> Offset:
+        """Append a batch of the transaction `name` to a partition that this node leads. Return its base offset once it is committed."""
+        producer = ProducerEpoch(header.producer_id, header.producer_epoch)
+        if not replica.producers.state.in_transaction(*producer):
+            await self._broker.transactions.admit(replica, place, name, producer, add=True)
+        return await replica.append(batch, header)
+
+
+class DeliveryProducer:
+    """One scheduler's transactions, one at a time. Each coroutine raises a NebulaError if it fails; `reset` must then follow."""
+
+    def __init__(self, topic: str, calls: TransactionCalls) -> None:
+        self._topic, self._calls, self._clock = topic, calls, calls.clock
+        self._number = 0
+        self._producer: ProducerEpoch | None = None
+
+    @property
+    def _name(self) -> str:
+        return f"{self._topic}/{self._number}"
+
+    async def ready(self) -> ProducerEpoch:
+        """The producer of the next transaction. After a start or a reset, an open transaction of the ID is aborted first."""
+        if self._producer is None:
+            try:
+                self._producer = await self._coordinator("begin", ProducerEpoch(-1, -1))
+            except TransactionRefused:
+                self._number = (self._number + 1) % TRANSACTIONAL_IDS
+                raise
+        return self._producer
+
+    def reset(self) -> None:
+        """Give up the open transaction, if there is one."""
+        self._producer = None
+
+    async def _coordinator(self, action: str, producer: ProducerEpoch) -> ProducerEpoch:
+        until = self._clock.seconds() + FAILOVER_S
+        while True:
+            code, after = await self._calls.call_coordinator(self._name, action, producer)
+            if not code:
+                return after
+            if code not in AGAIN or self._clock.seconds() >= until:
+                raise TransactionRefused(code)
+            await pause(self._clock, AGAIN_S)
+
+    async def append_here(self, replica: Replica, batch: bytearray) -> Offset:
+        """Append a batch to the schedule topic, and return its base offset."""
+        place = TopicPartition(self._topic, 0)
+        return await self._calls.append(replica, place, self._name, memoryview(batch), read_header(batch))
+
+    async def send(
+        self, topic: Topic, partition: int, batches: Sequence[bytearray], patient: bool
+    ) -> tuple[Offset, Offset]:
+        """Append batches to a partition of the target, and return the range of their offsets.
+
+        :param patient: repeat a call that fails, in case the leader is changing. Sequence numbers make that safe.
+        """
+        group, place = topic.partitions[partition].group, f"{topic.name}-{partition}"
+        offsets: list[Offset] = []
+        until = self._clock.seconds() + (FAILOVER_S if patient else 0)
+        while len(offsets) < len(batches):
+            params = [topic.topic_id, partition, self._name, base64.b64encode(batches[len(offsets)]).decode()]
+            try:
+                offsets.append(await self._calls.call_leader(group, place, APPEND_CALL, params))
+            except NebulaError:
+                if self._clock.seconds() >= until:
+                    raise
+                await pause(self._clock, AGAIN_S)
+        return offsets[0], offsets[-1] + read_header(batches[-1]).count
+
+    async def end(self, commit: bool) -> None:
+        self._producer = await self._coordinator("commit" if commit else "abort", await self.ready())

@@ -1,0 +1,52 @@
+"""The status of scheduled records, as the clients and the console receive it."""
+
+from __future__ import annotations
+
+from typing import Literal, TypedDict
+
+
+class PendingSchedule(TypedDict):
+    id: str
+    """The schedule's ID. Bytes that are not UTF-8 are shown as escape sequences."""
+    due_ms: int
+    """The due time, in milliseconds since 1970."""
+    offset: int
+    """The offset of its record in the schedule topic."""
+
+
+class ScheduleStatus(TypedDict):
+    topic: str
+    """The topic that the records are for."""
+    state: Literal["running", "failing", "paused", "loading", "unavailable"]
+    """`paused`: the schedule topic is a mirror or is being restored. `loading`: a new leader reads it. `unavailable`: it has no leader."""
+    pending: int | None
+    """The number of schedules that are neither delivered nor cancelled; null if unknown."""
+    due: int | None
+    """The number of pending schedules whose time has come; null if unknown."""
+    late_s: float | None
+    """Seconds since the oldest of those became due; 0 without any, null if unknown."""
+    next_due_ms: int | None
+    """The earliest due time of a pending schedule."""
+    error: str
+    """Why records are not delivered; empty if nothing hinders them."""
+    next: list[PendingSchedule]
+    """The schedules that are due first. Empty unless one topic was asked for, by a user who may read it."""
+
+
+class RecentDeliveries(TypedDict):
+    """The offsets that a leader's recent transactions have written. A backup needs them to cut both topics at the same point."""
+
+    term: int
+    serial: int
+    """The number of transactions that this leader has tried to commit."""
+    settled: bool
+    """Whether the leader has read its log, and the transactions of earlier leaders have ended in it."""
+    rows: list[Delivery] | None
+    """Those after the serial number that was asked for, in order; null if they are no longer all known."""
+
+
+class Delivery(TypedDict):
+    tombstones: list[int]
+    """The first offset in the schedule topic, and the one after the last."""
+    records: list[list[int]]
+    """For each partition of the target: its number, the first offset, and the one after the last."""

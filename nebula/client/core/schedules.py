@@ -1,0 +1,178 @@
+"""Scheduled records: the records that clients write to a schedule topic, and the status that the broker reports."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from numbers import Real
+from typing import Any
+from uuid import uuid4
+
+from nebula.client.core.admin import TopicCalls
+from nebula.client.core.batches import outgoing, topic_name
+from nebula.client.core.cluster import Cluster
+from nebula.client.core.field_texts import fields_in_help
+from nebula.client.core.values import EPOCH, MILLISECOND, of_datetime, refused, text, whole
+from nebula.errors.client import (
+    InvalidArgument,
+    InvalidRecord,
+    InvalidTopic,
+    NoSuchTopic,
+    UnsupportedByBroker,
+)
+from nebula.levels import LEVEL_FEATURE, SCHEDULES
+from nebula.records.schedules import (
+    DUE_MS,
+    MAX_ID_BYTES,
+    MAX_TARGET_LENGTH,
+    OWN_HEADERS,
+    Schedule,
+    schedule_topic,
+    target_of,
+)
+from nebula.wire import API_VERSIONS
+
+When = datetime | timedelta | float
+"""A moment, a delay from now, or seconds since 1970."""
+MAX_LISTED = 1000
+UNSUPPORTED = (
+    f"scheduled records need Nebula at cluster level {SCHEDULES}. When all nodes run 0.4 or later, run `nebula upgrade`"
+)
+FORMS = "a datetime, a timedelta from now, or seconds since 1970 such as time.time() + 60"
+
+
+@fields_in_help
+@dataclass(frozen=True, slots=True)
+class PendingSchedule:
+    """A schedule that is neither delivered nor cancelled."""
+
+    id: str
+    """The ID for `cancel_schedule`, or for replacing it."""
+    at: datetime
+    """The due time, in UTC."""
+    offset: int
+    """The offset of its record in the schedule topic."""
+
+
+@fields_in_help
+@dataclass(frozen=True, slots=True)
+class TopicSchedules:
+    """The scheduled records of one topic. The numbers are None while they are unknown."""
+
+    topic: str
+    """The topic that the records are for."""
+    state: str
+    """"running", "failing", "paused" in a mirror and during a restore, "loading" after a leader change, or "unavailable"."""
+    pending: int | None
+    """The number of schedules that are neither delivered nor cancelled."""
+    due: int | None
+    """The number of pending schedules whose time has come."""
+    late_s: float | None
+    """Seconds since the oldest of those became due; 0 without any."""
+    next_at: datetime | None
+    """The earliest due time of a pending schedule."""
+    error: str
+    """Why records are not delivered; empty if nothing hinders them."""
+    next: list[PendingSchedule]
+    """The schedules that are due first. Empty unless one topic was asked for, by a user who may read it."""
+
+
+def due_ms(at: Any, now_ms: int) -> int:
+    """A due time in milliseconds, rounded up so that it is never early. :raises InvalidArgument: `at` is not a time."""
+    if isinstance(at, datetime):
+        due = max(DUE_MS.start, of_datetime("at", at) + bool(at.microsecond % 1000))
+    elif isinstance(at, timedelta):
+        due = max(DUE_MS.start, now_ms + 1 - -at // MILLISECOND)
+    elif isinstance(at, Real) and not isinstance(at, bool) and DUE_MS.start <= float(at) * 1000 < DUE_MS.stop:
+        due = math.ceil(float(at) * 1000)
+    else:
+        raise refused("at", at, FORMS)
+    if due >= DUE_MS.stop:
+        raise refused("at", at, "a time before the year 10000")
+    return due
+
+
+def schedule_key(schedule_id: Any) -> bytes:
+    key = text("schedule_id", schedule_id).encode()
+    if not 0 < len(key) <= MAX_ID_BYTES:
+        raise refused("schedule_id", schedule_id, f"a str of 1 to {MAX_ID_BYTES} bytes")
+    return key
+
+
+def topic_for_schedules(topic: Any) -> str:
+    """The schedule topic of `topic`. :raises InvalidTopic: there can be none."""
+    name = topic_name(topic)
+    if len(name) > MAX_TARGET_LENGTH:
+        raise InvalidTopic(
+            f"records can be scheduled only for topics whose names have at most {MAX_TARGET_LENGTH} characters"
+        )
+    return schedule_topic(name)
+
+
+def scheduled(record: tuple[Any, ...], at: Any, schedule_id: Any, now_ms: int) -> tuple[Any, ...]:
+    """The record that schedules `record`. Both are key, value, partition, headers and timestamp. :raises ClientError: it is invalid."""
+    key, value, partition, headers, timestamp_ms = record
+    if at is None:
+        raise InvalidArgument("schedule_id needs `at`, the time at which to deliver the record")
+    if timestamp_ms is not None:
+        raise InvalidArgument(
+            "timestamp_ms cannot be combined with `at`: a scheduled record has the time of its delivery"
+        )
+    (key, value, headers, _now), _size, partition = outgoing(key, value, partition, headers, None, now_ms)
+    for name, _content in headers:
+        if name in OWN_HEADERS:
+            raise InvalidRecord(f"the header {name} is reserved in a scheduled record")
+    stored_value, stored_headers = Schedule(due_ms(at, now_ms), key, value, headers, partition).stored()
+    return schedule_key(uuid4().hex if schedule_id is None else schedule_id), stored_value, 0, stored_headers, None
+
+
+async def find_schedule_topic(cluster: Cluster, name: str, deadline: float) -> None:
+    """Wait until a schedule topic exists. :raises NoSuchTopic: its target is missing.
+
+    :raises UnsupportedByBroker: the broker would create an ordinary topic, and never deliver its records.
+    """
+    software = {"client_software_name": "nebula", "client_software_version": "0"}
+    response = await cluster.retried(
+        "reading the cluster's level", lambda: cluster.any_node(API_VERSIONS, software, deadline, 3), deadline
+    )
+    levels = {row["name"]: row["max_version_level"] for row in response.body.get("finalized_features", ())}
+    if levels.get(LEVEL_FEATURE, 0) < SCHEDULES:
+        raise UnsupportedByBroker(UNSUPPORTED)
+    try:
+        await cluster.topic(name, deadline, create=True)
+    except NoSuchTopic:
+        await cluster.topic(target_of(name), deadline)
+        raise NoSuchTopic(
+            f"{name} was not created: that needs WRITE on {target_of(name)}, and room for a partition"
+        ) from None
+
+
+async def list_schedules(topics: TopicCalls, topic: str | None, limit: int, deadline: float) -> list[TopicSchedules]:
+    """The status of one topic with its next schedules, or of all topics."""
+    count = whole("limit", limit, 0, MAX_LISTED)
+    if topic is None:
+        report = await topics.report("scheduled/all", deadline)
+    else:
+        path = f"scheduled/next/{topic}/{count}"
+        try:
+            report = await topics.report(path, deadline, topic=topic)
+        except NoSuchTopic as missing:  # its schedules may have outlived it
+            try:
+                report = await topics.report(path, deadline, topic=schedule_topic(topic))
+            except (NoSuchTopic, InvalidTopic):
+                raise missing from None
+    if not isinstance(report, list):
+        raise UnsupportedByBroker(UNSUPPORTED)
+    return [
+        TopicSchedules(
+            row["topic"], row["state"], row["pending"], row["due"], row["late_s"],
+            None if row["next_due_ms"] is None else _moment(row["next_due_ms"]), row["error"],
+            [PendingSchedule(each["id"], _moment(each["due_ms"]), each["offset"]) for each in row["next"]],
+        )
+        for row in report
+    ]  # fmt: skip
+
+
+def _moment(time_ms: int) -> datetime:
+    return EPOCH + time_ms * MILLISECOND
