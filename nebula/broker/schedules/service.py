@@ -154,7 +154,7 @@ class Schedules(ClusterListener):
                 yield {
                     "kind": "schedule", "about": target, "status": "warn",
                     "text": f"{target} has {records} past due, by up to {span(late_s)}{': ' if error else ''}{error.rstrip('.')}.",
-                    "todo": f"They stay pending and are retried. See `nebula schedule list {target}`.",
+                    "todo": "They stay pending, and are delivered once the topic accepts them.",
                 }  # fmt: skip
 
 

@@ -133,7 +133,7 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
     Panel("Schedules that are due", "short", ((f"max by (topic) (nebula_schedules_due{{{TOPIC}}}) or on () vector(0)", "{{topic}}"),),
           "Pending records whose time has come."),
     Panel("Lateness of schedules", "s", ((f"max by (topic) (nebula_schedules_late_seconds{{{TOPIC}}}) or on () vector(0)", "{{topic}}"),),
-          "Time since the oldest pending record became due. `nebula schedule list` says why it grows."),
+          "Time since the oldest pending record became due. `nebula doctor` says why it grows."),
 ), open=False), PanelRow("Nodes", (
     Panel("CPU", "percentunit", ((f'rate(process_cpu_seconds_total{{job="nebula",{NODE}}}[$__rate_interval])', "{{instance}}"),),
           "A node uses at most one core, plus a little for background threads."),

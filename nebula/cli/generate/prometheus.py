@@ -60,7 +60,7 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
     ("NebulaMirrorProblem", _health_problem("mirror"), "1m",
      "The mirror of {{ $labels.about }} is stopped, is far behind, or has missed records. Run `nebula mirror status`."),
     ("NebulaSchedulesLate", _health_problem("schedule"), "1m",
-     "Scheduled records for {{ $labels.about }} are late. `nebula schedule list {{ $labels.about }}` says why."),
+     "Scheduled records for {{ $labels.about }} are late. `nebula doctor` says why."),
     ("NebulaGroupUnread", _health_problem("group"), "10m",
      "The group {{ $labels.about }} has lag but no active consumers. Start its consumers, or see `nebula doctor`."),
     ("NebulaTransactionHangs", _health_problem("transaction"), "1m",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from numbers import Real
 from typing import Any
 from uuid import uuid4
@@ -13,7 +13,7 @@ from nebula.client.core.admin import TopicCalls
 from nebula.client.core.batches import outgoing, topic_name
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.field_texts import fields_in_help
-from nebula.client.core.values import EPOCH, MILLISECOND, of_datetime, refused, text, whole
+from nebula.client.core.values import MILLISECOND, of_datetime, refused, text, whole
 from nebula.errors.client import (
     InvalidArgument,
     InvalidRecord,
@@ -175,4 +175,4 @@ async def list_schedules(topics: TopicCalls, topic: str | None, limit: int, dead
 
 
 def _moment(time_ms: int) -> datetime:
-    return EPOCH + time_ms * MILLISECOND
+    return datetime.fromtimestamp(0, UTC) + time_ms * MILLISECOND
