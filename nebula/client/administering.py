@@ -25,7 +25,7 @@ from nebula.client.core.admin import (
 from nebula.client.core.dead_letters import Resent, resend
 from nebula.client.core.groups import GroupInfo, GroupRow, Lag, MemberInfo
 from nebula.client.core.open_transactions import OpenTransaction, abort_transaction, open_transactions
-from nebula.client.core.schedules import TopicSchedules, list_schedules
+from nebula.client.core.schedules import TopicSchedules, list_schedules, schedule_key, topic_for_schedules
 from nebula.client.core.values import MAX_TIMEOUT_S
 from nebula.model import TopicPartition
 
@@ -52,6 +52,8 @@ class Administration:
 
         def _ask(self, begin: Callable[[float], Coroutine[Any, Any, T]], timeout: float | None) -> Awaitable[T]: ...
 
+        def _publish(self, topic: str, timeout: float | None, *record: Any) -> Awaitable[Any]: ...
+
     # Publishing.
 
     @call
@@ -64,6 +66,11 @@ class Administration:
     async def room(self, timeout: float | None = None) -> None:
         """Wait until fewer than `buffer_bytes` are unacknowledged. :raises nebula.errors.BufferFull: the buffer stayed full."""
         return await self._ask(lambda deadline: self._core.publisher.room_by(deadline), timeout)
+
+    @call
+    async def cancel_schedule(self, topic: str, schedule_id: str, *, timeout: float | None = None) -> None:
+        """Cancel a scheduled record. If this returns before the record is due, it is not delivered. An unknown ID is not an error."""
+        await self._publish(topic_for_schedules(topic), timeout, schedule_key(schedule_id), None, 0, (), None)
 
     @call
     async def schedules(

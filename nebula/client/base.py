@@ -31,7 +31,7 @@ from nebula.client.core.building import Message, RecordValue
 from nebula.client.core.consumer import DEFAULT_MAX_RECORDS, Consumer, one_by_one
 from nebula.client.core.dead_letters import PAUSE_S
 from nebula.client.core.group import GroupConsumer
-from nebula.client.core.schedules import When, schedule_key, scheduled, topic_for_schedules
+from nebula.client.core.schedules import When, scheduled, topic_for_schedules
 from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.transactions import ABORT_S
 from nebula.client.core.values import MAX_TIMEOUT_S, refused, seconds
@@ -164,8 +164,7 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
         A value may be str, bytes, or a dict, list, dataclass or pydantic model, which is stored as JSON. `value=None` stores null: on a
         compacted topic that deletes the key. `timestamp_ms` may be a datetime. Cancelling withdraws a record that was not sent yet.
 
-        :param at: deliver the record to the topic at this time: a datetime, a timedelta from now, or seconds since 1970. The result is
-            then the position of its schedule in the topic `__schedules.TOPIC`.
+        :param at: deliver the record to the topic at this time: a datetime, a timedelta from now, or seconds since 1970.
         :param schedule_id: names the schedule, for `cancel_schedule`. It replaces the topic's pending schedule with that ID.
         :raises nebula.errors.DeliveryTimeout: the timeout expired, and the record was not stored.
         :raises nebula.errors.DeliveryUnknown: the timeout expired, and the record may have been stored.
@@ -200,11 +199,6 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
                     host.schedule(host.core.producer.spoil, wrong)
                 raise
             return publish(name, row) if span is None else span.until(publish(name, row))
-
-    @call
-    async def cancel_schedule(self, topic: str, schedule_id: str, *, timeout: float | None = None) -> None:
-        """Cancel a scheduled record. If this returns before the record is due, it is not delivered. An unknown ID is not an error."""
-        await self._publish(topic_for_schedules(topic), timeout, schedule_key(schedule_id), None, 0, (), None)
 
     def _publish_traced(self, topic: str, timeout: float | None, *record: Any) -> Awaitable[Published]:
         if self._tracer is None:
@@ -262,8 +256,7 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
         unacknowledged.
 
         The record is ordered before the program's next operation: another record, `flush`, the end of a transaction, or
-        `close`. If the program ignores the future of a record that was not stored, the failure is logged. `at` and `schedule_id` are as
-        for `publish`.
+        `close`. If the program ignores the future of a record that was not stored, the failure is logged. `at` is as for `publish`.
 
         :raises nebula.errors.BufferFull: no buffer space became free within the client's `timeout`.
         """
@@ -273,11 +266,11 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
         host.delay_exit()
         if host.holds_back and (core.publisher or core.producer.held >= core.settings.buffer_bytes):
             await host.run(core.publisher.room_by, None)
+        record = key, value, partition, headers, timestamp_ms
         if at is not None or schedule_id is not None:
-            record = key, value, partition, headers, timestamp_ms
             return self._schedule(topic, record, at, schedule_id, partial(_handed_over, host, core.publisher.publish))
         if self._tracer is None:
-            return _handed_over(host, core.publisher.publish, topic, (key, value, partition, headers, timestamp_ms))
+            return _handed_over(host, core.publisher.publish, topic, record)
         with self._tracer.send(topic, value is None) as span:
             record = key, value, partition, span.headers(headers), timestamp_ms
             return span.until(_handed_over(host, core.publisher.publish, topic, record))
