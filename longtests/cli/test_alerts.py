@@ -193,6 +193,8 @@ class AlertTests(SynchronousTestCase):
         self.store.kill()
         client.create_topic("archive", partitions=1, configs={"remote.storage.enable": "true"})
         client.create_topic("copy", partitions=1, configs={"nebula.restoring": "true"})
+        client.create_topic("reminders", partitions=1)
+        client.publish("reminders", "k", "v", partition=1, at=time.time())
         self.source.client().create_topic("orders", partitions=1)
         client.order(1, "mirror-create", '{"name": "old"}')
         client.alter_group_configs("workers", {"errors.deadletterqueue.topic.name": "dlq.missing"})
@@ -227,7 +229,7 @@ class AlertTests(SynchronousTestCase):
                 "NebulaWrongClock", "NebulaCertificateEnds", "NebulaDiskFillsUp", "NebulaTopicWaitsForRestore", "NebulaGroupUnread",
                 "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls", "NebulaDeadLettersBlocked",
                 "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
-                "NebulaMirrorProblem", "NebulaPeerRejected",
+                "NebulaMirrorProblem", "NebulaPeerRejected", "NebulaSchedulesLate",
             ])  # fmt: skip
             code, said = self.doctor()
         self.assertEqual(code, 10, said)
@@ -237,7 +239,7 @@ class AlertTests(SynchronousTestCase):
             "The group billing is stalled, with no active consumers", "read_committed consumers are blocked in bills-0 at offset 0",
             "The event loop of n3 recently stalled for 0.", "observer.Observer.alive",
             "Create or reconfigure the topic dlq.missing", "The object store has failed for", "so nothing is uploaded",
-            "Mirror old: topic orders is not mirrored",
+            "Mirror old: topic orders is not mirrored", "reminders has 1 scheduled record past due",
         ):  # fmt: skip
             self.assertIn(sentence, said)
 

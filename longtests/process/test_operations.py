@@ -122,7 +122,8 @@ class OperationsTests(ThreeNodes):
         self.assertEqual(eventually("the lag of the group", lag, 30), 60)
         missing = {name for name in METRICS if not any(key[0].startswith(name) for key in found)}
         elsewhere = {name for name in METRICS if name.startswith("nebula_group_") and name != "nebula_group_rebalances"}
-        elsewhere |= {name for name in METRICS if name.startswith(("nebula_tier_", "nebula_mirror_"))}  # it has neither
+        unused = ("nebula_tier_", "nebula_mirror_", "nebula_schedules_")
+        elsewhere |= {name for name in METRICS if name.startswith(unused)}
         # Each partition has a leader, nothing is wrong, and the nodes have no certificates.
         self.assertEqual(
             missing - elsewhere,

@@ -116,6 +116,15 @@ class ClusterAccess:
 
         return self._run(ask, timeout) if wanted else {}
 
+    def high_watermarks(self, places: Iterable[TopicPartition]) -> dict[TopicPartition, Offset]:
+        """The end of each partition, including the records of open transactions."""
+        found = self._run(lambda deadline: list_offsets(self._core.cluster, dict.fromkeys(places, LATEST), deadline))
+        return {place: row[0] for place, row in found.items()}
+
+    def topic_report(self, topic: str, path: str) -> Any:
+        """A report that needs permissions only on `topic`; None if the cluster is not Nebula."""
+        return self._run(lambda deadline: self._core.admin.report(path, deadline, topic=topic))
+
     def available_offsets(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, tuple[Offset, Offset]]:
         """Like `offsets`, but omits partitions that do not respond. :raises ClientError: the whole cluster does not respond."""
         with suppress(ClientError):

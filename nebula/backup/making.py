@@ -14,6 +14,7 @@ from typing import TypeVar
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, TierPartition, is_transient, side_by_side
 from nebula.backup.places import BackupBucket, Place
+from nebula.backup.schedule_cut import Spans, consistent_offsets
 from nebula.backup.tier_references import OffsetSpan, TierListing, clusters_in
 from nebula.client import GroupRow, Node
 from nebula.client.core.acls import Acl
@@ -34,6 +35,7 @@ from nebula.errors.client import (
     UnsupportedByBroker,
 )
 from nebula.model import DecodeError, Offset, TopicPartition
+from nebula.records.schedules import target_of
 from nebula.wire.errors import SECURITY_DISABLED
 
 T = TypeVar("T")
@@ -162,7 +164,7 @@ class BackupWriter:
     def read_metadata(self, topics: Collection[str] | None = None) -> None:
         """See what there is: groups first, then the ends of the partitions.
 
-        :param topics: these alone, without users, ACLs, quotas and the cluster's configs; None: everything.
+        :param topics: these and their schedule topics alone, without users, ACLs, quotas and the cluster's configs; None: everything.
         :raises BackupFailed: the place holds a backup of another cluster.
         """
         self._read_previous()
@@ -173,7 +175,9 @@ class BackupWriter:
             self._read_mirrors()
         else:
             self._look_at_group_configs([*self.catalog.groups, *self.catalog.share_groups])
-        names = self._client.topics() if topics is None else list(topics)
+        names = self._client.topics()
+        if topics is not None:
+            names = list(dict.fromkeys([*topics, *(name for name in names if target_of(name) in topics)]))
         found = {name: known for name, known in zip(names, side_by_side(self._topic, names), strict=True) if known}
         places = {
             name: [TopicPartition(name, number) for number in range(len(topic.partitions))]
@@ -181,6 +185,8 @@ class BackupWriter:
         }
         tiered = self._list_tier(found)
         offsets = self._cluster.available_offsets([each for row in places.values() for each in row])
+        for spans in side_by_side(lambda name: self._cut_schedules(name, places, offsets), filter(target_of, found)):
+            offsets |= spans
         side_by_side(lambda place: self._check_continues(found[place.topic][0], place, *offsets[place]), offsets)
         for name, (topic, configs) in found.items():
             topic.partitions[:] = [self._span(topic, place, offsets.get(place)) for place in places[name]]
@@ -189,6 +195,19 @@ class BackupWriter:
             self.catalog.topics[name] = topic = replace(topic, id=self._folder(name, topic, configs))
             read = (place for place in places[name] if place not in self._unread)
             self.left += sum(end - first for place in read for first, end in self._uncopied(topic, place))
+
+    def _cut_schedules(self, name: str, places: Mapping[str, list[TopicPartition]], available: Spans) -> Spans:
+        """The offsets of a schedule topic and its target at which each scheduled record is in exactly one of them."""
+        target = target_of(name)
+        both = [*places[name], *places.get(target, ())]
+        if target not in places or not all(place in available for place in both):  # `_span` reports missing leaders
+            return {}
+        try:
+            return consistent_offsets(self._cluster, target, both)
+        except BackupFailed as failed:
+            what = f"a common end of {target} and {name}, so a restore may lose or repeat recently delivered records"
+            self.catalog.incomplete.append([name, f"{what} ({failed})"])
+            return {}
 
     def _list_tier(self, topics: Mapping[str, tuple[CatalogTopic, Mapping[str, Config]]]) -> list[str]:
         """List the new objects at the backup's URL, and return the topics that have this URL as their tier.
@@ -486,7 +505,8 @@ class BackupWriter:
 
     def read(self, on_progress: Callable[[int], object]) -> None:
         """Copy the records, and write the catalog. `on_progress` is called with the number of offsets just read."""
-        for name, topic in list(self.catalog.topics.items()):
+        # Schedule topics come first: compaction removes the schedules that are delivered after the end offsets were read.
+        for name, topic in sorted(self.catalog.topics.items(), key=lambda each: not target_of(each[0])):
             try:
                 for number in range(len(topic.partitions)):
                     place = TopicPartition(name, number)

@@ -43,6 +43,7 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL
 from nebula.model import DecodeError, InvalidBatch, Offset, TopicPartition
 from nebula.records.record import Record
+from nebula.records.schedules import target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
 
 AT_ONCE = 5000
@@ -168,6 +169,11 @@ def _acl(rule: Rule) -> Acl:
     return Acl(rule.principal, operation, kind, rule.name, rule.pattern == Pattern.PREFIXED, rule.allow, rule.host)
 
 
+def _temporary(name: str) -> dict[str, str]:
+    """The configs of a topic while its records are published."""
+    return WHILE_PUBLISHED | ({"cleanup.policy": "compact"} if target_of(name) else {})
+
+
 class Translation:
     """Where old offsets of one partition are in the new cluster, noted while its records are published.
 
@@ -233,6 +239,7 @@ class Rescue:
             for place, files in survivor.partitions
             if place.topic not in INTERNAL and (not topics or place.topic in topics)
         ]
+        self.partitions.sort(key=lambda each: bool(target_of(each[0].topic)))  # deliveries follow the rescued records
         self._commits = survivor.commits() if target is None else {}
         self._shares = survivor.share_positions() if target is None else {}
         self.counts: list[int] = []
@@ -286,7 +293,7 @@ class Rescue:
                 count += records
                 if 0 <= batch.header.max_timestamp < horizons[name]:
                     expired[name] += records
-            self.counts.append(count)
+            self.counts.append(sum(1 for _ in self._records(place, files)) if target_of(name) else count)
         for name, count in (+expired).items():
             self.notes.append(
                 f"{name}: retention.ms will soon delete {count:,} of the records, which keep their timestamps. To keep them, add"
@@ -306,7 +313,7 @@ class Rescue:
         known = state.topics.topics.get(name) if state is not None else None
         count = max(len(known.partitions) if known is not None else 0, max(here, default=0) + 1)
         if known is None:
-            own = {"cleanup.policy": "compact"} if name == SCHEMAS_TOPIC else {"retention.ms": "-1"}
+            own = {"cleanup.policy": "compact"} if name == SCHEMAS_TOPIC or target_of(name) else {"retention.ms": "-1"}
             if (self._target or name) not in self._existing:
                 ((key, value),) = own.items()
                 self.notes.append(
@@ -361,18 +368,29 @@ class Rescue:
             writer.access(_catalog(state))
         self._position_groups(cluster, writer, translations)
         created = self._topics.keys() - self._existing
-        side_by_side(lambda name: writer.open_topic(name, self._topics[name].configs, WHILE_PUBLISHED), created)
+        side_by_side(lambda name: writer.open_topic(name, self._topics[name].configs, _temporary(name)), created)
 
     def _prepare(self, cluster: ClusterAccess, writer: StateWriter, name: str) -> None:
         count, configs = self._topics[name]
         if name not in self._existing:
             own = {key: value for key, value in configs.items() if key not in VALIDATION}
-            writer.create_topic(name, count, -1, own, {**self._configs, **WHILE_PUBLISHED})
+            writer.create_topic(name, count, -1, own, {**self._configs, **_temporary(name)})
             return
         if len(cluster.client.describe_topic(name, offsets=False).partitions) < count:
             cluster.client.add_partitions(name, count)
         if self._configs:
             cluster.set_configs(name, self._configs)
+
+    def _records(self, place: TopicPartition, files: PartitionFiles) -> Iterator[Record]:
+        """The records to publish. Of schedules only the pending ones: the others would be delivered before their tombstones arrive."""
+
+        def read() -> Iterator[Record]:
+            return (each for each, state in classified_records(files, files.start.log_start) if state in self._states)
+
+        if not target_of(self.into(place).topic):
+            return read()
+        last = {record.key: record.offset for record in read()}
+        return (record for record in read() if record.value is not None and last[record.key] == record.offset)
 
     def _publish(
         self,
@@ -395,9 +413,7 @@ class Rescue:
                 topic, record.key, record.value, partition=partition, headers=record.headers, timestamp_ms=timestamp
             )
 
-        records = (
-            record for record, state in classified_records(files, files.start.log_start) if state in self._states
-        )
+        records = self._records(place, files)
         while sent := [(record.offset, send(record)) for record in islice(records, AT_ONCE)]:
             for old, future in sent:
                 translation.published(old, future.result()["offset"])

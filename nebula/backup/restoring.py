@@ -29,6 +29,7 @@ from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
 from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition
 from nebula.records.compaction import filler
 from nebula.records.record import Record, build_batch, read_records
+from nebula.records.schedules import schedule_topic
 from nebula.records.tier_metadata import DESCRIBE_UPLOADS_S
 
 WHILE_FILLED = {
@@ -130,6 +131,9 @@ class Restorer:
                     " -c remote.log.copy.disable=false and a -c local.retention.bytes=BYTES"
                 )
         names = {wish.name for wish in wishes}
+        for name in sorted(names):
+            if (schedules := schedule_topic(name)) in self._catalog.topics and schedules not in names:
+                self.notes.append(f"the scheduled records of {name} are not restored without -t {schedules}")
         for topic, what in self._catalog.incomplete:
             if topic in names or (not topic and names == self._catalog.topics.keys()):
                 self.missing[f"missing from the backup: {what}"] = None

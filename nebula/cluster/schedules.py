@@ -16,10 +16,12 @@ from nebula.records.schedules import INVALID, MAX_ID_BYTES, NO_DUE_TIME, due_tim
 CONFIGS = {
     "cleanup.policy": "compact",
     "delete.retention.ms": "3600000",
+    "min.compaction.lag.ms": "300000",
     "segment.bytes": str(32 << 20),
     "segment.ms": "3600000",
 }
-"""The default configs of a schedule topic. A new leader reads the whole log, so delivered schedules are removed soon."""
+"""The default configs of a schedule topic. A new leader reads the whole log, so delivered schedules are removed soon. The
+compaction lag is the time that a backup has to copy the schedules which were pending at its end offsets."""
 FROM_TARGET = ("max.message.bytes", "min.insync.replicas")
 """The configs that a new schedule topic copies from its target."""
 ONE_PARTITION = (

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.schedules.transactions import DeliveryProducer
+from nebula.records.batch import read_header
+from nebula.records.record import build_batch
+from nebula.records.schedules import Schedule
 from tests.simulator.cluster.machine import EPOCH_S
 from tests.simulator.cluster.scene import Scene
 
@@ -72,3 +76,25 @@ class DeliveryTests(SynchronousTestCase):
             scene.run_for(3)
             self.assertEqual(sorted(each.text() for each in delivered(scene)), ["accepted", "refused"])
             self.assertEqual((status(scene).state, status(scene).pending), ("running", 0))
+
+    def test_a_schedule_that_changes_during_its_delivery(self) -> None:
+        """If this failed, a delivery's tombstone would delete a replacement, or a cancelled or replaced record would arrive."""
+        append_here, changes = DeliveryProducer.append_here, []
+
+        async def change_first(producer, replica, batch):
+            while changes:
+                schedule_id, value, headers = changes.pop()
+                record = build_batch([(schedule_id, value, headers, int(now(scene) * 1000))])
+                await replica.append(memoryview(record), read_header(record))
+            return await append_here(producer, replica, batch)
+
+        self.patch(DeliveryProducer, "append_here", change_first)
+        with Scene() as scene:
+            scene.do(scene.admin.create_topic("jobs", 1, 3))
+            due = now(scene) + 3
+            scene.do(*(scene.admin.publish("jobs", "k", name, at=due, schedule_id=name) for name in "abc"))
+            changes += [(b"a", *Schedule(int(due + 4) * 1000, None, b"replacement", ()).stored()), (b"b", None, ())]
+            scene.run_for(due + 2 - now(scene))
+            self.assertEqual(([each.text() for each in delivered(scene)], status(scene).pending), (["c"], 1))
+            scene.run_for(4)
+            self.assertEqual([each.text() for each in delivered(scene)], ["c", "replacement"])

@@ -23,6 +23,7 @@ from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.errors.words import counted
 from nebula.model import NodeName
+from nebula.records.schedules import target_of
 from nebula.wire import errors
 
 CONFIGS_PER_ROUND = 200
@@ -125,7 +126,8 @@ class TopicCopy:
         here = self._cluster.state.topics.topics
         mirrored = self._mirrored(listing)
         self.configs = {name: each for name, each in self.configs.items() if name in mirrored}
-        matching = [name for name in listing if self._matches(name) and self._filled_by(name) != self._name]
+        selected = (name for name in listing if self._matches(target_of(name) or name))  # schedules follow their target
+        matching = [name for name in selected if self._filled_by(name) != self._name]
         marked = self._mirror.cluster_id or "unknown"
         promoted = {name for name in matching if name in here and here[name].own.get(PROMOTED) == marked}
         grown = [name for name in mirrored if len(listing[name].leaders) > len(here[name].partitions)]

@@ -17,6 +17,7 @@ from nebula.client.core.values import MILLISECOND, of_datetime, refused, text, w
 from nebula.errors.client import (
     InvalidArgument,
     InvalidRecord,
+    InvalidRequest,
     InvalidTopic,
     NoSuchTopic,
     UnsupportedByBroker,
@@ -162,6 +163,8 @@ async def list_schedules(topics: TopicCalls, topic: str | None, limit: int, dead
                 report = await topics.report(path, deadline, topic=schedule_topic(topic))
             except (NoSuchTopic, InvalidTopic):
                 raise missing from None
+        if isinstance(report, dict):  # the node knows the report, and gives the reason
+            raise InvalidRequest(report["error"]["text"])
     if not isinstance(report, list):
         raise UnsupportedByBroker(UNSUPPORTED)
     return [

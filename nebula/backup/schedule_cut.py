@@ -1,0 +1,95 @@
+"""Chooses end offsets for a topic and its schedule topic that divide no delivery of scheduled records.
+
+A delivery is a transaction with records in the topic and tombstones in its schedule topic. A backup with only the tombstones would lose
+the records, and one with only the records would deliver them again.
+
+1. Ask the leader of the schedule topic how many deliveries it has made. Then read the high watermarks, which are beyond all of those.
+2. Wait until the last stable offsets have reached these high watermarks.
+3. Ask the leader for its later deliveries, and lower the ends to leave out those that they do not include completely.
+
+Those deliveries were not committed in step 1, so no earlier backup, uploaded object or `read_committed` consumer is beyond the ends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from nebula.backup.catalog import BackupFailed
+from nebula.backup.cluster_access import ClusterAccess, is_transient
+from nebula.errors.client import ClientError
+from nebula.model import Offset, TopicPartition
+from nebula.records.schedules import schedule_topic
+
+Spans = dict[TopicPartition, tuple[Offset, Offset]]
+TRIES, POLLS, PAUSE_S = 5, 20, 0.1
+"""Attempts, each of which reads the last stable offsets up to `POLLS` times, and the pause after a failure of either."""
+NO_DELIVERIES = 10**18
+"""A serial number that no delivery follows."""
+
+
+def consistent_offsets(cluster: ClusterAccess, target: str, places: Sequence[TopicPartition]) -> Spans:
+    """The start and end offsets of `places`, the partitions of `target` and of its schedule topic. Empty if the cluster is not Nebula.
+
+    :raises BackupFailed: no such ends were found; the text is the reason.
+    """
+    for _ in range(TRIES - 1):
+        try:
+            return _attempt(cluster, target, places)
+        except BackupFailed:
+            cluster.pause(POLLS * PAUSE_S / TRIES)
+    return _attempt(cluster, target, places)
+
+
+def _attempt(cluster: ClusterAccess, target: str, places: Sequence[TopicPartition]) -> Spans:
+    try:
+        before = _deliveries(cluster, target, NO_DELIVERIES)
+        if before is None:
+            return {}
+        spans = _stable_beyond(cluster, cluster.high_watermarks(places))
+        after = _deliveries(cluster, target, before["serial"])
+    except ClientError as failed:
+        if not is_transient(failed):
+            raise
+        raise BackupFailed(failed.text or failed.what) from failed
+    if after is None or after["term"] != before["term"] or after["rows"] is None:
+        raise BackupFailed(f"the leader of {schedule_topic(target)} has changed, or has made too many deliveries")
+    ends = lowered({place: end for place, (_first, end) in spans.items()}, target, after["rows"])
+    return {place: (min(first, ends[place]), ends[place]) for place, (first, _end) in spans.items()}
+
+
+def _deliveries(cluster: ClusterAccess, target: str, after: int) -> dict[str, Any] | None:
+    """The leader's `RecentDeliveries`. :raises BackupFailed: it does not know all of them yet."""
+    report: dict[str, Any] | None = cluster.topic_report(
+        schedule_topic(target), f"scheduled/deliveries/{target}/{after}"
+    )
+    if report is not None and "error" in report:
+        raise BackupFailed(report["error"]["text"])
+    if report is not None and not report["settled"]:
+        raise BackupFailed(f"{schedule_topic(target)} has a new leader, and a delivery of the previous one may be open")
+    return report
+
+
+def _stable_beyond(cluster: ClusterAccess, written: Mapping[TopicPartition, Offset]) -> Spans:
+    """The offsets of the partitions, once no transaction is open before `written`. :raises BackupFailed: one stays open."""
+    for _ in range(POLLS):
+        spans = cluster.offsets(written)
+        held = [place for place, end in written.items() if spans[place][1] < end]
+        if not held:
+            return spans
+        cluster.pause(PAUSE_S)
+    raise BackupFailed(f"a transaction stays open in {held[0]}")
+
+
+def lowered(
+    ends: Mapping[TopicPartition, Offset], target: str, deliveries: Sequence[Mapping[str, Any]]
+) -> dict[TopicPartition, Offset]:
+    """Lower the ends to leave out the first delivery that is not completely before them, and all later ones."""
+    result, is_left_out = dict(ends), False
+    for delivery in deliveries:
+        parts = {TopicPartition(target, number): (first, end) for number, first, end in delivery["records"]}
+        parts[TopicPartition(schedule_topic(target), 0)] = tuple(delivery["tombstones"])
+        is_left_out = is_left_out or any(end > result.get(place, 0) for place, (_first, end) in parts.items())
+        if is_left_out:
+            result |= {place: min(result[place], first) for place, (first, _end) in parts.items() if place in result}
+    return result

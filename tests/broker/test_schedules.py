@@ -1,0 +1,275 @@
+"""Scheduled records on real nodes: permissions, invalid input, monitoring, backups and mirrors."""
+
+from __future__ import annotations
+
+import time
+from datetime import timedelta
+from pathlib import Path
+from unittest import mock
+from urllib.request import urlopen
+
+from confluent_kafka import Producer
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.backup import schedule_cut
+from nebula.backup.cluster_access import ClusterAccess
+from nebula.backup.places import BackupDirectory, place_at
+from nebula.backup.restoring import Restorer, TopicToRestore
+from nebula.broker.control import cluster_formation
+from nebula.broker.trust.certificate_files import trusting
+from nebula.broker.trust.client_trust import client_authorities
+from nebula.broker.trust.secret import admin_password, read_secrets
+from nebula.client.core.acls import Acl
+from nebula.errors.client import (
+    InvalidConfig,
+    InvalidPartitions,
+    InvalidTopic,
+    NoSuchTopic,
+    NotAuthorised,
+    RecordRefused,
+    UnsupportedByBroker,
+)
+from nebula.levels import FIFTH
+from nebula.model import TopicPartition
+from nebula.testing import Broker
+from nebula.testing.directories import new_directory, remove_directory
+from nebula.testing.processes import eventually
+from tests.backup.test_backup import back_up, put_back, unheard
+from tests.broker.mirrors.pair import Pair
+from tests.cli.running import nebula
+
+HOUR = timedelta(hours=1)
+SCHEDULES = "__schedules.jobs"
+
+
+def values(client, topic="jobs"):
+    return sorted(each.text() for each in client.consume(topic, until_end=True))
+
+
+def status(client):
+    return client.schedules("jobs")[0]
+
+
+def folder(case):
+    directory = new_directory()
+    case.addCleanup(remove_directory, directory)
+    return Path(directory)
+
+
+class PermissionTests(SynchronousTestCase):
+    def test_a_schedule_topic_has_the_acls_of_its_target(self):
+        """If this failed, a user could write to a topic, or read its future records, through its schedule topic."""
+        secret, authority = folder(self) / "secret", folder(self) / "ca.pem"
+        secret.touch(0o600)
+        secret.write_bytes(b"0123456789abcdef" * 4)
+        secrets = read_secrets(str(secret))
+        authority.write_bytes(client_authorities(secrets))
+        broker, tls = self.enterContext(Broker(secret_file=str(secret))), trusting(str(authority))
+        admin = broker.client(user="admin", password=admin_password(secrets[0]), ssl_context=tls)
+
+        def user(name, *grants):
+            admin.set_password(name, "a long password")
+            admin.add_acls(Acl(f"User:{name}", operation, "topic", topic) for operation, topic in grants)
+            return broker.client(user=name, password="a long password", ssl_context=tls)
+
+        admin.create_topic("jobs", 1)
+        writer = user("writer", ("write", "jobs"), ("describe-configs", "jobs"), ("write", "missing"))
+        reader = user("reader", ("read", "jobs"), ("describe-configs", "jobs"))
+        other = user("other", ("all", SCHEDULES), ("all", "other"))
+        self.assertRaises(NotAuthorised, other.publish, "jobs", "k", "v", at=HOUR)
+        self.assertRaises(NotAuthorised, other.create_topic, SCHEDULES)
+        self.assertIn("WRITE on jobs", str(self.assertRaises(NoSuchTopic, reader.publish, "jobs", "k", "v", at=HOUR)))
+        self.assertRaises(NoSuchTopic, writer.publish, "missing", "k", "v", at=HOUR)
+        self.assertEqual(admin.topics(), ["jobs"])
+
+        writer.publish("jobs", "k", "allowed", at=HOUR, schedule_id="a")
+        for client in (reader, other):
+            refused = self.assertRaises(NotAuthorised, client.publish, "jobs", "k", "v", at=HOUR)
+            self.assertNotIn(SCHEDULES, str(refused))
+            self.assertRaises(NotAuthorised, client.cancel_schedule, "jobs", "a")
+        for client in (writer, other):
+            self.assertRaises(NotAuthorised, values, client, SCHEDULES)
+            self.assertRaises(NotAuthorised, client.delete_topic, SCHEDULES)
+        self.assertEqual(values(reader, SCHEDULES), ["allowed"])
+        self.assertEqual(
+            [(status(each).pending, len(status(each).next)) for each in (writer, reader)], [(1, 0), (1, 1)]
+        )
+        self.assertRaises(NotAuthorised, status, other)
+        other.create_topic("other", 1)
+        for path in ("scheduled/next/jobs/9", "scheduled/deliveries/jobs/0"):
+            self.assertEqual(list(ClusterAccess(other).topic_report("other", path)), ["error"])
+        self.assertEqual(ClusterAccess(other).topic_report("other", "scheduled/all"), [])
+        self.assertIsNone(ClusterAccess(other).topic_report("other", "credentials"))
+        broker.advance(hours=2)
+        self.assertEqual(values(reader), ["allowed"])
+
+
+class ScheduleTopicTests(SynchronousTestCase):
+    def setUp(self):
+        self.broker = self.enterContext(Broker())
+        self.client = self.broker.client()
+        self.client.create_topic("jobs", 1)
+
+    def test_invalid_records_and_configs_are_refused(self):
+        """If this failed, a schedule would be acknowledged that is never delivered, or that retention deletes."""
+        client, due = self.client, {"nebula.at": "4000000000000"}
+        self.assertRaises(InvalidPartitions, client.create_topic, SCHEDULES, 2)
+        self.assertRaises(InvalidConfig, client.create_topic, SCHEDULES, configs={"cleanup.policy": "delete"})
+        for target in (SCHEDULES, "__consumer_offsets"):
+            self.assertRaises(InvalidTopic, client.create_topic, f"__schedules.{target}")
+        for number in range(3):  # a partition in use may take another write path
+            client.publish(SCHEDULES, str(number), "v", headers=due)
+        for key, headers in (("a", {}), ("a", {"nebula.at": "1800000000"}), (None, due), ("a" * 256, due)):
+            self.assertRaises(RecordRefused, client.publish, SCHEDULES, key, "v", headers=headers)
+        self.assertRaises(InvalidPartitions, client.add_partitions, SCHEDULES, 2)
+        for policy in ("compact,delete", None):
+            self.assertRaises(InvalidConfig, client.alter_topic_configs, SCHEDULES, {"cleanup.policy": policy})
+        self.assertEqual(status(client).pending, 3)
+
+    def test_another_kafka_client(self):
+        """If this failed, only the Python client could schedule and cancel records."""
+        producer, errors = Producer({"bootstrap.servers": self.broker.bootstrap}), []
+        headers = {"nebula.at": str(int(time.time() + 3600) * 1000), "nebula.key": "ada", "h": "1"}
+        for key, value in (("a", "kept"), ("b", "cancelled"), ("b", None)):
+            producer.produce(SCHEDULES, value, key, headers=headers, on_delivery=lambda error, _: errors.append(error))
+        producer.flush(60)
+        self.assertEqual((errors, values(self.client)), ([None] * 3, []))
+        self.broker.advance(hours=2)
+        (record,) = self.client.consume("jobs", until_end=True)
+        self.assertEqual((record.key, record.value, list(record.headers)), (b"ada", b"kept", [("h", b"1")]))
+
+    def test_late_records_are_reported(self):
+        """If this failed, records that a topic refuses would wait without a metric or a health problem."""
+        client = self.client
+        client.publish("jobs", "k", "refused", partition=1, at=HOUR)
+        client.publish("jobs", "k", "accepted", at=HOUR)
+        client.publish("jobs", "k", "later", at=9 * HOUR)
+
+        def problems():
+            return [each["text"] for each in client.report("cluster")["troubles"] if each["kind"] == "schedule"]
+
+        self.assertEqual(problems(), [])
+        self.broker.advance(hours=2)
+        (text,) = eventually("the problem is reported", problems)
+        self.assertRegex(text, "jobs has 1 scheduled record past due.*jobs has no partition 1")
+        with urlopen(f"{self.broker.registry_url}/metrics") as page:
+            rows = [line.split() for line in page.read().decode().splitlines() if line.startswith("nebula_schedules_")]
+        found = {name.removeprefix("nebula_schedules_").removesuffix('{topic="jobs"}'): float(n) for name, n in rows}
+        self.assertGreater(found.pop("late_seconds"), 3599)
+        self.assertEqual(found, {"pending": 2, "due": 1, "delivered_total": 1})
+        client.add_partitions("jobs", 2)
+        eventually("the problem has ended", lambda: not problems())
+
+
+class LevelTests(SynchronousTestCase):
+    def test_schedules_wait_for_the_upgrade(self):
+        """If this failed, a schedule topic could be led by a node of an earlier release, which delivers nothing."""
+        self.patch(cluster_formation, "NEWEST", FIFTH)
+        client = self.enterContext(Broker()).client()
+        client.create_topic("jobs", 1)
+        for refused in (
+            self.assertRaises(UnsupportedByBroker, client.publish, "jobs", "k", "v", at=HOUR),
+            self.assertRaises(InvalidTopic, client.create_topic, SCHEDULES),
+        ):
+            self.assertIn("nebula upgrade", str(refused))
+        self.assertEqual(client.topics(), ["jobs"])
+
+
+class CopyTests(SynchronousTestCase):
+    def test_a_delivery_during_a_backup(self):
+        """If this failed, a restore would lose or repeat a record that was delivered between the reads of two end offsets."""
+        for early in (SCHEDULES, "jobs"):
+            with Broker() as old, Broker() as new:
+                client, place = old.client(), place_at(str(folder(self) / "kept"))
+                client.create_topic("jobs", 2)
+                client.create_topic("unrelated", 1)
+                for value, hours in (("before", 1), ("during", 3), ("pending", 5)):
+                    client.publish("jobs", value, value, at=hours * HOUR)
+                old.advance(hours=2)
+                with self.delivering_between_reads(old, early):
+                    catalog = back_up(client, place, ["jobs"]).catalog
+                self.assertEqual(values(client), ["before", "during"])
+                self.assertEqual((sorted(catalog.topics), catalog.incomplete), ([SCHEDULES, "jobs"], []))
+                put_back(new.client(), place)
+                eventually("the schedules are loaded", lambda new=new: status(new.client()).state == "running")
+                new.advance(hours=6)
+                self.assertEqual(values(new.client()), ["before", "during", "pending"])
+
+    def delivering_between_reads(self, broker, early):
+        """The backup's final offsets are from before a delivery for the topic `early`, and from after it for the other."""
+        stable_beyond = schedule_cut._stable_beyond
+
+        def read(cluster, written):
+            before = stable_beyond(cluster, written)
+            broker.advance(hours=2)
+            return cluster.offsets(written) | {place: span for place, span in before.items() if place.topic == early}
+
+        return mock.patch.object(schedule_cut, "_stable_beyond", read)
+
+    def test_later_deliveries_are_left_out_too(self):
+        """If this failed, leaving out one delivery would divide the next, or a partition that is new would be ignored."""
+        first, second, schedules = TopicPartition("jobs", 0), TopicPartition("jobs", 1), TopicPartition(SCHEDULES, 0)
+        deliveries = [
+            {"tombstones": [10, 11], "records": [[0, 0, 1]]},
+            {"tombstones": [12, 14], "records": [[0, 2, 3], [2, 0, 1]]},
+            {"tombstones": [15, 16], "records": [[1, 7, 8]]},
+        ]
+        ends = schedule_cut.lowered({first: 4, second: 9, schedules: 17}, "jobs", deliveries)
+        self.assertEqual(ends, {first: 2, second: 7, schedules: 12})
+
+    def test_an_open_transaction_and_a_restore_in_progress(self):
+        """If this failed, a backup would hide that it lacks a delivered record, or a half-restored topic would deliver its schedules."""
+        old, new = self.enterContext(Broker()), self.enterContext(Broker())
+        client, other, place = old.client(), new.client(), BackupDirectory(str(folder(self) / "kept"))
+        client.create_topic("jobs", 1)
+        client.publish("jobs", "k", "v", at=HOUR)
+        writer = old.client(transactional_id="t")
+        with writer.transaction(), mock.patch.multiple(schedule_cut, TRIES=2, POLLS=1):
+            writer.publish("jobs", "k", "open")
+            catalog = back_up(client, place).catalog
+        self.assertRegex(catalog.incomplete[0][1], "may lose or repeat.*a transaction stays open in jobs-0")
+
+        wishes = [TopicToRestore(name, name) for name in ("jobs", SCHEDULES)]
+        restoring = Restorer(ClusterAccess(other), place, catalog)
+        restoring.check_topics(wishes[:1])
+        self.assertIn(f"-t {SCHEDULES}", restoring.notes[0])
+        restoring.topics(wishes, unheard)
+        restoring.open(wishes[:1])
+        new.advance(hours=2)
+        self.assertEqual((status(other).state, status(other).due, values(other)), ("paused", 1, []))
+        restoring.open(wishes[1:])
+        eventually("the record is delivered", lambda: values(other) == ["v"])
+
+    def test_a_rescue_publishes_only_pending_schedules(self):
+        """If this failed, a rescue would stop at a schedule topic, or deliver records that were delivered or cancelled."""
+        disk = folder(self)
+        with Broker(directory=str(disk)) as old:
+            client = old.client()
+            client.publish("jobs", "k", "delivered", at=time.time())
+            for name in ("pending", "cancelled"):
+                client.publish("jobs", "k", name, at=HOUR, schedule_id=name)
+            client.cancel_schedule("jobs", "cancelled")
+            old.advance(seconds=1)
+        with Broker() as new:
+            ran = nebula("log", "rescue", str(disk / "n1"), "--yes", "-b", new.bootstrap)
+            self.assertEqual((ran.code, values(new.client(), SCHEDULES)), (0, ["pending"]), ran)
+            new.advance(hours=2)
+            self.assertEqual(values(new.client()), ["delivered", "pending"])
+
+    def test_a_mirror_delivers_after_its_promotion(self):
+        """If this failed, a mirror would lack its topic's schedules, deliver them beside its source, or repeat delivered ones."""
+        pair = self.enterContext(Pair()).start()
+        old, new = pair.old.client, pair.new.client
+        for topic in ("jobs", "private"):
+            old.create_topic(topic, 1)
+            old.publish(topic, "k", "delivered", at=time.time())
+            old.publish(topic, "k", "pending", at=HOUR)
+        eventually("the first record is delivered", lambda: values(old) and status(old).pending == 1)
+        pair.new.mirror("create", "old", "--topics", "jobs")
+        for topic in ("jobs", SCHEDULES):
+            pair.wait_for_copy(topic)
+        pair.new.broker.advance(hours=2)
+        self.assertEqual(new.topics(), [SCHEDULES, "jobs"])
+        self.assertEqual((status(new).state, status(new).due, values(new)), ("paused", 1, ["delivered"]))
+        pair.new.mirror("promote", "old")
+        eventually("the other record is delivered", lambda: values(new) == ["delivered", "pending"])
