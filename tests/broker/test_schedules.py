@@ -117,7 +117,7 @@ class ScheduleTopicTests(SynchronousTestCase):
         self.assertRaises(InvalidConfig, client.create_topic, SCHEDULES, configs={"cleanup.policy": "delete"})
         for target in (SCHEDULES, "__consumer_offsets"):
             self.assertRaises(InvalidTopic, client.create_topic, f"__schedules.{target}")
-        for number in range(3):  # a partition in use may take another write path
+        for number in range(3):  # enough for the fast path to take a connection over
             client.publish(SCHEDULES, str(number), "v", headers=due)
         for key, headers in (("a", {}), ("a", {"nebula.at": "1800000000"}), (None, due), ("a" * 256, due)):
             self.assertRaises(RecordRefused, client.publish, SCHEDULES, key, "v", headers=headers)
@@ -251,7 +251,7 @@ class CopyTests(SynchronousTestCase):
             client.cancel_schedule("jobs", "cancelled")
             old.advance(seconds=1)
         with Broker() as new:
-            ran = nebula("log", "rescue", str(disk / "n1"), "--yes", "-b", new.bootstrap)
+            ran = nebula("log", "rescue", str(disk / "data_n1"), "--yes", "-b", new.bootstrap)
             self.assertEqual((ran.code, values(new.client(), SCHEDULES)), (0, ["pending"]), ran)
             new.advance(hours=2)
             self.assertEqual(values(new.client()), ["delivered", "pending"])

@@ -42,6 +42,7 @@ from nebula.raft.leader import Leader
 from nebula.raft.offload import OffloadedProgress, apply_progress, take_pending
 from nebula.records.batch import walk
 from nebula.records.entries import Run
+from nebula.records.schedules import target_of
 from nebula.storage.disk import is_full
 from nebula.storage.segment import LastBatch
 
@@ -74,7 +75,9 @@ class FastPathTopic(NamedTuple):
     def of(cls, topic: Topic | None) -> FastPathTopic:
         if topic is None:
             return cls()
-        is_plain = allows_shortcut(topic.configs, fast_path=True)
+        is_plain = allows_shortcut(topic.configs, fast_path=True) and not target_of(
+            topic.name
+        )  # `Admission` checks schedules
         groups = tuple(each.group for each in topic.partitions)
         return cls(topic.topic_id, topic.configs, groups, is_plain and topic.name not in INTERNAL)
 
