@@ -23,11 +23,12 @@ from nebula.broker.kafka.apis.cluster import SUPPORTED
 from nebula.cluster.config_edits import CLUSTER
 from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.group_configs import GROUPS
+from nebula.records.schedules import OWN_HEADERS
 
 ROOT = Path(__file__).resolve().parent.parent
 DOCS, NEBULA, SUITES = ROOT / "docs", ROOT / "nebula", (ROOT / "tests", ROOT / "longtests")
 
-CONFIGS = {**DEFINITIONS, **CLUSTER, **GROUPS}
+NOT_MODULES = {*DEFINITIONS, *CLUSTER, *GROUPS, *SUPPORTED, *OWN_HEADERS}
 KINDS = "|".join(set(re.findall(r"^### (.+) rule \d", (DOCS / "rules.md").read_text(), re.M)))
 NUMBERS = r"(\d+(?:(?:, | and | to |-|–)\d+)*)"
 RULE = re.compile(rf"\b(?:({KINDS}) )?rules? {NUMBERS}(?: of `([^`]+)`)?", re.I)
@@ -91,7 +92,7 @@ def is_there(name: str, seen_from: Path) -> bool:
     if re.fullmatch(r"[\w./-]+\.py", name):
         return file_of(name, seen_from) is not None
     parts = name.split(".")
-    if len(parts) < 2 or not all(map(str.isidentifier, parts)) or name in CONFIGS or name in SUPPORTED:
+    if len(parts) < 2 or not all(map(str.isidentifier, parts)) or name in NOT_MODULES:
         return True
     if ".test_" in name:
         return _is_test(parts[1:] if parts[0] in ("tests", "longtests") else parts)

@@ -14,7 +14,7 @@ from typing import TypeVar
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, TierPartition, is_transient, side_by_side
 from nebula.backup.places import BackupBucket, Place
-from nebula.backup.schedule_cut import Spans, consistent_offsets
+from nebula.backup.schedule_cut import PartitionSpans, consistent_offsets
 from nebula.backup.tier_references import OffsetSpan, TierListing, clusters_in
 from nebula.client import GroupRow, Node
 from nebula.client.core.acls import Acl
@@ -196,7 +196,9 @@ class BackupWriter:
             read = (place for place in places[name] if place not in self._unread)
             self.left += sum(end - first for place in read for first, end in self._uncopied(topic, place))
 
-    def _cut_schedules(self, name: str, places: Mapping[str, list[TopicPartition]], available: Spans) -> Spans:
+    def _cut_schedules(
+        self, name: str, places: Mapping[str, list[TopicPartition]], available: PartitionSpans
+    ) -> PartitionSpans:
         """The offsets of a schedule topic and its target at which each scheduled record is in exactly one of them."""
         target = target_of(name)
         both = [*places[name], *places.get(target, ())]

@@ -21,14 +21,14 @@ from nebula.errors.client import ClientError
 from nebula.model import Offset, TopicPartition
 from nebula.records.schedules import schedule_topic
 
-Spans = dict[TopicPartition, tuple[Offset, Offset]]
+PartitionSpans = dict[TopicPartition, tuple[Offset, Offset]]
 TRIES, POLLS, PAUSE_S = 5, 20, 0.1
 """Attempts, each of which reads the last stable offsets up to `POLLS` times, and the pause after a failure of either."""
 NO_DELIVERIES = 10**18
 """A serial number that no delivery follows."""
 
 
-def consistent_offsets(cluster: ClusterAccess, target: str, places: Sequence[TopicPartition]) -> Spans:
+def consistent_offsets(cluster: ClusterAccess, target: str, places: Sequence[TopicPartition]) -> PartitionSpans:
     """The start and end offsets of `places`, the partitions of `target` and of its schedule topic. Empty if the cluster is not Nebula.
 
     :raises BackupFailed: no such ends were found; the text is the reason.
@@ -41,7 +41,7 @@ def consistent_offsets(cluster: ClusterAccess, target: str, places: Sequence[Top
     return _attempt(cluster, target, places)
 
 
-def _attempt(cluster: ClusterAccess, target: str, places: Sequence[TopicPartition]) -> Spans:
+def _attempt(cluster: ClusterAccess, target: str, places: Sequence[TopicPartition]) -> PartitionSpans:
     try:
         before = _deliveries(cluster, target, NO_DELIVERIES)
         if before is None:
@@ -70,7 +70,7 @@ def _deliveries(cluster: ClusterAccess, target: str, after: int) -> dict[str, An
     return report
 
 
-def _stable_beyond(cluster: ClusterAccess, written: Mapping[TopicPartition, Offset]) -> Spans:
+def _stable_beyond(cluster: ClusterAccess, written: Mapping[TopicPartition, Offset]) -> PartitionSpans:
     """The offsets of the partitions, once no transaction is open before `written`. :raises BackupFailed: one stays open."""
     for _ in range(POLLS):
         spans = cluster.offsets(written)

@@ -29,7 +29,7 @@ AHEAD_MS, MAX_AHEAD_RECORDS, MAX_AHEAD_BYTES = 3000, 5000, 8 << 20
 """The limits of reading ahead. Without it, a batch whose records are due at scattered times would be read once for each."""
 
 
-class LogReader:
+class ScheduleReader:
     """Each coroutine raises CorruptLog or OSError if the log cannot be read, and NotLeading once the term is over."""
 
     log = Logger()

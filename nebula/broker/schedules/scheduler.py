@@ -15,9 +15,9 @@ from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.schedules.batching import DeliveryPlan
 from nebula.broker.schedules.index import Entry, ScheduleIndex, due_of, offset_of
-from nebula.broker.schedules.log_reader import LogReader
+from nebula.broker.schedules.log_reader import ScheduleReader
 from nebula.broker.schedules.transactions import DeliveryProducer, TransactionCalls
-from nebula.broker.schedules.types import Delivery, PendingSchedule, RecentDeliveries, ScheduleStatus
+from nebula.broker.schedules.types import Delivery, ListedSchedule, RecentDeliveries, ScheduleStatus
 from nebula.cluster.admission import Admission
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
@@ -54,7 +54,7 @@ class Scheduler:
         self.name, self.target, self.replica = name, target_of(name), replica
         self._cluster, self._calls, self._clock, self._turns = cluster, calls, clock, turns
         self.index = ScheduleIndex(self._now_ms())
-        self._reader = LogReader(replica, self.index, turns)
+        self._reader = ScheduleReader(replica, self.index, turns)
         self._producer = DeliveryProducer(name, calls)
         self.loaded = False
         self._first_offset = replica.end.offset
@@ -319,10 +319,10 @@ class Scheduler:
         rows = list(self._recent)[len(self._recent) - count :] if count <= len(self._recent) else None
         return {"term": self.replica.term, "serial": self._serial, "settled": is_settled, "rows": rows}
 
-    async def _listed(self, count: int) -> list[PendingSchedule]:
+    async def _listed(self, count: int) -> list[ListedSchedule]:
         """The `count` schedules that are due first."""
         entries = self._first(count) if self.loaded else []
-        reader, rows = LogReader(self.replica, ScheduleIndex(0), self._turns), list[PendingSchedule]()
+        reader, rows = ScheduleReader(self.replica, ScheduleIndex(0), self._turns), list[ListedSchedule]()
         while entries:
             found = await reader.records(entries, MAX_BYTES, 0)
             entries = entries[len(found) :]

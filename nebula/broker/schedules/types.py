@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal, TypedDict
 
 
-class PendingSchedule(TypedDict):
+class ListedSchedule(TypedDict):
     id: str
     """The schedule's ID. Bytes that are not UTF-8 are shown as escape sequences."""
     due_ms: int
@@ -29,7 +29,7 @@ class ScheduleStatus(TypedDict):
     """The earliest due time of a pending schedule."""
     error: str
     """Why records are not delivered; empty if nothing hinders them."""
-    next: list[PendingSchedule]
+    next: list[ListedSchedule]
     """The schedules that are due first. Empty unless one topic was asked for, by a user who may read it."""
 
 
