@@ -13,6 +13,7 @@ from unittest import mock
 from twisted.internet.defer import Deferred, gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.control import assigned_replicas
 from nebula.broker.tiers import cache, service
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
@@ -288,6 +289,9 @@ class Failures(TierCase):
 
     def test_a_store_that_hangs(self):
         """Each partition would wait for its own timeout, and the node would take hours to notice that the store is back."""
+        self.patch(
+            assigned_replicas, "MAX_OPENS_AT_ONCE", 15
+        )  # the limit of a turn's time has no effect in simulated time
         self.bucket.fault = "hangs"
         self.create(90)
         self.scene.run_for(33)
