@@ -13,7 +13,7 @@ PAGES = {
     "txn": "transactions.md", "backup": "backup.md", "mirror": "mirroring.md", "tier": "tiered-storage.md", "acl": "permissions.md",
     "quota": "quotas.md", "members": "scaling.md", "doctor": "troubleshooting.md", "explain": "troubleshooting.md",
     "upgrade": "upgrades.md", "user": "authentication.md", "secret": "security.md#rotate-the-secret", "token": "security.md#add-nodes",
-    "login": "security.md", "errors": "errors.md", "config": "settings.md",
+    "login": "security.md", "errors": "errors.md", "config": "settings.md", "schedule": "schedules.md",
 }  # fmt: skip
 """The page to which a command's row links. A command needs none."""
 

@@ -20,6 +20,7 @@ COMMANDS = {
     "sql": ("nebula.cli.sql:sql", "Query topics with SQL; export to Parquet or CSV."),
     "schema": ("nebula.cli.schemas:schema", "Register, check and list schemas."),
     "txn": ("nebula.cli.transactions:txn", "List and abort open transactions."),
+    "schedule": ("nebula.cli.schedules:schedule", "List and cancel scheduled records."),
     "backup": ("nebula.cli.backup:backup", "Back up a running cluster, and restore it."),
     "mirror": ("nebula.cli.mirror:mirror", "Follow a Kafka or Nebula cluster with the same offsets, and take over."),
     "tier": ("nebula.cli.tier:tier", "Check, move and repair tiered storage."),
@@ -50,7 +51,7 @@ ALIASES = {
     "produce": "topic produce", "publish": "topic produce", "pub": "topic produce", "send": "topic produce",
     "consume": "topic consume", "sub": "topic consume", "tail": "topic consume", "cat": "topic consume",
     "topics": "topic list", "ls": "topic list", "list": "topic list", "groups": "group list", "lag": "group lag",
-    "transactions": "txn list", "transaction": "txn", "schemas": "schema list",
+    "transactions": "txn list", "transaction": "txn", "schemas": "schema list", "schedules": "schedule status",
     "status": "doctor", "health": "doctor", "check": "doctor", "nodes": "members", "brokers": "members",
     "contexts": "context list", "users": "user list", "profile": "context", "start": "node", "server": "node", "error": "errors",
 }  # fmt: skip

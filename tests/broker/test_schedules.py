@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from datetime import timedelta
 from pathlib import Path
@@ -137,6 +138,26 @@ class ScheduleTopicTests(SynchronousTestCase):
         self.broker.advance(hours=2)
         (record,) = self.client.consume("jobs", until_end=True)
         self.assertEqual((record.key, record.value, list(record.headers)), (b"ada", b"kept", [("h", b"1")]))
+
+    def test_the_command(self):
+        """If this failed, an operator could not find or cancel a schedule, or a failing delivery would exit with status 0."""
+
+        def run(*words):
+            return nebula("schedule", *words, "-b", self.broker.bootstrap)
+
+        self.client.publish("jobs", "k", "v", at=4_000_000_000, schedule_id="later")
+        self.client.publish("jobs", "k", "v", partition=1, at=HOUR, schedule_id="refused")
+        self.assertEqual(run("status").code, 0)
+        rows = json.loads(run("list", "jobs", "-o", "json").out)
+        self.assertEqual(rows[1:], [{"id": "later", "at": "2096-10-02T07:06:40.000Z", "offset": 0}])
+        self.assertIn("1 of 2 pending schedules", run("list", "jobs", "--limit", "1").err)
+        self.broker.advance(hours=2)
+        failing = run("status", "jobs")
+        self.assertEqual((failing.code, "jobs has no partition 1" in failing.out), (1, True))
+        self.assertEqual(run("cancel", "jobs", "refused", "later").code, 0)
+        self.assertEqual(status(self.client).pending, 0)
+        self.assertNotEqual(run("cancel", "mistyped", "later").code, 0)
+        self.assertNotIn("mistyped", self.client.topics())
 
     def test_late_records_are_reported(self):
         """If this failed, records that a topic refuses would wait without a metric or a health problem."""

@@ -64,6 +64,7 @@ from tests.mutants.fitness import FITNESS
 from tests.mutants.journal import JOURNAL
 from tests.mutants.markers import MEMBERS_IN_MARKERS
 from tests.mutants.mutation import Mutant
+from tests.mutants.schedules import SCHEDULES
 from tests.mutants.stalls import STALLS
 from tests.mutants.steady import STEADY
 from tests.mutants.submissions import SUBMISSIONS
@@ -487,6 +488,7 @@ MUTANTS = (
     *DAMAGE,
     *JOURNAL,
     *FITNESS,
+    *SCHEDULES,
     *STEADY,
     *SUBMISSIONS,
     *DEFERRED,

@@ -1,0 +1,92 @@
+"""Scheduled records on three nodes: memory for pending schedules, lateness at a steady rate, and the delay after a leader is killed.
+
+python benchmarks/schedules.py --pending 1000000 --rate 2000 --seconds 20
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import signal
+import time
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+
+from nebula.client import Message, NebulaClient
+from nebula.records.schedules import schedule_topic
+from nebula.testing.processes import ProcessCluster, eventually
+
+TOPIC, VALUE, DAY_S = "jobs", b"x" * 100, 86400
+
+
+def resident_mb(cluster: ProcessCluster, name: str) -> float:
+    status = Path(f"/proc/{cluster.processes[name].pid}/status").read_text()
+    return int(status.partition("RssAnon:")[2].split()[0]) / 1000
+
+
+def memory(cluster: ProcessCluster, client: NebulaClient, count: int) -> float:
+    """The growth of the leader's memory for `count` pending schedules, in MB."""
+    later = time.time() + DAY_S
+    client.publish(TOPIC, None, VALUE, at=later)
+    leader = cluster.leader_of(schedule_topic(TOPIC), 0)
+    before = resident_mb(cluster, leader)
+    for number in range(count):
+        client.publish_later(TOPIC, str(number), VALUE, at=later + number / 1000)
+    client.flush()
+    eventually("all are indexed", lambda: client.schedules(TOPIC, limit=0)[0].pending == count + 1)
+    return resident_mb(cluster, leader) - before
+
+
+def lateness(client: NebulaClient, records: Iterator[Message], rate: int, seconds: float) -> list[float]:
+    """The sorted milliseconds from each record's due time until a consumer has it."""
+    count = int(rate * seconds)
+    first = time.time() + 3 + count / 5000
+    for number in range(count):
+        due = first + number / rate
+        client.publish_later(TOPIC, str(number), repr(due), at=due)
+    client.flush()
+    if time.time() > first:
+        raise SystemExit("the records became due while they were published; lower --rate or --seconds")
+    return sorted(1000 * (time.time() - float(each.text())) for each in islice(records, count))
+
+
+def failover(cluster: ProcessCluster, client: NebulaClient, records: Iterator[Message]) -> float:
+    """The seconds from killing the leader of the schedule topic until a record that is due then arrives."""
+    due = time.time() + 2
+    client.publish(TOPIC, None, "failover", at=due)
+    leader = cluster.leader_of(schedule_topic(TOPIC), 0)
+    time.sleep(max(0, due - 0.1 - time.time()))
+    killed = time.time()
+    cluster.kill(leader, signal.SIGKILL)
+    next(each for each in records if each.value == b"failover")
+    return time.time() - killed
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--pending", type=int, default=1_000_000, help="schedules that stay pending")
+    parser.add_argument("--rate", type=int, default=2000, help="records that become due per second")
+    parser.add_argument("--seconds", type=float, default=20, help="for how long they become due")
+    options = parser.parse_args()
+    cluster = ProcessCluster(3)
+    try:
+        cluster.start()
+        with NebulaClient(cluster.bootstrap) as client:
+            client.create_topic(TOPIC, 3)
+            figures = {"memory_mb": memory(cluster, client, options.pending)}
+            records = iter(client.consume(TOPIC))
+            late = lateness(client, records, options.rate, options.seconds)
+            figures |= {
+                "late_min_ms": late[0],
+                "late_p50_ms": late[len(late) // 2],
+                "late_p99_ms": late[len(late) * 99 // 100],
+            }
+            figures["failover_s"] = failover(cluster, client, records)
+    finally:
+        cluster.close()
+    print(json.dumps(vars(options) | {name: round(value, 1) for name, value in figures.items()}))
+
+
+if __name__ == "__main__":
+    main()

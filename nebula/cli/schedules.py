@@ -1,0 +1,83 @@
+"""`nebula schedule status|list|cancel`: scheduled records that are pending or late."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+import click
+
+from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.command_groups import LazyGroup
+from nebula.cli.output import output_option, show
+from nebula.errors.words import counted
+
+AT = "nebula.cli.schedules:"
+COMMANDS = {
+    "status": (AT + "status", "Show how many scheduled records are pending and late."),
+    "list": (AT + "list_", "List the schedules of a topic that are due first."),
+    "cancel": (AT + "cancel", "Cancel scheduled records."),
+}
+
+
+@click.group(cls=LazyGroup, commands_at=COMMANDS)
+def schedule() -> None:
+    """List and cancel scheduled records."""
+
+
+def _time(moment: datetime | None) -> str | None:
+    return None if moment is None else moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+@click.command()
+@click.argument("topic", required=False)
+@brokers_option
+@output_option
+def status(topic: str | None, brokers: Any, output: str) -> int:
+    """Show how many scheduled records of TOPIC, or of each topic, are pending and late.
+
+    The exit status is 1 if the delivery of a topic is failing, or its state is unknown.
+    """
+    with connect(brokers) as client:
+        found = client.schedules(topic, limit=0)
+    rows = [
+        {
+            "topic": each.topic, "state": each.state, "pending": each.pending, "due": each.due, "late_s": each.late_s,
+            "next_at": _time(each.next_at), "error": each.error,
+        }
+        for each in found
+    ]  # fmt: skip
+    show(rows, output, "no topic has scheduled records")
+    return int(any(each.state not in ("running", "paused") for each in found))
+
+
+@click.command("list")
+@click.argument("topic")
+@click.option("--limit", type=click.IntRange(1, 1000), default=100, metavar="N", help="List at most N schedules (100).")
+@brokers_option
+@output_option
+def list_(topic: str, limit: int, brokers: Any, output: str) -> int:
+    """List the pending schedules of TOPIC that are due first. This needs the permission to read TOPIC."""
+    with connect(brokers) as client:
+        (found,) = client.schedules(topic, limit=limit)
+    if found.pending is None:
+        click.echo(f"the schedules of {topic} are {found.state}: {found.error or 'try again shortly'}", err=True)
+        return 1
+    rows = [{"id": each.id, "at": _time(each.at), "offset": each.offset} for each in found.next]
+    show(rows, output, "no schedule can be listed" if found.pending else "no schedule is pending")
+    if found.pending > len(rows):
+        click.echo(f"{len(rows):,} of {counted(found.pending, 'pending schedule')} listed", err=True)
+    return 0
+
+
+@click.command()
+@click.argument("topic")
+@click.argument("ids", metavar="ID...", nargs=-1, required=True)
+@brokers_option
+def cancel(topic: str, ids: tuple[str, ...], brokers: Any) -> None:
+    """Cancel the schedules of TOPIC with these IDs, which discards their records. An unknown ID is not an error."""
+    with connect(brokers) as client:
+        client.schedules(topic, limit=0)  # a mistyped topic must not be created automatically
+        for each in ids:
+            client.cancel_schedule(topic, each)
+    click.echo(f"cancelled in {topic}, if pending: {', '.join(ids)}", err=True)

@@ -1,0 +1,31 @@
+"""Mutants of scheduled records: their permissions, their delivery, and their copies."""
+
+from __future__ import annotations
+
+from nebula.backup import schedule_cut
+from nebula.broker.schedules.scheduler import Scheduler
+from nebula.cluster.access import acls
+from tests.mutants.catchers import Test
+from tests.mutants.mutation import Mutant
+
+
+def _by(name: str) -> tuple[Test]:
+    return (Test(f"broker.test_schedules.{name}"),)
+
+
+# fmt: off
+SCHEDULES = (
+    Mutant("a schedule topic has ACLs of its own",
+           acls.acl_name, "(target_of(name) or name)", "name",
+           _by("PermissionTests.test_a_schedule_topic_has_the_acls_of_its_target")),
+    Mutant("a delivery's tombstone deletes a replacement",
+           Scheduler._deliver, "self.index.is_rewritten_before(entry, first)", "False",
+           (Test("simulation.test_schedules.DeliveryTests.test_a_schedule_that_changes_during_its_delivery"),)),
+    Mutant("a schedule topic delivers during its restore",
+           Scheduler._pause_reason, "if topic.copies_offsets", "if False",
+           _by("CopyTests.test_an_open_transaction_and_a_restore_in_progress")),
+    Mutant("a backup divides a delivery",
+           schedule_cut._attempt, 'target, after["rows"])', "target, [])",
+           _by("CopyTests.test_a_delivery_during_a_backup")),
+)
+# fmt: on
