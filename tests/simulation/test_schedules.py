@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.process.clock import pause
 from nebula.broker.schedules.transactions import DeliveryProducer
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -76,6 +77,21 @@ class DeliveryTests(SynchronousTestCase):
             scene.run_for(3)
             self.assertEqual(sorted(each.text() for each in delivered(scene)), ["accepted", "refused"])
             self.assertEqual((status(scene).state, status(scene).pending), ("running", 0))
+
+    def test_the_status_includes_acknowledged_schedules(self) -> None:
+        """If this failed, the status would lack the schedules that were written while the leader waited for its coordinator."""
+        ready = DeliveryProducer.ready
+
+        async def slowly(producer):
+            await pause(producer._clock, 1.5)
+            return await ready(producer)
+
+        self.patch(DeliveryProducer, "ready", slowly)
+        with Scene() as scene:
+            scene.do(scene.admin.create_topic("jobs", 1, 3))
+            for _ in range(2):
+                scene.do(scene.admin.publish("jobs", "k", "v", at=now(scene) + 3600))
+            self.assertEqual(status(scene).pending, 2)
 
     def test_a_schedule_that_changes_during_its_delivery(self) -> None:
         """If this failed, a delivery's tombstone would delete a replacement, or a cancelled or replaced record would arrive."""

@@ -32,7 +32,9 @@ INTERVAL_S = 0.025
 """The minimum time between the starts of two deliveries, unless the first was full. Each costs several commits, whatever its size."""
 RETRY_S = 1.0
 """Seconds between attempts to deliver refused records, and between looks at the wall clock, which may jump."""
-AFTER_ERROR_S, STATUS_WAIT_S = 0.1, 0.5
+AFTER_ERROR_S = 0.1
+STATUS_WAIT_S = 4.0
+"""How long a status waits for the loop, which reads no records while it waits for a coordinator. It must be less than `CALL_S`."""
 MAX_REMEMBERED = 1000
 """The number of recent deliveries that are kept for backups."""
 
