@@ -119,7 +119,14 @@ class Contract:
                 await got(client.publish("out", "k", "v", at=60))
         self.assertEqual(self.stored(), [])
         self.broker.advance(days=1)
-        delivered = [(each.key, each.value, list(each.headers)) for each in self.other.consume("out", until_end=True)]
+        delivered = [
+            (
+                each.key,
+                each.value,
+                [header for header in each.headers if header[0] != "traceparent"],
+            )  # a traced client adds it
+            for each in self.other.consume("out", until_end=True)
+        ]
         self.assertEqual(delivered, [(None, b"first", []), (b"k", b"second", [("h", b"1")])])
 
     @program
