@@ -16,13 +16,13 @@ class LogView(Protocol):
 
     def start(self) -> Position: ...
     def end(self) -> Position: ...
-    def contains(self, position: Position) -> bool:
+    def contains(self, position: Position, /) -> bool:
         """Whether `position` is in the closed offset range of its term in this log. This is the consistency check of §5.3."""
 
     def last_in_term(self, term: Term) -> Position:
         """Where the entries of `term`, or of the nearest earlier term, end. With it one round trip repairs a follower."""
 
-    def read(self, position: Position, max_bytes: int) -> Run:
+    def read(self, position: Position, max_bytes: int, /) -> Run:
         """Whole batches from `position` on; at least one if there is any."""
 
     def report_corruption(self, what: str) -> NoReturn:
