@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.simulator.kinds import WORLDS
 
-SEEDS = (3, 4, 6, 10, 11, 14)
+SEEDS = (3, 4, 6, 10, 11, 12, 13, 14)
 
 
 class MirrorTests(SynchronousTestCase):
