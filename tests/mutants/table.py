@@ -371,7 +371,7 @@ PRODUCERS = (
            (Test(f"{FETCHES}.test_transactions"),)),
     Mutant("nobody syncs what the fast path has left to Python",
            Chain.grew, "self._unsynced.wrote(file, segment, segment.size - nbytes)", "pass",
-           (Test("simulation.test_fast_path.FastPathTests.test_slow_disks"),)),
+           (Test("simulation.test_deferred_syncs.DeferredSyncTests.test_batches_beyond_the_limit_are_synced_by_python"),)),
     Mutant("producers are remembered by batches that were cut off",
            Replica.carry_out, "if ready.truncate is not None or lost:", "if False:",
            (Test("broker.replicas.test_overtaken.DeposedTests"),)),
