@@ -36,10 +36,11 @@ QUICK_S = 0.015
 """Small rounds are synced in place while most of the latest took less than this. Reads wait so long then; publishes would wait for the
 round anyway. On the thread, large batches cost half as much again."""
 
-FLUSH_BYTES, SLOW_FLUSH_S = 256 << 10, 0.0015
+FLUSH_BYTES, SLOW_FLUSH_S = 256 << 10, 0.005
 """A round below this size measures the disk's latency, not its bandwidth. Once nearly all of the latest took so long, as on network
 storage, such rounds go to the thread, until half of them are quicker.
-A record then waits for one and a half syncs, and not for three and a half."""
+A record then waits for one and a half syncs, and not for three and a half. With syncs of 3 ms, the thread gained little and doubled
+the CPU time."""
 
 PAUSE_S = 0.02
 """Seconds between attempts to open a directory."""

@@ -137,6 +137,9 @@ class SimulatedCluster:
                 patched.enter_context(mock.patch.object(Controller.compact, "__defaults__", (SNAPSHOT_BYTES,)))
                 environment = partial(ReplicaEnvironment, journal=self.journal)
                 patched.enter_context(mock.patch("nebula.broker.node.ReplicaEnvironment", environment))
+                patched.enter_context(
+                    mock.patch("nebula.broker.disk.commit.SLOW_FLUSH_S", 0.0015)
+                )  # more worlds defer syncs
                 for module in MEASURING:
                     patched.enter_context(mock.patch.object(module, "perf_counter", lambda: self.clock.now))
                 wall_ms = lambda _client: int((EPOCH_S + self.clock.now) * 1000)  # noqa: E731
