@@ -222,7 +222,7 @@ class ReferenceTests(SynchronousTestCase):
         self.assertEqual(list(restore_plan(self.place, "latest").catalog.topics), ["clicks"])
 
     def reported(self, name: str = "clicks", tier_only: bool = False) -> tuple[str, str]:
-        """What a restore of one topic into an empty cluster names as missing, and its notes."""
+        """Restore one topic into an empty cluster. Return the missing ranges that it names, and its notes."""
         cluster = mock.Mock(**{"client.topics.return_value": []})
         catalog = restore_plan(self.place, None, tier_only, asked=[name]).catalog
         restorer = Restorer(cluster, self.place, catalog, latest=True)

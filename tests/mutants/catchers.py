@@ -1,4 +1,4 @@
-"""What catches a mutant: a test of the quick suite, a kind of simulated world, or a scenario of the model checker."""
+"""The catchers of a mutant: a test of the quick suite, a kind of simulated world, or a scenario of the model checker."""
 
 from __future__ import annotations
 

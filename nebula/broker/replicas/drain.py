@@ -322,7 +322,8 @@ class Drain:
     def _sync_awaited(self) -> None:
         if (self._writes or self._has_deferred) and not (self.journal.in_flight or self.stopped):
             writes, self._writes = self._writes, {}
-            fast_path, self._has_deferred = self.fast_path if self._has_deferred else None, False
+            fast_path = self.fast_path if self._has_deferred else None
+            self._has_deferred = False
             self._request_sync(writes, sum([row[1] for row in writes.values()]), _persisted, fast_path)
 
     def _request_sync(

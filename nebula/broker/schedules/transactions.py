@@ -112,7 +112,7 @@ class TransactionCalls:
 
 
 class DeliveryProducer:
-    """One scheduler's transactions, one at a time. Each coroutine raises a NebulaError if it fails; `reset` must then follow."""
+    """Runs a scheduler's transactions in sequence. Each coroutine raises a NebulaError if it fails; `reset` must then follow."""
 
     def __init__(self, topic: str, calls: TransactionCalls) -> None:
         self._topic, self._calls, self._clock = topic, calls, calls.clock

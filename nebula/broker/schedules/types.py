@@ -42,7 +42,7 @@ class RecentDeliveries(TypedDict):
     settled: bool
     """Whether the leader has read its log, and the transactions of earlier leaders have ended in it."""
     rows: list[Delivery] | None
-    """Those after the serial number that was asked for, in order; null if they are no longer all known."""
+    """The deliveries after the serial number that was asked for, in order; null if they are no longer all known."""
 
 
 class Delivery(TypedDict):

@@ -103,12 +103,12 @@ class GroupOffsetsTests(SynchronousTestCase):
         self.assertEqual(answer["error_code"], errors.COORDINATOR_LOAD_IN_PROGRESS)
 
     def test_a_coordinator_that_has_not_caught_up_stores_no_offset(self) -> None:
-        """It could store the ID of a deleted topic, and the acknowledged offset would then be discarded."""
+        """The coordinator could store the ID of a deleted topic, and the acknowledged offset would then be discarded."""
         self.node.cluster.caught_up = False
         self.assertEqual(self.commit(5), errors.COORDINATOR_LOAD_IN_PROGRESS)
 
     def test_retention_does_not_rely_on_a_coordinator_with_an_unconfirmed_cluster_state(self) -> None:
-        """It could overlook a group, whose unread records would be deleted."""
+        """The coordinator could overlook a group, whose unread records would be deleted."""
         node = self.node
         rounds = ConsumedRounds(node.groups, node.shares.states, node.cluster, node, node.clock)
 
