@@ -24,7 +24,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.model import TopicPartition, Voter
 from nebula.raft import codec
 from nebula.records.record import build_batch
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 from tests.simulator.host import ManualHost
 
 TOPIC = "bench"
@@ -57,7 +57,7 @@ class Wire:
         self.replicas.step(sender, group, message)
 
 
-class Leader(Wire, BrokerInHand):
+class Leader(Wire, ManualBroker):
     """The node that clients publish to."""
 
     def __init__(self, folder: str, guarded: bool) -> None:

@@ -25,7 +25,7 @@ from nebula.testing.processes import NodeProcess
 
 PARTITIONS, WORKERS = 3, 2
 """Partitions of both topics, and workers that share them."""
-AT_ONCE = 20
+RECORDS_PER_TRANSACTION = 20
 """Numbers in one transaction."""
 POLL_S = 0.3
 LIMIT_S = 15
@@ -55,7 +55,16 @@ def start_worker(client: str, order: Order, log: str) -> NodeProcess:
     if client in PROGRAMS:
         calls = [(f"{__name__}:main", [client, *order])]
         return fork_server().start(calls, os.environ, str(ROOT), log)
-    given = [order.bootstrap, order.name, order.group, order.numbers, order.results, PARTITIONS, AT_ONCE, SESSION_MS]
+    given = [
+        order.bootstrap,
+        order.name,
+        order.group,
+        order.numbers,
+        order.results,
+        PARTITIONS,
+        RECORDS_PER_TRANSACTION,
+        SESSION_MS,
+    ]
     argv = [*OTHERS[client](), *map(str, given)]
     with open(log, "ab") as output:
         return subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
@@ -100,7 +109,7 @@ def nebula(order: Order) -> None:
     with NebulaClient(order.bootstrap, transactional_id=order.name, **settings) as client:
         records = client.consume(order.numbers, group=order.group)
         while not over.is_set():
-            found = records.poll(timeout=POLL_S, max_records=AT_ONCE)
+            found = records.poll(timeout=POLL_S, max_records=RECORDS_PER_TRANSACTION)
             if not found:
                 continue
             try:
@@ -128,7 +137,9 @@ def librdkafka(order: Order) -> None:
             producer.init_transactions(60)
             consumer.subscribe([order.numbers])
             while not over.is_set():
-                found = [record for record in consumer.consume(AT_ONCE, POLL_S) if record.error() is None]
+                found = [
+                    record for record in consumer.consume(RECORDS_PER_TRANSACTION, POLL_S) if record.error() is None
+                ]
                 if not found:
                     continue
                 producer.begin_transaction()
@@ -170,7 +181,7 @@ def aiokafka(order: Order) -> None:
         consumer.assign(places)
         async with consumer:
             while not over.is_set():
-                found = await consumer.getmany(timeout_ms=int(POLL_S * 1000), max_records=AT_ONCE)
+                found = await consumer.getmany(timeout_ms=int(POLL_S * 1000), max_records=RECORDS_PER_TRANSACTION)
                 records = [record for each in found.values() for record in each]
                 if not records:
                     continue
@@ -206,7 +217,7 @@ def kafka_python(order: Order) -> None:
     def work(consumer: KafkaConsumer, producer: KafkaProducer) -> None:
         producer.init_transactions()
         while not over.is_set():
-            found = consumer.poll(timeout_ms=int(POLL_S * 1000), max_records=AT_ONCE)
+            found = consumer.poll(timeout_ms=int(POLL_S * 1000), max_records=RECORDS_PER_TRANSACTION)
             if any(found.values()):
                 signal.alarm(LIMIT_S)
                 try:

@@ -26,8 +26,8 @@ DESCRIPTIONS = {
 OWN_CHOICE = (
     "group_epoch", "assignment_epoch", "member_epoch", "assignment", "target_assignment", "member_assignment", "member_metadata",
 )  # fmt: skip
-AT_ONCE = {kind: {f"{kind}.assignment.interval.ms": "0"} for kind in BEATS}
-AT_ONCE["streams"]["streams.initial.rebalance.delay.ms"] = "0"
+NO_GROUP_DELAYS = {kind: {f"{kind}.assignment.interval.ms": "0"} for kind in BEATS}
+NO_GROUP_DELAYS["streams"]["streams.initial.rebalance.delay.ms"] = "0"
 
 
 @dataclass
@@ -241,8 +241,10 @@ async def _delete(stage: Stage, group: str) -> None:
 
 async def _hurry(stage: Stage, group: str, kind: str) -> None:
     """The group shall assign without a pause, so that no program waits for it."""
-    if kind in AT_ONCE and not any(each.group == group and each.kind == kind for each in stage.members.values()):
-        await configure(stage, "group", group, AT_ONCE[kind])
+    if kind in NO_GROUP_DELAYS and not any(
+        each.group == group and each.kind == kind for each in stage.members.values()
+    ):
+        await configure(stage, "group", group, NO_GROUP_DELAYS[kind])
 
 
 def _new_member(

@@ -15,7 +15,7 @@ from nebula.testing.processes import START_S, eventually
 RECORDS, WORKERS, KILLS = 900, 2, 3
 PATIENT: dict[str, float] = {"session_timeout": 6.0, "timeout": START_S, "delivery_timeout": START_S}
 """A worker whose node is away is to wait for it, on a busy machine too."""
-AT_ONCE = 10
+RECORDS_PER_TRANSACTION = 10
 """Records in one transaction."""
 
 
@@ -39,7 +39,7 @@ class Worker(Thread):
         with NebulaClient(self._servers, transactional_id=f"worker-{self._number}", **PATIENT) as client:
             records = client.consume("orders", group="workers")
             while not self.over.is_set():
-                batch = records.poll(timeout=0.3, max_records=AT_ONCE)
+                batch = records.poll(timeout=0.3, max_records=RECORDS_PER_TRANSACTION)
                 try:
                     with client.transaction(records):
                         for record in batch:

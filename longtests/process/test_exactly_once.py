@@ -14,7 +14,7 @@ from longtests.process.world import ThreeNodes
 from nebula.testing.processes import START_S, eventually
 
 RECORDS, WORKERS, KILLS = 3_000, 2, 4
-AT_ONCE = 50
+RECORDS_PER_TRANSACTION = 50
 """Records in one transaction."""
 
 
@@ -49,7 +49,7 @@ class Worker(Thread):
 
     def _work(self, consumer: Consumer, producer: Producer) -> None:
         """One transaction. Some are aborted, and the same records come again."""
-        records = [record for record in consumer.consume(AT_ONCE, 0.3) if record.error() is None]
+        records = [record for record in consumer.consume(RECORDS_PER_TRANSACTION, 0.3) if record.error() is None]
         if not records:
             return
         producer.begin_transaction()

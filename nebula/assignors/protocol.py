@@ -82,9 +82,9 @@ def _bytes(data: bytes | None) -> bytes:
     return INT.pack(-1) if data is None else INT.pack(len(data)) + data
 
 
-def _partitions(places: Iterable[TopicPartition]) -> bytes:
+def _partitions(partitions: Iterable[TopicPartition]) -> bytes:
     topics: dict[str, list[int]] = {}
-    for topic, partition in places:
+    for topic, partition in partitions:
         topics.setdefault(topic, []).append(partition)
     out = [INT.pack(len(topics))]
     for topic, numbers in topics.items():
@@ -120,9 +120,9 @@ def decode_subscription(data: bytes | memoryview, assignor: str, instance: str |
     return TopicSubscription(topics, owned, generation, instance)
 
 
-def encode_assignment(places: AssignedPartitions) -> bytes:
+def encode_assignment(partitions: AssignedPartitions) -> bytes:
     """Encode a member's partitions for SyncGroup."""
-    return SHORT.pack(0) + _partitions(places) + _bytes(None)
+    return SHORT.pack(0) + _partitions(partitions) + _bytes(None)
 
 
 def decode_assignment(data: bytes | memoryview) -> AssignedPartitions:

@@ -27,17 +27,17 @@ def uniform_assign(
     least, more = divmod(len(free), len(members))
     result: dict[str, AssignedPartitions] = {}
     for name in in_order(members):
-        held = [place for place in sorted(members[name].owned) if place in free]
+        held = [tp for tp in sorted(members[name].owned) if tp in free]
         size = least + (more > 0 and len(held) > least)
         more -= size > least
         result[name] = held[:size]
-        for place in result[name]:
-            del free[place]
+        for tp in result[name]:
+            del free[tp]
     rest = iter(free)
-    for places in result.values():
-        extra = more > 0 and len(places) <= least
+    for tps in result.values():
+        extra = more > 0 and len(tps) <= least
         more -= extra
-        places += islice(rest, max(least + extra - len(places), 0))
+        tps += islice(rest, max(least + extra - len(tps), 0))
     return result
 
 
@@ -76,8 +76,8 @@ def range_assign(
     for topic, readers in readers_of(partitions, members).items():
         share, more = divmod(partitions[topic], len(readers))
         at = 0
-        for place, name in enumerate(readers[: partitions[topic]]):
-            size = share + (place < more)
+        for tp, name in enumerate(readers[: partitions[topic]]):
+            size = share + (tp < more)
             result[name] += [TopicPartition(topic, number) for number in range(at, at + size)]
             at += size
     return result
@@ -111,28 +111,28 @@ def owners(partitions: Mapping[str, int], members: Subscriptions) -> dict[TopicP
     found: dict[TopicPartition, tuple[int, str | None]] = {}
     for name in in_order(members):
         topics = frozenset(members[name].topics)
-        for place in members[name].owned:
-            if place.partition >= partitions.get(place.topic, 0) or place.topic not in topics:
+        for tp in members[name].owned:
+            if tp.partition >= partitions.get(tp.topic, 0) or tp.topic not in topics:
                 continue
-            generation, owner = found.get(place, (-2, None))
+            generation, owner = found.get(tp, (-2, None))
             if members[name].generation > generation:
-                found[place] = members[name].generation, name
+                found[tp] = members[name].generation, name
             elif members[name].generation == generation and owner != name:
-                found[place] = generation, None
-    return {place: owner for place, (_generation, owner) in found.items() if owner is not None}
+                found[tp] = generation, None
+    return {tp: owner for tp, (_generation, owner) in found.items() if owner is not None}
 
 
 def sticky_assign(partitions: Mapping[str, int], members: Subscriptions) -> dict[str, AssignedPartitions]:
     """Let members keep their partitions, assign the free ones, then move some until the loads are even."""
     readers, kept = readers_of(partitions, members), owners(partitions, members)
     loads = MemberLoads(in_order(members), readers)
-    for place, owner in sorted(kept.items()):
-        loads.give(owner, place)
-    for place in (TopicPartition(topic, number) for topic in readers for number in range(partitions[topic])):
-        if place not in kept:
-            loads.give(loads.lightest(loads.circle_of[place.topic]), place)
+    for tp, owner in sorted(kept.items()):
+        loads.give(owner, tp)
+    for tp in (TopicPartition(topic, number) for topic in readers for number in range(partitions[topic])):
+        if tp not in kept:
+            loads.give(loads.lightest(loads.circle_of[tp.topic]), tp)
     loads.level()
-    return {name: sorted(place for some in held.values() for place in some) for name, held in loads.held.items()}
+    return {name: sorted(tp for some in held.values() for tp in some) for name, held in loads.held.items()}
 
 
 class MemberLoads:
@@ -151,8 +151,8 @@ class MemberLoads:
             for name in who:
                 self.held[name][circle] = []
 
-    def give(self, name: str, place: TopicPartition) -> None:
-        self.held[name][self.circle_of[place.topic]].append(place)
+    def give(self, name: str, tp: TopicPartition) -> None:
+        self.held[name][self.circle_of[tp.topic]].append(tp)
         self._loads[name] += 1
 
     def lightest(self, circle: int) -> str:
@@ -177,7 +177,7 @@ class MemberLoads:
                     heapq.heappush(givers, (-self._loads[giver], order, giver))
 
     def _give_one(self, giver: str) -> bool:
-        takers = {circle: self.lightest(circle) for circle, places in self.held[giver].items() if places}
+        takers = {circle: self.lightest(circle) for circle, partitions in self.held[giver].items() if partitions}
         circle = min(takers, key=lambda each: self._loads[takers[each]], default=None)
         if circle is None or self._loads[giver] - self._loads[takers[circle]] < 2:
             return False
@@ -193,4 +193,4 @@ def cooperative_assign(partitions: Mapping[str, int], members: Subscriptions) ->
     rebalance assigns them to the new one (KIP-429)."""
     now = owners(partitions, members)
     goal = sticky_assign(partitions, members)
-    return {name: [place for place in places if now.get(place, name) == name] for name, places in goal.items()}
+    return {name: [tp for tp in tps if now.get(tp, name) == name] for name, tps in goal.items()}

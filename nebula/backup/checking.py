@@ -42,22 +42,22 @@ def uncovered(row: Iterable[BackupChunk], at: Offset, end: Offset) -> Iterator[G
         yield Gap(at, end, "their file is missing")
 
 
-def _content(place: Place, chunk: BackupChunk) -> bytes:
-    return committed_batches(place, chunk) if isinstance(chunk, TierChunk) else place.read(chunk.name)
+def _content(store: Place, chunk: BackupChunk) -> bytes:
+    return committed_batches(store, chunk) if isinstance(chunk, TierChunk) else store.read(chunk.name)
 
 
 def read_ahead(
-    place: Place, row: Sequence[BackupChunk], downloads: int = DOWNLOADS
+    store: Place, row: Sequence[BackupChunk], downloads: int = DOWNLOADS
 ) -> Iterator[tuple[BackupChunk, Callable[[], bytes]]]:
     """Yield each chunk with a function that returns its content, or raises. In a bucket, the next ones are downloaded meanwhile."""
-    if not isinstance(place, BackupBucket) or len(row) < 2:
-        yield from ((chunk, partial(_content, place, chunk)) for chunk in row)
+    if not isinstance(store, BackupBucket) or len(row) < 2:
+        yield from ((chunk, partial(_content, store, chunk)) for chunk in row)
         return
     pool = ThreadPoolExecutor(downloads, "download")
     ahead: deque[tuple[BackupChunk, Future[bytes]]] = deque()
     try:
         for chunk in row:
-            ahead.append((chunk, pool.submit(_content, place, chunk)))
+            ahead.append((chunk, pool.submit(_content, store, chunk)))
             while len(ahead) > 1 and sum(_weight(each) for each, _ in ahead) > downloads:
                 yield ahead[0][0], ahead.popleft()[1].result
         while ahead:
@@ -102,7 +102,7 @@ def merged(copied: Iterable[ChunkName], objects: Iterable[TierChunk]) -> list[Ba
 
 
 def batches_between(
-    place: Place,
+    store: Place,
     row: Sequence[BackupChunk],
     at: Offset,
     end: Offset,
@@ -114,7 +114,7 @@ def batches_between(
         lost(gap)
     reached = 0  # earlier offsets have been yielded or reported
     row = [chunk for chunk in row if chunk.end > at and chunk.first < end]
-    for index, (chunk, content) in enumerate(read_ahead(place, row, downloads)):
+    for index, (chunk, content) in enumerate(read_ahead(store, row, downloads)):
         if chunk.end <= reached:
             continue
         gaps: list[Gap] = []
@@ -140,18 +140,18 @@ def listed(faults: list[str]) -> str:
     return "; ".join(faults[:NAMED]) + (f"; and {len(faults) - NAMED:,} more" if len(faults) > NAMED else "")
 
 
-def inventory(place: Place, unverified: list[str] | None = None) -> tuple[list[BackupChunk], list[str]]:
+def inventory(store: Place, unverified: list[str] | None = None) -> tuple[list[BackupChunk], list[str]]:
     """The chunks and tier objects of a backup, and sentences about corrupt catalogs and missing offsets.
 
     :param unverified: gets `CurrentTopic.unverified` of the newest restore point.
     """
-    copied = chunks(place.names())
+    copied = chunks(store.names())
     files: dict[str, BackupChunk] = {chunk.name: chunk for row in copied.values() for chunk in row}
     faults: list[str] = []
     tier = None
-    every = moments(place)
-    for catalog in readable(place, every, faults):
-        tier = tier or TierListing(place, catalog.cluster)
+    every = moments(store)
+    for catalog in readable(store, every, faults):
+        tier = tier or TierListing(store, catalog.cluster)
         for name in catalog.topics:
             objects = tier.usable(catalog, name)
             files |= {each.name: each for row in objects.values() for each in row}
@@ -169,19 +169,19 @@ def inventory(place: Place, unverified: list[str] | None = None) -> tuple[list[B
     return list(files.values()), faults
 
 
-def checked(place: Place, on_progress: Callable[[int], object]) -> int:
+def checked(store: Place, on_progress: Callable[[int], object]) -> int:
     """Verify a backup and return its number of batches. `on_progress` is called with the number of files just read.
 
     :raises BackupFailed: catalogs or batches are corrupt, chunks are missing, or there is no whole backup.
     """
-    files, faults = inventory(place)
+    files, faults = inventory(store)
     count = 0
     unreadable: list[tuple[BackupChunk, Gap]] = []
-    for chunk, content in read_ahead(place, files):
+    for chunk, content in read_ahead(store, files):
         count += sum(1 for _batch in whole_batches(chunk, content, lambda gap: unreadable.append((chunk, gap))))
         on_progress(1)
     if any(isinstance(chunk, TierChunk) for chunk, _gap in unreadable):  # retention may have deleted it meanwhile
-        files, faults = inventory(place)
+        files, faults = inventory(store)
     names = {chunk.name for chunk in files}
     faults += [gap.why for chunk, gap in unreadable if chunk.name in names]
     if faults:

@@ -26,7 +26,7 @@ from nebula.wire.errors import NONE
 
 S = TypeVar("S")
 T = TypeVar("T")
-AT_ONCE = 32
+MAX_CONCURRENT_REQUESTS = 32
 """The number of concurrent small requests. One sync or election then serves many."""
 FETCHED = 8 << 20
 """The size of a fetch response, unless its first batch is larger."""
@@ -85,7 +85,7 @@ def is_transient(error: ClientError) -> bool:
 
 def side_by_side(ask: Callable[[S], T], items: Iterable[S]) -> list[T]:
     """Map `ask` over the items concurrently, keeping their order. Thousands of sequential requests would mostly wait."""
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+    with ThreadPoolExecutor(MAX_CONCURRENT_REQUESTS) as pool:
         return list(pool.map(ask, items))
 
 
@@ -104,63 +104,65 @@ class ClusterAccess:
         self._run(lambda _deadline: _slept(self._core.loop, seconds))
 
     def offsets(
-        self, places: Iterable[TopicPartition], timeout: float | None = None
+        self, partitions: Iterable[TopicPartition], timeout: float | None = None
     ) -> dict[TopicPartition, tuple[Offset, Offset]]:
         """The first offset of each partition, and the end of what no transaction may still take back."""
-        wanted, cluster = list(places), self._core.cluster
+        wanted, cluster = list(partitions), self._core.cluster
 
         async def ask(deadline: float) -> dict[TopicPartition, tuple[Offset, Offset]]:
             first = await list_offsets(cluster, dict.fromkeys(wanted, EARLIEST), deadline)
             end = await list_offsets(cluster, dict.fromkeys(wanted, LATEST), deadline, COMMITTED)
-            return {place: (first[place][0], end[place][0]) for place in wanted}
+            return {tp: (first[tp][0], end[tp][0]) for tp in wanted}
 
         return self._run(ask, timeout) if wanted else {}
 
-    def high_watermarks(self, places: Iterable[TopicPartition]) -> dict[TopicPartition, Offset]:
+    def high_watermarks(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, Offset]:
         """The end of each partition, including the records of open transactions."""
-        found = self._run(lambda deadline: list_offsets(self._core.cluster, dict.fromkeys(places, LATEST), deadline))
-        return {place: row[0] for place, row in found.items()}
+        found = self._run(
+            lambda deadline: list_offsets(self._core.cluster, dict.fromkeys(partitions, LATEST), deadline)
+        )
+        return {tp: row[0] for tp, row in found.items()}
 
     def topic_report(self, topic: str, path: str) -> Any:
         """A report that needs permissions only on `topic`; None if the cluster is not Nebula."""
         return self._run(lambda deadline: self._core.admin.report(path, deadline, topic=topic))
 
-    def available_offsets(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, tuple[Offset, Offset]]:
+    def available_offsets(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, tuple[Offset, Offset]]:
         """Like `offsets`, but omits partitions that do not respond. :raises ClientError: the whole cluster does not respond."""
         with suppress(ClientError):
-            return self.offsets(places)
+            return self.offsets(partitions)
         self.client.nodes()
 
-        def alone(place: TopicPartition) -> dict[TopicPartition, tuple[Offset, Offset]]:
+        def alone(tp: TopicPartition) -> dict[TopicPartition, tuple[Offset, Offset]]:
             try:
-                return self.offsets([place], LAST_TRY_S)
+                return self.offsets([tp], LAST_TRY_S)
             except ClientError as failed:
                 if not is_transient(failed):
                     raise
                 return {}
 
-        return {place: span for found in side_by_side(alone, places) for place, span in found.items()}
+        return {tp: span for found in side_by_side(alone, partitions) for tp, span in found.items()}
 
-    def fetch(self, place: TopicPartition, offset: Offset) -> Fetched:
+    def fetch(self, tp: TopicPartition, offset: Offset) -> Fetched:
         """Batches of format v2 from the one with `offset` on.
 
         :raises nebula.errors.OffsetOutOfRange: the partition begins behind it. :raises BackupFailed: an old message is corrupt.
         """
-        return self._fetch(place, offset, FETCHED)
+        return self._fetch(tp, offset, FETCHED)
 
-    def _fetch(self, place: TopicPartition, offset: Offset, size: int, timeout: float | None = None) -> Fetched:
-        found = self._run(lambda deadline: fetch_batches(self._core.cluster, place, offset, size, deadline), timeout)
+    def _fetch(self, tp: TopicPartition, offset: Offset, size: int, timeout: float | None = None) -> Fetched:
+        found = self._run(lambda deadline: fetch_batches(self._core.cluster, tp, offset, size, deadline), timeout)
         try:
             return Fetched(in_format_v2(found.data), found.aborted)
         except InvalidBatch as error:
             raise BackupFailed(
-                f"{place} cannot be read from offset {offset} on: {error}. Repair that partition, or name the other topics with -t"
+                f"{tp} cannot be read from offset {offset} on: {error}. Repair that partition, or name the other topics with -t"
             ) from error
 
-    def epoch_at(self, place: TopicPartition, offset: Offset) -> int | None:
+    def epoch_at(self, tp: TopicPartition, offset: Offset) -> int | None:
         """The leader epoch of the batch with this offset; None if the cluster cannot say."""
         with suppress(ClientError):
-            data = self._fetch(place, offset, 1, LAST_TRY_S).data
+            data = self._fetch(tp, offset, 1, LAST_TRY_S).data
             return epoch_at(data[: whole(data)[0]], offset)
         return None
 
@@ -177,31 +179,31 @@ class ClusterAccess:
                     found[TopicPartition(topic, row["partition"])] = status
         return found
 
-    def put_back(self, place: TopicPartition, batches: bytes) -> None:
+    def put_back(self, tp: TopicPartition, batches: bytes) -> None:
         """Send batches to a topic that is being restored. They say themselves where they belong. After an error some may be there."""
-        part = {"index": place.partition, "records": batches}
+        part = {"index": tp.partition, "records": batches}
         body = {
             "transactional_id": None, "acks": -1, "timeout_ms": int(self._core.settings.request_timeout * 1000),
-            "topic_data": [{"name": place.topic, "partition_data": [part]}],
+            "topic_data": [{"name": tp.topic, "partition_data": [part]}],
         }  # fmt: skip
 
         async def send(deadline: float) -> None:
-            leader = await self._core.cluster.leader(place, deadline)
+            leader = await self._core.cluster.leader(tp, deadline)
             try:
                 connection = self._core.cluster.node(leader)
                 answer = (await connection.call(PRODUCE, body, self._core.settings.request_timeout)).body
                 row = answer["responses"][0]["partition_responses"][0]
-                self._check(row, f"restoring {place}: {row.get('error_message') or ''}", "WRITE", place)
+                self._check(row, f"restoring {tp}: {row.get('error_message') or ''}", "WRITE", tp)
             except ClientError as failed:
                 if failed.retriable:
-                    self._core.cluster.metadata.lost(place)
+                    self._core.cluster.metadata.lost(tp)
                 raise
 
         self._run(send)
 
-    def _check(self, row: Mapping[str, Any], what: str, right: str, place: TopicPartition) -> None:
+    def _check(self, row: Mapping[str, Any], what: str, right: str, tp: TopicPartition) -> None:
         if row["error_code"] != NONE:
-            raise self._core.cluster.refusal(row["error_code"], what, right, "TOPIC", place.topic)
+            raise self._core.cluster.refusal(row["error_code"], what, right, "TOPIC", tp.topic)
 
     def all_groups(self) -> list[GroupRow]:
         """The groups of every coordinator. The client's own list lacks those of a node that is down, loads, or was just elected.
@@ -220,20 +222,20 @@ class ClusterAccess:
         """All committed offsets of a consumer group, with their origins."""
         coordinator = NonMemberCoordinator(self._core.cluster, group)
         return {
-            place: StoredOffset(
+            tp: StoredOffset(
                 row["committed_offset"], row["metadata"] or "", row.get("source_offset", -1), row.get("writer", 0)
             )
-            for place, row in self._run(lambda deadline: fetch_offset_rows(coordinator, None, deadline, False)).items()
+            for tp, row in self._run(lambda deadline: fetch_offset_rows(coordinator, None, deadline, False)).items()
             if row["committed_offset"] >= 0
         }
 
     def commit(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset | StoredOffset]) -> None:
         """Set a group's offsets. :raises nebula.errors.ClientError: it has members."""
         cluster = self._core.cluster
-        plain = {place: CommittedOffset(at.offset, at.metadata) for place, at in offsets.items()}
+        plain = {tp: CommittedOffset(at.offset, at.metadata) for tp, at in offsets.items()}
         origins = {
-            place: {"source_offset": at.source_offset, "writer": at.writer}
-            for place, at in offsets.items()
+            tp: {"source_offset": at.source_offset, "writer": at.writer}
+            for tp, at in offsets.items()
             if isinstance(at, StoredOffset) and at.source_offset >= 0
         }
         self._run(
@@ -261,7 +263,7 @@ class ClusterAccess:
 
     def share_starts(self, group: str) -> dict[TopicPartition, Offset]:
         """The start offsets of a share group."""
-        return {place: position.start for place, position in self.share_positions(group).items()}
+        return {tp: position.start for tp, position in self.share_positions(group).items()}
 
     def begin_share(
         self,
@@ -271,10 +273,10 @@ class ClusterAccess:
     ) -> None:
         """Let a share group begin at these offsets, with these spans after them. :raises nebula.errors.ClientError: it has members."""
         topics: dict[str, list[dict[str, Any]]] = {}
-        for place, start in starts.items():
-            packed = pack_spans((spans or {}).get(place, ()))
-            part = {"partition_index": place.partition, "start_offset": start, "spans": packed}
-            topics.setdefault(place.topic, []).append(part)
+        for tp, start in starts.items():
+            packed = pack_spans((spans or {}).get(tp, ()))
+            part = {"partition_index": tp.partition, "start_offset": start, "spans": packed}
+            topics.setdefault(tp.topic, []).append(part)
         rows = [{"topic_name": name, "partitions": parts} for name, parts in topics.items()]
         what = f"setting the offsets of share group {group!r}"
         answer = self._ask_coordinator(group, ALTER_SHARE_OFFSETS, {"group_id": group, "topics": rows}, what)

@@ -79,41 +79,41 @@ def chunks(names: Iterable[str]) -> dict[tuple[str, int], list[ChunkName]]:
     return found
 
 
-def made_at(place: Place) -> list[str]:
+def made_at(store: Place) -> list[str]:
     """The moments of a place's catalogs, oldest first."""
-    return [parts[1] for name in place.names() if (parts := CATALOG_NAME.fullmatch(name))]
+    return [parts[1] for name in store.names() if (parts := CATALOG_NAME.fullmatch(name))]
 
 
-def catalog_of(place: Place, made: str) -> Catalog:
+def catalog_of(store: Place, made: str) -> Catalog:
     """Read one catalog. :raises nebula.model.DecodeError: it is corrupt."""
-    return Catalog.decode(place.read(f"catalogs/{made}.json"))
+    return Catalog.decode(store.read(f"catalogs/{made}.json"))
 
 
-def catalogs(place: Place) -> list[Catalog]:
+def catalogs(store: Place) -> list[Catalog]:
     """All catalogs of a backup target, oldest first. :raises nebula.model.DecodeError: one is corrupt."""
-    return [catalog_of(place, made) for made in made_at(place)]
+    return [catalog_of(store, made) for made in made_at(store)]
 
 
-def readable(place: Place, every: Iterable[str], unreadable: list[str]) -> Iterator[Catalog]:
+def readable(store: Place, every: Iterable[str], unreadable: list[str]) -> Iterator[Catalog]:
     """The catalogs of these moments that can be read. `unreadable` gets a sentence about each other one."""
     for made in every:
         try:
-            yield catalog_of(place, made)
+            yield catalog_of(store, made)
         except DecodeError as wrong:
             unreadable.append(f"catalogs/{made}.json cannot be read: {wrong}")
 
 
-def moments(place: Place) -> list[str]:
+def moments(store: Place) -> list[str]:
     """The moments of a place that should have some. :raises BackupFailed: it has none."""
-    every = made_at(place)
-    if not every and isinstance(place, BackupBucket) and clusters_in(place):
+    every = made_at(store)
+    if not every and isinstance(store, BackupBucket) and clusters_in(store):
         raise BackupFailed(
-            f"{place.path} contains no complete backup, but a cluster has used it for tiered storage. `nebula backup restore` "
+            f"{store.path} contains no complete backup, but a cluster has used it for tiered storage. `nebula backup restore` "
             "without --at restores the uploaded records from there. To create a backup, run `nebula backup create`"
         )
     if not every:
         raise BackupFailed(
-            f"{place.path} contains no complete backup. Check the name, or create one with `nebula backup create`"
+            f"{store.path} contains no complete backup. Check the name, or create one with `nebula backup create`"
         )
     return every
 
@@ -135,13 +135,13 @@ def _set_at(configs: Mapping[str, Config], source: int) -> dict[str, str]:
 class BackupWriter:
     """Writes one backup. `notes` collects warnings for the user, and `catalog.incomplete` lists what could not be copied."""
 
-    def __init__(self, cluster: ClusterAccess, place: Place, now: datetime | None = None) -> None:
+    def __init__(self, cluster: ClusterAccess, store: Place, now: datetime | None = None) -> None:
         self._cluster = cluster
         self._client = cluster.client
-        self._place = place
+        self._store = store
         now = now or datetime.now(UTC)
         self._made, self._now_ms = now.strftime(MOMENT), int(now.timestamp() * 1000)
-        self._chunks = chunks(place.names())
+        self._chunks = chunks(store.names())
         self._copies = {folder[:ID_DIGITS]: folder for folder, _number in sorted(self._chunks)}
         """The folder of each topic's newest chunks, by topic ID."""
         self._were_compacted: set[str] = set()
@@ -151,7 +151,7 @@ class BackupWriter:
         self.catalog = Catalog(self._made, self._client.cluster_id() or "")
         """The catalog of everything examined so far."""
         self._previous = Catalog("", self.catalog.cluster)
-        self._tier = TierListing(place, self.catalog.cluster)
+        self._tier = TierListing(store, self.catalog.cluster)
         self._tier_status: dict[TopicPartition, TierPartition] = {}
         self._uploaded: dict[TopicPartition, list[OffsetSpan]] = {}
         """The offsets that objects at the backup's URL cover."""
@@ -179,30 +179,32 @@ class BackupWriter:
         if topics is not None:
             names = list(dict.fromkeys([*topics, *(name for name in names if target_of(name) in topics)]))
         found = {name: known for name, known in zip(names, side_by_side(self._topic, names), strict=True) if known}
-        places = {
+        partitions = {
             name: [TopicPartition(name, number) for number in range(len(topic.partitions))]
             for name, (topic, _configs) in found.items()
         }
         tiered = self._list_tier(found)
-        offsets = self._cluster.available_offsets([each for row in places.values() for each in row])
-        for spans in side_by_side(lambda name: self._cut_schedules(name, places, offsets), filter(target_of, found)):
+        offsets = self._cluster.available_offsets([each for row in partitions.values() for each in row])
+        for spans in side_by_side(
+            lambda name: self._cut_schedules(name, partitions, offsets), filter(target_of, found)
+        ):
             offsets |= spans
-        side_by_side(lambda place: self._check_continues(found[place.topic][0], place, *offsets[place]), offsets)
+        side_by_side(lambda tp: self._check_continues(found[tp.topic][0], tp, *offsets[tp]), offsets)
         for name, (topic, configs) in found.items():
-            topic.partitions[:] = [self._span(topic, place, offsets.get(place)) for place in places[name]]
+            topic.partitions[:] = [self._span(topic, tp, offsets.get(tp)) for tp in partitions[name]]
             if name in tiered:
                 self._refer_to_tier(name, topic)
             self.catalog.topics[name] = topic = replace(topic, id=self._folder(name, topic, configs))
-            read = (place for place in places[name] if place not in self._unread)
-            self.left += sum(end - first for place in read for first, end in self._uncopied(topic, place))
+            read = (tp for tp in partitions[name] if tp not in self._unread)
+            self.left += sum(end - first for tp in read for first, end in self._uncopied(topic, tp))
 
     def _cut_schedules(
-        self, name: str, places: Mapping[str, list[TopicPartition]], available: PartitionSpans
+        self, name: str, partitions: Mapping[str, list[TopicPartition]], available: PartitionSpans
     ) -> PartitionSpans:
         """The offsets of a schedule topic and its target at which each scheduled record is in exactly one of them."""
         target = target_of(name)
-        both = [*places[name], *places.get(target, ())]
-        if target not in places or not all(place in available for place in both):  # `_span` reports missing leaders
+        both = [*partitions[name], *partitions.get(target, ())]
+        if target not in partitions or not all(tp in available for tp in both):  # `_span` reports missing leaders
             return {}
         try:
             return consistent_offsets(self._cluster, target, both)
@@ -221,78 +223,78 @@ class BackupWriter:
         }  # fmt: skip
         for status in side_by_side(self._cluster.tier_status, tiered):
             self._tier_status |= status
-        if not tiered or not isinstance(self._place, BackupBucket):
+        if not tiered or not isinstance(self._store, BackupBucket):
             return []
-        places = [
+        partitions = [
             TopicPartition(name, number)
             for name, topic in tiered.items()
             for number in range(len(topic.partitions) if topic.id in self._tier.topic_ids else 0)
         ]
-        found = side_by_side(lambda place: self._list_partition(tiered[place.topic], place), places)
-        self._uploaded = dict(zip(places, found, strict=True))
+        found = side_by_side(lambda tp: self._list_partition(tiered[tp.topic], tp), partitions)
+        self._uploaded = dict(zip(partitions, found, strict=True))
         return list(tiered)
 
-    def _list_partition(self, topic: CatalogTopic, place: TopicPartition) -> list[OffsetSpan]:
+    def _list_partition(self, topic: CatalogTopic, tp: TopicPartition) -> list[OffsetSpan]:
         """The offsets that a partition's objects cover. Those that the previous backup refers to are not listed again."""
-        previous = self._previous_copy(topic, place)
-        first = previous.partitions[place.partition][0] if previous is not None else 0
-        ends = self._previous.tier_ends.get(place.topic, {}) if previous is not None else {}
-        if first < (referenced := ends.get(str(place.partition), first)):
-            if self._status(place).uploaded == referenced:
+        previous = self._previous_copy(topic, tp)
+        first = previous.partitions[tp.partition][0] if previous is not None else 0
+        ends = self._previous.tier_ends.get(tp.topic, {}) if previous is not None else {}
+        if first < (referenced := ends.get(str(tp.partition), first)):
+            if self._status(tp).uploaded == referenced:
                 return [(first, referenced)]
-            later = self._tier.spans(topic.id, place.partition, referenced)
+            later = self._tier.spans(topic.id, tp.partition, referenced)
             if (
                 later and later[0][0] < referenced
             ):  # otherwise the objects have been deleted, and perhaps uploaded again
                 return [(first, later[0][1]), *later[1:]]
-        return self._tier.spans(topic.id, place.partition)
+        return self._tier.spans(topic.id, tp.partition)
 
-    def _status(self, place: TopicPartition) -> TierPartition:
-        return self._tier_status.get(place, TierPartition())
+    def _status(self, tp: TopicPartition) -> TierPartition:
+        return self._tier_status.get(tp, TierPartition())
 
     def _refer_to_tier(self, name: str, topic: CatalogTopic) -> None:
         ends = self.catalog.tier_ends[name] = {}
         for number, (first, end) in enumerate(topic.partitions):
-            place = TopicPartition(name, number)
-            spans = self._uploaded.get(place)
-            if place in self._unread:
-                previous = self._previous.tier_ends.get(name, {}) if self._previous_copy(topic, place) else {}
+            tp = TopicPartition(name, number)
+            spans = self._uploaded.get(tp)
+            if tp in self._unread:
+                previous = self._previous.tier_ends.get(name, {}) if self._previous_copy(topic, tp) else {}
                 ends[str(number)] = previous.get(str(number), first)
-            elif spans and (spans[-1][1] > end or self._status(place).is_foreign):
+            elif spans and (spans[-1][1] > end or self._status(tp).is_foreign):
                 self.notes.append(
-                    f"{place} is copied, because the tier has objects that are not from its log. Run `nebula tier check`"
+                    f"{tp} is copied, because the tier has objects that are not from its log. Run `nebula tier check`"
                 )
             else:
-                ends[str(number)] = self._covered_end(topic, place, first) if spans else first
+                ends[str(number)] = self._covered_end(topic, tp, first) if spans else first
         if any(ends.get(str(number), first) > first for number, (first, _end) in enumerate(topic.partitions)):
             self.referenced.append(name)
 
-    def _covered_end(self, topic: CatalogTopic, place: TopicPartition, first: Offset) -> Offset:
+    def _covered_end(self, topic: CatalogTopic, tp: TopicPartition, first: Offset) -> Offset:
         """The offset up to which the backup refers to a partition's objects. It passes a hole, unless a chunk has those records."""
-        spans, lost = self._uploaded[place], [hole[:2] for hole in self._status(place).lost]
+        spans, lost = self._uploaded[tp], [hole[:2] for hole in self._status(tp).lost]
         end = max(first, spans[-1][1])
-        copied = self._copied(self._copies.get(topic.id, topic.id), place)
+        copied = self._copied(self._copies.get(topic.id, topic.id), tp)
         saved = [hole for hole in lost if _without(hole, copied) != [hole]]
         return max(first, min([end, *(gap[0] for gap in (*_without((first, end), [*spans, *lost]), *saved))]))
 
-    def _copied(self, folder: str, place: TopicPartition) -> list[OffsetSpan]:
-        return [(chunk.first, chunk.end) for chunk in self._chunks.get((folder, place.partition), ())]
+    def _copied(self, folder: str, tp: TopicPartition) -> list[OffsetSpan]:
+        return [(chunk.first, chunk.end) for chunk in self._chunks.get((folder, tp.partition), ())]
 
-    def _uncopied(self, topic: CatalogTopic, place: TopicPartition) -> list[OffsetSpan]:
+    def _uncopied(self, topic: CatalogTopic, tp: TopicPartition) -> list[OffsetSpan]:
         """The ranges of a partition that are to be read. They include the holes of earlier backups, which may have been repaired."""
-        first, end = topic.partitions[place.partition]
-        lost = (hole[:2] for hole in self._status(place).lost)
-        return _without((self._tier_end(place, first), end), [*self._copied(topic.id, place), *lost])
+        first, end = topic.partitions[tp.partition]
+        lost = (hole[:2] for hole in self._status(tp).lost)
+        return _without((self._tier_end(tp, first), end), [*self._copied(topic.id, tp), *lost])
 
-    def _tier_end(self, place: TopicPartition, first: Offset) -> Offset:
+    def _tier_end(self, tp: TopicPartition, first: Offset) -> Offset:
         """The first offset of a partition for which the backup needs a copy."""
-        return self.catalog.tier_ends.get(place.topic, {}).get(str(place.partition), first)
+        return self.catalog.tier_ends.get(tp.topic, {}).get(str(tp.partition), first)
 
     def _read_previous(self) -> None:
-        for previous in islice(readable(self._place, reversed(made_at(self._place)), self.notes), 1):
+        for previous in islice(readable(self._store, reversed(made_at(self._store)), self.notes), 1):
             if previous.cluster != self.catalog.cluster:
                 raise BackupFailed(
-                    f"{self._place.path} contains a backup of another cluster, {previous.cluster}; this cluster is "
+                    f"{self._store.path} contains a backup of another cluster, {previous.cluster}; this cluster is "
                     f"{self.catalog.cluster}. Use a new location"
                 )
             self._previous = previous
@@ -304,45 +306,45 @@ class BackupWriter:
                 if "compact" in topic.configs.get("cleanup.policy", usual)
             }
 
-    def _check_continues(self, topic: CatalogTopic, place: TopicPartition, first: Offset, end: Offset) -> None:
+    def _check_continues(self, topic: CatalogTopic, tp: TopicPartition, first: Offset, end: Offset) -> None:
         """Note a partition as diverged if it is shorter than its copy, or has another batch where the copy ends."""
-        have = self._chunks.get((self._copies.get(topic.id, topic.id), place.partition))
+        have = self._chunks.get((self._copies.get(topic.id, topic.id), tp.partition))
         diverged = bool(have and max(chunk.end for chunk in have) > end)
-        previous = self._previous_copy(topic, place)
-        if previous is not None and (epoch := previous.epochs.get(str(place.partition))) is not None:
-            copied = previous.partitions[place.partition][1]
+        previous = self._previous_copy(topic, tp)
+        if previous is not None and (epoch := previous.epochs.get(str(tp.partition))) is not None:
+            copied = previous.partitions[tp.partition][1]
             if copied == end:
-                topic.epochs[str(place.partition)] = epoch
+                topic.epochs[str(tp.partition)] = epoch
             elif first < copied < end:
-                diverged |= self._cluster.epoch_at(place, copied - 1) not in (None, epoch)
-        if diverged and (key := f"{topic.id}/{place.partition}") not in self.catalog.diverged:
+                diverged |= self._cluster.epoch_at(tp, copied - 1) not in (None, epoch)
+        if diverged and (key := f"{topic.id}/{tp.partition}") not in self.catalog.diverged:
             self.catalog.diverged.append(key)
 
     def _span(
-        self, topic: CatalogTopic, place: TopicPartition, span: tuple[Offset, Offset] | None
+        self, topic: CatalogTopic, tp: TopicPartition, span: tuple[Offset, Offset] | None
     ) -> tuple[Offset, Offset]:
         """The offsets that the backup will have of a partition: `span`, or those of the previous backup if it cannot be copied."""
-        if f"{topic.id}/{place.partition}" in self.catalog.diverged:
+        if f"{topic.id}/{tp.partition}" in self.catalog.diverged:
             why = "the cluster has lost records that this backup contains. Keep this backup, and create the next one in a new location"
         elif span is None:
             why = "it has no leader"
         else:
             return span
-        previous = self._previous_copy(topic, place)
-        first, end = previous.partitions[place.partition] if previous is not None else (0, 0)
-        if previous is not None and str(place.partition) in previous.epochs:
-            topic.epochs[str(place.partition)] = previous.epochs[str(place.partition)]
-        self._unread.add(place)
-        self.catalog.incomplete.append([place.topic, f"{place} from offset {end} on ({why})"])
+        previous = self._previous_copy(topic, tp)
+        first, end = previous.partitions[tp.partition] if previous is not None else (0, 0)
+        if previous is not None and str(tp.partition) in previous.epochs:
+            topic.epochs[str(tp.partition)] = previous.epochs[str(tp.partition)]
+        self._unread.add(tp)
+        self.catalog.incomplete.append([tp.topic, f"{tp} from offset {end} on ({why})"])
         return first, end
 
-    def _previous_copy(self, topic: CatalogTopic, place: TopicPartition) -> CatalogTopic | None:
+    def _previous_copy(self, topic: CatalogTopic, tp: TopicPartition) -> CatalogTopic | None:
         """The topic in the previous backup, if that has this partition of it."""
-        previous = self._previous.topics.get(place.topic)
+        previous = self._previous.topics.get(tp.topic)
         same = (
             previous is not None
             and previous.id[:ID_DIGITS] == topic.id[:ID_DIGITS]
-            and place.partition < len(previous.partitions)
+            and tp.partition < len(previous.partitions)
         )
         return previous if same else None
 
@@ -371,19 +373,15 @@ class BackupWriter:
         """Note a group's positions. False: its coordinator does not answer."""
 
         def chosen(found: Mapping[TopicPartition, T]) -> list[tuple[TopicPartition, T]]:
-            return [(place, found[place]) for place in sorted(found) if topics is None or place.topic in topics]
+            return [(tp, found[tp]) for tp in sorted(found) if topics is None or tp.topic in topics]
 
         try:
             if group.kind != SHARE:
                 if commits := chosen(self._cluster.stored_offsets(group.name)):
-                    self.catalog.groups[group.name] = [
-                        CatalogOffset(place.topic, place.partition, *at) for place, at in commits
-                    ]
+                    self.catalog.groups[group.name] = [CatalogOffset(tp.topic, tp.partition, *at) for tp, at in commits]
             elif positions := chosen(self._cluster.share_positions(group.name)):
-                self.catalog.share_groups[group.name] = [
-                    [*place, at.start, *(at.spans or ())] for place, at in positions
-                ]
-                if any(at.spans is None for _place, at in positions):
+                self.catalog.share_groups[group.name] = [[*tp, at.start, *(at.spans or ())] for tp, at in positions]
+                if any(at.spans is None for _store, at in positions):
                     self.notes.append(
                         f"share group {group.name}: this cluster reports only the first unsettled job of each partition. After a restore"
                         " all later jobs are delivered at once, also those that are finished or delayed"
@@ -498,7 +496,7 @@ class BackupWriter:
     def _begin(self, topic: str, number: int, first: Offset) -> Offset:
         """Where reading begins: behind what earlier backups have, or where the partition begins."""
         have = self._chunks.get((topic, number), ())
-        if not isinstance(self._place, BackupBucket):
+        if not isinstance(self._store, BackupBucket):
             return max(first, have[-1].end) if have else first
         for chunk in have:  # chunks have gaps where earlier backups referred to objects, which may be gone now
             if chunk.first <= first < chunk.end:
@@ -511,63 +509,63 @@ class BackupWriter:
         for name, topic in sorted(self.catalog.topics.items(), key=lambda each: not target_of(each[0])):
             try:
                 for number in range(len(topic.partitions)):
-                    place = TopicPartition(name, number)
-                    if place in self._unread:
-                        self._carry_over(topic, place)
+                    tp = TopicPartition(name, number)
+                    if tp in self._unread:
+                        self._carry_over(topic, tp)
                     else:
-                        self._partition(topic, place, on_progress)
+                        self._partition(topic, tp, on_progress)
             except NoSuchTopic:
                 self.notes.append(f"{name} was deleted during the backup, and is skipped")
                 del self.catalog.topics[name]
                 self.catalog.tier_ends.pop(name, None)
-        self._place.write(f"catalogs/{self._made}.json", self.catalog.encode())
+        self._store.write(f"catalogs/{self._made}.json", self.catalog.encode())
 
-    def _carry_over(self, topic: CatalogTopic, place: TopicPartition) -> None:
+    def _carry_over(self, topic: CatalogTopic, tp: TopicPartition) -> None:
         """Reuse the earlier chunks of an unreadable partition, for a topic that is being copied afresh."""
-        previous = self._previous_copy(topic, place)
-        begin = self._begin(topic.id, place.partition, 0)
-        for chunk in self._chunks.get((previous.id, place.partition), ()) if previous is not None else ():
+        previous = self._previous_copy(topic, tp)
+        begin = self._begin(topic.id, tp.partition, 0)
+        for chunk in self._chunks.get((previous.id, tp.partition), ()) if previous is not None else ():
             if chunk.first >= begin:
-                self._place.write(
-                    ChunkName(topic.id, place.partition, chunk.first, chunk.end).name, self._place.read(chunk.name)
+                self._store.write(
+                    ChunkName(topic.id, tp.partition, chunk.first, chunk.end).name, self._store.read(chunk.name)
                 )
 
-    def _partition(self, topic: CatalogTopic, place: TopicPartition, on_progress: Callable[[int], object]) -> None:
+    def _partition(self, topic: CatalogTopic, tp: TopicPartition, on_progress: Callable[[int], object]) -> None:
         """Copy what the backup lacks of a partition. The copy continues after records that tiered storage cannot deliver."""
-        first, end = topic.partitions[place.partition]
-        for hole in self._status(place).lost:
-            for span in _without((max(first, hole.first), min(end, hole.end)), self._copied(topic.id, place)):
-                self._leave_out(place, span, f"their objects in tiered storage are {hole.why}")
-        for at, stop in self._uncopied(topic, place):
+        first, end = topic.partitions[tp.partition]
+        for hole in self._status(tp).lost:
+            for span in _without((max(first, hole.first), min(end, hole.end)), self._copied(topic.id, tp)):
+                self._leave_out(tp, span, f"their objects in tiered storage are {hole.why}")
+        for at, stop in self._uncopied(topic, tp):
             while at < stop:
-                at, failed = self._copy(topic, place, at, stop, on_progress)
+                at, failed = self._copy(topic, tp, at, stop, on_progress)
                 if failed is None:
                     break
-                low = self._cluster.offsets([place])[place][0] if isinstance(failed, OffsetOutOfRange) else at
+                low = self._cluster.offsets([tp])[tp][0] if isinstance(failed, OffsetOutOfRange) else at
                 if low > at:  # the records were deleted before they were read
                     resumed = min(low, stop)
-                    topic.partitions[place.partition] = min(low, end), end
+                    topic.partitions[tp.partition] = min(low, end), end
                 else:
                     self._client.nodes()  # raises if the whole cluster is unreachable
-                    resumed = min(stop, self._after_hole(place, at) or stop)
+                    resumed = min(stop, self._after_hole(tp, at) or stop)
                     why = failed.text or failed.what
-                    if resumed == end and at >= self._status(place).local_start:
-                        self.catalog.incomplete.append([place.topic, f"{place} from offset {at} on ({why})"])
-                        topic.partitions[place.partition] = topic.partitions[place.partition][0], at
+                    if resumed == end and at >= self._status(tp).local_start:
+                        self.catalog.incomplete.append([tp.topic, f"{tp} from offset {at} on ({why})"])
+                        topic.partitions[tp.partition] = topic.partitions[tp.partition][0], at
                         return
-                    self._leave_out(place, (at, resumed), why)
+                    self._leave_out(tp, (at, resumed), why)
                 on_progress(resumed - at)
                 at = resumed
 
-    def _leave_out(self, place: TopicPartition, span: OffsetSpan, why: str) -> None:
-        self.catalog.incomplete.append([place.topic, f"offsets {span[0]} to {span[1] - 1} of {place} ({why})"])
+    def _leave_out(self, tp: TopicPartition, span: OffsetSpan, why: str) -> None:
+        self.catalog.incomplete.append([tp.topic, f"offsets {span[0]} to {span[1] - 1} of {tp} ({why})"])
 
-    def _after_hole(self, place: TopicPartition, at: Offset) -> Offset | None:
+    def _after_hole(self, tp: TopicPartition, at: Offset) -> Offset | None:
         """Where a tiered partition may be readable again after a fetch at `at` has failed; None if that offset is local."""
-        if place in self._tier_status:
+        if tp in self._tier_status:
             with suppress(ClientError):
-                self._tier_status |= self._cluster.tier_status(place.topic)
-        status = self._status(place)
+                self._tier_status |= self._cluster.tier_status(tp.topic)
+        status = self._status(tp)
         for hole in status.holes:
             if hole.first <= at < hole.end:
                 self._skipped_downloads += hole not in status.lost
@@ -576,44 +574,44 @@ class BackupWriter:
         return status.local_start if at < status.local_start else None
 
     def _copy(
-        self, topic: CatalogTopic, place: TopicPartition, at: Offset, end: Offset, on_progress: Callable[[int], object]
+        self, topic: CatalogTopic, tp: TopicPartition, at: Offset, end: Offset, on_progress: Callable[[int], object]
     ) -> tuple[Offset, ClientError | None]:
         """Copy a partition from `at` to `end`. Return how far the copy reaches, and the error that has ended it early."""
         begun, data = at, bytearray()
-        last = topic.partitions[place.partition][1] - 1
+        last = topic.partitions[tp.partition][1] - 1
         while at < end:
             try:
-                fetched = self._cluster.fetch(place, at)
+                fetched = self._cluster.fetch(tp, at)
             except NoSuchTopic:
                 raise
             except ClientError as failed:
-                self._keep(ChunkName(topic.id, place.partition, begun, at), data)
+                self._keep(ChunkName(topic.id, tp.partition, begun, at), data)
                 return at, failed
             size, behind = whole(fetched.data)
             for _header, batch in kept(fetched.data[:size], fetched.aborted, at, end):
                 data += batch
             if (epoch := epoch_at(fetched.data[:size], last)) is not None:
-                topic.epochs[str(place.partition)] = epoch
+                topic.epochs[str(tp.partition)] = epoch
             if behind > at:
                 on_progress(min(behind, end) - at)
                 at = min(behind, end)
             if len(data) >= CHUNK or at >= end:
-                self._keep(ChunkName(topic.id, place.partition, begun, at), data)
+                self._keep(ChunkName(topic.id, tp.partition, begun, at), data)
                 begun, data = at, bytearray()
         return end, None
 
     def _keep(self, chunk: ChunkName, data: bytearray) -> None:
         if chunk.end > chunk.first:
-            self._place.write(chunk.name, bytes(data))
+            self._store.write(chunk.name, bytes(data))
         data.clear()
 
 
-def thin_out(place: Place, most: int) -> int:
+def thin_out(store: Place, most: int) -> int:
     """Forget all but the newest catalogs, and the chunks that only those needed. Returns how many files were removed."""
-    every, names = made_at(place), place.names()
+    every, names = made_at(store), store.names()
     needed: dict[tuple[str, int], Offset] = {}
     unreadable: list[str] = []
-    for catalog in readable(place, every[-most:], unreadable):
+    for catalog in readable(store, every[-most:], unreadable):
         for name, topic in catalog.topics.items():
             for number, (start, _end) in enumerate(topic.partitions):
                 first = max(start, catalog.tier_ends.get(name, {}).get(str(number), start))
@@ -625,20 +623,20 @@ def thin_out(place: Place, most: int) -> int:
         for chunk in row
         if key not in needed or chunk.end <= needed[key]
     ]
-    return place.remove(old if unreadable else [*old, *unneeded])  # it is unknown which chunks a corrupt catalog needs
+    return store.remove(old if unreadable else [*old, *unneeded])  # it is unknown which chunks a corrupt catalog needs
 
 
-def chosen(place: Place, moment: str | None) -> Catalog:
+def chosen(store: Place, moment: str | None) -> Catalog:
     """The newest catalog, or the newest that is not younger than a moment.
 
     :raises BackupFailed: there is none, it is corrupt, or `moment` is no moment.
     """
-    every = moments(place)
+    every = moments(store)
     count = len(every) if moment is None else bisect_right(every, _as_listed(moment.strip(), every) + "~")
     if not count:
         raise BackupFailed(f"there is no backup from {moment} or earlier; the first is from {every[0]}")
     unreadable: list[str] = []
-    for catalog in readable(place, [every[count - 1]], unreadable):
+    for catalog in readable(store, [every[count - 1]], unreadable):
         return catalog
     earlier = f". To restore the previous restore point, use --at {every[count - 2]}" if count > 1 else ""
     raise BackupFailed(unreadable[0] + earlier)

@@ -75,15 +75,15 @@ def _written(path: str) -> Iterator[None]:
 
 
 @contextmanager
-def _locked(path: str, place: str) -> Iterator[None]:
-    with _written(place):
+def _locked(path: str, label: str) -> Iterator[None]:
+    with _written(label):
         lock = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
         try:
             try_lock(lock)
         except BlockingIOError:
             raise BackupFailed(
-                f"another `nebula backup create` is writing to {place}. Wait until it has finished"
+                f"another `nebula backup create` is writing to {label}. Wait until it has finished"
             ) from None
         except OSError as error:
             if error.errno not in NO_LOCKS:

@@ -46,7 +46,7 @@ from nebula.records.record import Record
 from nebula.records.schedules import target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
 
-AT_ONCE = 5000
+MAX_RECORDS_IN_FLIGHT = 5000
 """Records that are published before their responses are awaited."""
 WHILE_PUBLISHED = {
     "cleanup.policy": "delete",
@@ -63,7 +63,7 @@ VALIDATION = ("confluent.key.schema.validation", "confluent.value.schema.validat
 """Configs that are set only afterwards: a record may be older than they are."""
 
 
-def _place(files: PartitionFiles) -> TopicPartition | None:
+def _topic_partition(files: PartitionFiles) -> TopicPartition | None:
     """The partition of a directory; None for the controller's."""
     match = re.fullmatch(r"\d+-(.+)-(\d+)", files.name)
     return None if match is None else TopicPartition(match[1], int(match[2]))
@@ -77,20 +77,20 @@ class Survivor:
         found = partitions(directory)
         self.whole = found[0].directory != os.path.abspath(directory)
         """False for one partition's directory."""
-        self.partitions = [(place, files) for files in found if (place := _place(files)) is not None]
+        self.partitions = [(tp, files) for files in found if (tp := _topic_partition(files)) is not None]
         self.state: ClusterState | None = None
         """The cluster's state as far as this node had it; None if it cannot be read."""
         root = escape(os.path.dirname(found[0].directory))
         for path in glob(os.path.join(root, CONTROLLER + "*")):
             with suppress(NotALog, DecodeError, InvalidBatch):
                 self.state = _replayed(PartitionFiles.open(path))
-        self.internal = [(place, files) for place, files in self.partitions if place.topic in INTERNAL]
+        self.internal = [(tp, files) for tp, files in self.partitions if tp.topic in INTERNAL]
         """The node's replicas of the internal topics."""
         for path in () if self.whole else glob(os.path.join(root, "*-__*")):
             with suppress(NotALog):
                 files = PartitionFiles.open(path)
-                if (place := _place(files)) is not None and place.topic in INTERNAL:
-                    self.internal.append((place, files))
+                if (tp := _topic_partition(files)) is not None and tp.topic in INTERNAL:
+                    self.internal.append((tp, files))
 
     @property
     def has_all_groups(self) -> bool:
@@ -99,11 +99,11 @@ class Survivor:
         wanted = {
             (name, number) for name in GROUP_TOPICS if name in known for number in range(len(known[name].partitions))
         }
-        return wanted <= {place for place, _files in self.internal}
+        return wanted <= {tp for tp, _files in self.internal}
 
     def _newest_values(self, topic: str) -> Iterator[tuple[bytes, bytes]]:
         """The last committed value of each key in an internal topic."""
-        for files in (files for place, files in self.internal if place.topic == topic):
+        for files in (files for tp, files in self.internal if tp.topic == topic):
             newest = {
                 bytes(record.key or b""): record.value
                 for record, state in classified_records(files, files.start.log_start)
@@ -120,8 +120,8 @@ class Survivor:
                     at = group_records.read_offset(value)
                     identified = self.state is not None and at.topic_id != group_records.NO_ID
                     if at.offset >= 0 and not (identified and self._topic_name(at.topic_id.hex()) is None):
-                        place = TopicPartition(name.topic, name.partition)
-                        found.setdefault(place, {})[name.group] = CommittedOffset(at.offset, at.metadata)
+                        tp = TopicPartition(name.topic, name.partition)
+                        found.setdefault(tp, {})[name.group] = CommittedOffset(at.offset, at.metadata)
         return found
 
     def share_positions(self) -> dict[TopicPartition, dict[str, ShareProgress]]:
@@ -132,8 +132,8 @@ class Survivor:
                 name = share_records.read_key(key)
                 state = share_records.read_value(value)
                 if state.start != share_records.UNKNOWN and (topic := self._topic_name(name.topic_id)):
-                    place = TopicPartition(topic, name.partition)
-                    found.setdefault(place, {})[name.group] = ShareProgress(state.start, state.spans)
+                    tp = TopicPartition(topic, name.partition)
+                    found.setdefault(tp, {})[name.group] = ShareProgress(state.start, state.spans)
         return found
 
     def _topic_name(self, topic_id: str) -> str | None:
@@ -235,9 +235,9 @@ class Rescue:
         self._configs = dict(configs or {})
         self.everything = survivor.whole and not topics and target is None
         self.partitions = [
-            (place, files)
-            for place, files in survivor.partitions
-            if place.topic not in INTERNAL and (not topics or place.topic in topics)
+            (tp, files)
+            for tp, files in survivor.partitions
+            if tp.topic not in INTERNAL and (not topics or tp.topic in topics)
         ]
         self.partitions.sort(key=lambda each: bool(target_of(each[0].topic)))  # deliveries follow the rescued records
         self._commits = survivor.commits() if target is None else {}
@@ -252,9 +252,9 @@ class Rescue:
         """The topics, by their names in the new cluster."""
         self._existing: set[str] = set()
 
-    def into(self, place: TopicPartition) -> TopicPartition:
+    def into(self, tp: TopicPartition) -> TopicPartition:
         """The partition of the new cluster that gets the records of an old one."""
-        return TopicPartition(self._target or place.topic, place.partition)
+        return TopicPartition(self._target or tp.topic, tp.partition)
 
     # ── the plan ────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -262,7 +262,7 @@ class Rescue:
         """Count the records, and decide on the topics. Nothing is changed."""
         state = self._survivor.state
         self._existing = set(cluster.client.topics())
-        names = {place.topic for place, _files in self.partitions}
+        names = {tp.topic for tp, _files in self.partitions}
         if self.everything and state is not None:
             names |= state.topics.topics.keys() - INTERNAL
         self._topics = {self._target or name: self._planned(name) for name in sorted(names)}
@@ -276,14 +276,14 @@ class Rescue:
             )
         expired = Counter[str]()
         horizons = {name: self._horizon_ms(cluster, name, defaults) for name in self._topics}
-        for place, files in self.partitions:
-            name = self.into(place).topic
+        for tp, files in self.partitions:
+            name = self.into(tp).topic
             count = 0
             start = files.start.log_start
             if start < files.start.position.offset:
                 self.notes.append(
-                    f"{place}: offsets {start} to {files.start.position.offset - 1} are only in tiered storage, and are not rescued."
-                    f" Read them from the bucket with `{self._restore_command(place.topic)}`"
+                    f"{tp}: offsets {start} to {files.start.position.offset - 1} are only in tiered storage, and are not rescued."
+                    f" Read them from the bucket with `{self._restore_command(tp.topic)}`"
                 )
             for _file, batch, batch_state in classified_batches(files, start):
                 records = min(batch.header.count, batch.end.offset - start)
@@ -293,7 +293,7 @@ class Rescue:
                 count += records
                 if 0 <= batch.header.max_timestamp < horizons[name]:
                     expired[name] += records
-            self.counts.append(sum(1 for _ in self._records(place, files)) if target_of(name) else count)
+            self.counts.append(sum(1 for _ in self._records(tp, files)) if target_of(name) else count)
         for name, count in (+expired).items():
             self.notes.append(
                 f"{name}: retention.ms will soon delete {count:,} of the records, which keep their timestamps. To keep them, add"
@@ -309,7 +309,7 @@ class Rescue:
 
     def _planned(self, name: str) -> PlannedTopic:
         state = self._survivor.state
-        here = {place.partition for place, _files in self.partitions if place.topic == name}
+        here = {tp.partition for tp, _files in self.partitions if tp.topic == name}
         known = state.topics.topics.get(name) if state is not None else None
         count = max(len(known.partitions) if known is not None else 0, max(here, default=0) + 1)
         if known is None:
@@ -357,10 +357,9 @@ class Rescue:
         self.notes = writer.notes
         self.missing = writer.missing
         side_by_side(lambda name: self._prepare(cluster, writer, name), self._topics)
-        offsets = cluster.offsets(self.into(place) for place, _files in self.partitions)
+        offsets = cluster.offsets(self.into(tp) for tp, _files in self.partitions)
         translations = {
-            place: self._publish(cluster, place, files, offsets[self.into(place)][0], progress)
-            for place, files in self.partitions
+            tp: self._publish(cluster, tp, files, offsets[self.into(tp)][0], progress) for tp, files in self.partitions
         }
         state = self._survivor.state
         if self.everything and state is not None:
@@ -381,13 +380,13 @@ class Rescue:
         if self._configs:
             cluster.set_configs(name, self._configs)
 
-    def _records(self, place: TopicPartition, files: PartitionFiles) -> Iterator[Record]:
+    def _records(self, tp: TopicPartition, files: PartitionFiles) -> Iterator[Record]:
         """The records to publish. Of schedules only the pending ones: the others would be delivered before their tombstones arrive."""
 
         def read() -> Iterator[Record]:
             return (each for each, state in classified_records(files, files.start.log_start) if state in self._states)
 
-        if not target_of(self.into(place).topic):
+        if not target_of(self.into(tp).topic):
             return read()
         last = {record.key: record.offset for record in read()}
         return (record for record in read() if record.value is not None and last[record.key] == record.offset)
@@ -395,17 +394,17 @@ class Rescue:
     def _publish(
         self,
         cluster: ClusterAccess,
-        place: TopicPartition,
+        tp: TopicPartition,
         files: PartitionFiles,
         first: Offset,
         progress: Callable[[int], object],
     ) -> Translation:
         """Publish a partition's records, in order."""
-        wanted = [at.offset for at in self._commits.get(place, {}).values()]
-        for position in self._shares.get(place, {}).values():
+        wanted = [at.offset for at in self._commits.get(tp, {}).values()]
+        for position in self._shares.get(tp, {}).values():
             wanted += [position.start, *(offset for span in position.spans or () for offset in span[:2])]
         translation = Translation(first, wanted)
-        topic, partition = self.into(place)
+        topic, partition = self.into(tp)
 
         def send(record: Record) -> Any:
             timestamp = KeptTime(record.timestamp)
@@ -413,8 +412,8 @@ class Rescue:
                 topic, record.key, record.value, partition=partition, headers=record.headers, timestamp_ms=timestamp
             )
 
-        records = self._records(place, files)
-        while sent := [(record.offset, send(record)) for record in islice(records, AT_ONCE)]:
+        records = self._records(tp, files)
+        while sent := [(record.offset, send(record)) for record in islice(records, MAX_RECORDS_IN_FLIGHT)]:
             for old, future in sent:
                 translation.published(old, future.result()["offset"])
             progress(len(sent))
@@ -426,14 +425,14 @@ class Rescue:
         """Set the positions of groups, except in partitions where they have one in the new cluster."""
         commits: dict[str, dict[TopicPartition, CommittedOffset]] = {}
         shares: dict[str, dict[TopicPartition, ShareProgress]] = {}
-        for place, new in translations.items():
-            for group, at in self._commits.get(place, {}).items():
-                commits.setdefault(group, {})[place] = at._replace(offset=new[at.offset])
-            for group, position in self._shares.get(place, {}).items():
-                shares.setdefault(group, {})[place] = new.position(position)
-            if not new.exact and (place in self._commits or place in self._shares):
+        for tp, new in translations.items():
+            for group, at in self._commits.get(tp, {}).items():
+                commits.setdefault(group, {})[tp] = at._replace(offset=new[at.offset])
+            for group, position in self._shares.get(tp, {}).items():
+                shares.setdefault(group, {})[tp] = new.position(position)
+            if not new.exact and (tp in self._commits or tp in self._shares):
                 self.notes.append(
-                    f"{place} also has other records. Its groups start before those records, so they consume the rescued records again"
+                    f"{tp} also has other records. Its groups start before those records, so they consume the rescued records again"
                 )
         state = self._survivor.state
         if state is not None and not self.everything:
@@ -443,12 +442,12 @@ class Rescue:
         def commit(group: str) -> None:
             with writer.unless_refused(f"group {group}"):
                 known = cluster.commits(group)
-                writer.commit(group, {place: at for place, at in commits[group].items() if place not in known})
+                writer.commit(group, {tp: at for tp, at in commits[group].items() if tp not in known})
 
         def position_shares(group: str) -> None:
             with writer.unless_refused(f"share group {group}"):
                 known = cluster.share_positions(group)
-                writer.position(group, {place: at for place, at in shares[group].items() if place not in known})
+                writer.position(group, {tp: at for tp, at in shares[group].items() if tp not in known})
 
         side_by_side(commit, commits)
         side_by_side(position_shares, shares)

@@ -66,7 +66,7 @@ class Restorer:
     def __init__(
         self,
         cluster: ClusterAccess,
-        place: Place,
+        store: Place,
         catalog: Catalog,
         configs: Mapping[str, str] | None = None,
         latest: bool = False,
@@ -74,11 +74,11 @@ class Restorer:
         """`configs` replace those that the topics had. With `latest`, records that reached the tier after the backup are included."""
         self._cluster = cluster
         self._client = cluster.client
-        self._place = place
+        self._store = store
         self._catalog = replace(catalog, topics=dict(catalog.topics))
         self._latest = latest
         self._configs = dict(configs or {})
-        self._copied = chunks(place.names())
+        self._copied = chunks(store.names())
         self._chunks: dict[tuple[str, int], Sequence[BackupChunk]] = dict(self._copied)
         self._opened: set[str] = set()
         """Topics that an interrupted restoration has finished."""
@@ -141,7 +141,7 @@ class Restorer:
 
     def _include_tier(self, names: set[str]) -> None:
         """Add the objects of tiered topics to their chunks, and adjust their offsets."""
-        tier = TierListing(self._place, self._catalog.cluster)
+        tier = TierListing(self._store, self._catalog.cluster)
         is_described: dict[str, bool] = {}
         for name in sorted(names):
             before = self._catalog.topics[name]
@@ -180,9 +180,9 @@ class Restorer:
             wanted = self._catalog.topics[wish.name].partitions
             if len(self._client.describe_topic(wish.into, offsets=False).partitions) < len(wanted):
                 return False
-            places = [TopicPartition(wish.into, number) for number in range(len(wanted))]
-            have = self._cluster.offsets(places)  # it waits for leaders
-            if any(have[place][1] < end for place, (_first, end) in zip(places, wanted, strict=True)):
+            partitions = [TopicPartition(wish.into, number) for number in range(len(wanted))]
+            have = self._cluster.offsets(partitions)  # it waits for leaders
+            if any(have[tp][1] < end for tp, (_first, end) in zip(partitions, wanted, strict=True)):
                 return False
         return True
 
@@ -224,7 +224,7 @@ class Restorer:
             if wish.into not in self._refused
             for number, (first, end) in enumerate(self._catalog.topics[wish.name].partitions)
         ]
-        if isinstance(self._place, BackupBucket) and len(partitions) > 1:
+        if isinstance(self._store, BackupBucket) and len(partitions) > 1:
             return self._fill_concurrently(partitions, on_progress)
         for each in partitions:
             self._partition(*each, on_progress)
@@ -235,7 +235,7 @@ class Restorer:
         on_progress: Callable[[int], object],
     ) -> None:
         """Fill several partitions at a time. After an error or an interruption, each stops after its current request."""
-        threads = min(PARTITIONS_AT_ONCE, max(1, sum(first < end for _topic, _place, first, end in partitions)))
+        threads = min(PARTITIONS_AT_ONCE, max(1, sum(first < end for _topic, _store, first, end in partitions)))
         self._downloads = DOWNLOADS // threads
         lock, stopped = threading.Lock(), threading.Event()
 
@@ -257,20 +257,20 @@ class Restorer:
     def _partition(
         self,
         topic: CatalogTopic,
-        place: TopicPartition,
+        tp: TopicPartition,
         first: Offset,
         end: Offset,
         on_progress: Callable[[int], object],
     ) -> None:
-        at = self._resume(topic, place, first, end)
+        at = self._resume(topic, tp, first, end)
         tries = 0
-        for _batch in self._batches(topic.id, place, first, min(at, end)):
+        for _batch in self._batches(topic.id, tp, first, min(at, end)):
             pass  # the interrupted command did not report the corruption in this range
         on_progress(max(0, min(at, end) - first))
         while at < end:
             try:
-                for data, behind in self._requests(topic.id, place, first, at, end):
-                    self._cluster.put_back(place, data)
+                for data, behind in self._requests(topic.id, tp, first, at, end):
+                    self._cluster.put_back(tp, data)
                     on_progress(behind - max(at, first))
                     at, tries = behind, 0
             except ClientError as failed:  # some of it may be there
@@ -278,52 +278,52 @@ class Restorer:
                 if not failed.retriable and not isinstance(failed, OutOfOrderSequence):  # that waits for a majority yet
                     raise
                 if tries == TRIES:
-                    text = f"{place} no longer accepts records. Run `nebula doctor` for the reason ({failed.text or failed.what})"
+                    text = f"{tp} no longer accepts records. Run `nebula doctor` for the reason ({failed.text or failed.what})"
                     raise BackupFailed(f"{text}. Then rerun the command: it resumes where it stopped") from failed
                 self._cluster.pause(PAUSE_S * tries)
-                at = self._resume(topic, place, first, end)
+                at = self._resume(topic, tp, first, end)
         if first:
-            self._client.delete_records(*place, first)
+            self._client.delete_records(*tp, first)
 
-    def _resume(self, topic: CatalogTopic, place: TopicPartition, first: Offset, end: Offset) -> Offset:
+    def _resume(self, topic: CatalogTopic, tp: TopicPartition, first: Offset, end: Offset) -> Offset:
         """The end of a partition that is being filled. The records just before it must be those of the backup.
 
         A change of the partition's members, as after the loss of a disk, takes an offset. The record of that offset is named as missing.
 
         :raises BackupFailed: the partition has other records.
         """
-        low, at = self._cluster.offsets([place])[place]
+        low, at = self._cluster.offsets([tp])[tp]
         begin = max(first, low, at - COMPARED)
-        if begin >= at or place.topic in self._opened:
+        if begin >= at or tp.topic in self._opened:
             return at
-        batches = self._batches(topic.id, place, begin, min(at, end))
+        batches = self._batches(topic.id, tp, begin, min(at, end))
         wanted = _contents((batch for batch, _base, _end in batches), begin, at)
-        found = _contents(self._stored(place, begin, at), begin, at)
+        found = _contents(self._stored(tp, begin, at), begin, at)
         for offset, content in found.items():
             if offset >= end or wanted.get(offset, content) != content:
                 raise BackupFailed(
-                    f"{place} has a record at offset {offset} that this backup does not have. Restore it under another name, "
+                    f"{tp} has a record at offset {offset} that this backup does not have. Restore it under another name, "
                     "or delete the topic with all its records and restore it again"
                 )
         for offset in sorted(wanted.keys() - found.keys()):
             why = "a replica change has used the offset; delete the topic, and restore it again"
-            self.missing[f"offset {offset} of {place} ({why})"] = None
+            self.missing[f"offset {offset} of {tp} ({why})"] = None
         return at
 
-    def _stored(self, place: TopicPartition, at: Offset, end: Offset) -> Iterator[Buffer]:
+    def _stored(self, tp: TopicPartition, at: Offset, end: Offset) -> Iterator[Buffer]:
         """The batches that the cluster has between two offsets."""
         while at < end:
-            fetched = self._cluster.fetch(place, at)
+            fetched = self._cluster.fetch(tp, at)
             size, after = whole(fetched.data)
             yield from (batch for _header, batch in kept(fetched.data[:size], fetched.aborted, at, end))
             at = max(at + 1, after)
 
     def _requests(
-        self, topic: str, place: TopicPartition, first: Offset, at: Offset, end: Offset
+        self, topic: str, tp: TopicPartition, first: Offset, at: Offset, end: Offset
     ) -> Iterator[tuple[bytes, Offset]]:
         """Batches from `at` on as they are sent, and where the log ends with them."""
         data = bytearray()
-        for batch, base, after in _from_offset(self._batches(topic, place, max(at, first), end), at):
+        for batch, base, after in _from_offset(self._batches(topic, tp, max(at, first), end), at):
             if data and len(data) + len(batch) > SENT:
                 yield bytes(data), at
                 data.clear()
@@ -334,18 +334,18 @@ class Restorer:
         yield bytes(data), end
 
     def _batches(
-        self, topic: str, place: TopicPartition, at: Offset, end: Offset
+        self, topic: str, tp: TopicPartition, at: Offset, end: Offset
     ) -> Iterator[tuple[memoryview, Offset, Offset]]:
         """The whole batches between two offsets, each with its first offset and its end."""
 
         def lost(gap: Gap) -> None:
             if gap.end > at and gap.first < end:
-                self.missing[f"offsets {gap.first} to {gap.end - 1} of {place} ({gap.why})"] = None
+                self.missing[f"offsets {gap.first} to {gap.end - 1} of {tp} ({gap.why})"] = None
 
         if at >= end:
             return
-        row = self._chunks.get((topic, place.partition), ())
-        for batch, header in batches_between(self._place, row, at, end, lost, self._downloads):
+        row = self._chunks.get((topic, tp.partition), ())
+        for batch, header in batches_between(self._store, row, at, end, lost, self._downloads):
             yield batch, header.base_offset, header.end_offset
 
     def open(self, wishes: list[TopicToRestore]) -> None:
@@ -384,14 +384,12 @@ class Restorer:
 
     def _group(self, group: str) -> None:
         rows = self._within(map(astuple, self._catalog.groups[group]))
-        self._writer.commit(
-            group, {place: StoredOffset(min(offset, end), *rest) for place, end, (offset, *rest) in rows}
-        )
+        self._writer.commit(group, {tp: StoredOffset(min(offset, end), *rest) for tp, end, (offset, *rest) in rows})
 
     def _share_group(self, group: str) -> None:
         positions = {
-            place: ShareProgress(min(start, end), spans_before((StoredSpan(*span) for span in spans), end))
-            for place, end, (start, *spans) in self._within(self._catalog.share_groups[group])
+            tp: ShareProgress(min(start, end), spans_before((StoredSpan(*span) for span in spans), end))
+            for tp, end, (start, *spans) in self._within(self._catalog.share_groups[group])
         }
         self._writer.position(group, positions)
 

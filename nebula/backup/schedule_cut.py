@@ -28,25 +28,25 @@ NO_DELIVERIES = 10**18
 """A serial number that no delivery follows."""
 
 
-def consistent_offsets(cluster: ClusterAccess, target: str, places: Sequence[TopicPartition]) -> PartitionSpans:
-    """The start and end offsets of `places`, the partitions of `target` and of its schedule topic. Empty if the cluster is not Nebula.
+def consistent_offsets(cluster: ClusterAccess, target: str, partitions: Sequence[TopicPartition]) -> PartitionSpans:
+    """The start and end offsets of `partitions`, the partitions of `target` and of its schedule topic. Empty if the cluster is not Nebula.
 
     :raises BackupFailed: no such ends were found; the text is the reason.
     """
     for _ in range(TRIES - 1):
         try:
-            return _attempt(cluster, target, places)
+            return _attempt(cluster, target, partitions)
         except BackupFailed:
             cluster.pause(POLLS * PAUSE_S / TRIES)
-    return _attempt(cluster, target, places)
+    return _attempt(cluster, target, partitions)
 
 
-def _attempt(cluster: ClusterAccess, target: str, places: Sequence[TopicPartition]) -> PartitionSpans:
+def _attempt(cluster: ClusterAccess, target: str, partitions: Sequence[TopicPartition]) -> PartitionSpans:
     try:
         before = _deliveries(cluster, target, NO_DELIVERIES)
         if before is None:
             return {}
-        spans = _stable_beyond(cluster, cluster.high_watermarks(places))
+        spans = _stable_beyond(cluster, cluster.high_watermarks(partitions))
         after = _deliveries(cluster, target, before["serial"])
     except ClientError as failed:
         if not is_transient(failed):
@@ -54,8 +54,8 @@ def _attempt(cluster: ClusterAccess, target: str, places: Sequence[TopicPartitio
         raise BackupFailed(failed.text or failed.what) from failed
     if after is None or after["term"] != before["term"] or after["rows"] is None:
         raise BackupFailed(f"the leader of {schedule_topic(target)} has changed, or has made too many deliveries")
-    ends = lowered({place: end for place, (_first, end) in spans.items()}, target, after["rows"])
-    return {place: (min(first, ends[place]), ends[place]) for place, (first, _end) in spans.items()}
+    ends = lowered({tp: end for tp, (_first, end) in spans.items()}, target, after["rows"])
+    return {tp: (min(first, ends[tp]), ends[tp]) for tp, (first, _end) in spans.items()}
 
 
 def _deliveries(cluster: ClusterAccess, target: str, after: int) -> dict[str, Any] | None:
@@ -74,7 +74,7 @@ def _stable_beyond(cluster: ClusterAccess, written: Mapping[TopicPartition, Offs
     """The offsets of the partitions, once no transaction is open before `written`. :raises BackupFailed: one stays open."""
     for _ in range(POLLS):
         spans = cluster.offsets(written)
-        held = [place for place, end in written.items() if spans[place][1] < end]
+        held = [tp for tp, end in written.items() if spans[tp][1] < end]
         if not held:
             return spans
         cluster.pause(PAUSE_S)
@@ -89,7 +89,7 @@ def lowered(
     for delivery in deliveries:
         parts = {TopicPartition(target, number): (first, end) for number, first, end in delivery["records"]}
         parts[TopicPartition(schedule_topic(target), 0)] = tuple(delivery["tombstones"])
-        is_left_out = is_left_out or any(end > result.get(place, 0) for place, (_first, end) in parts.items())
+        is_left_out = is_left_out or any(end > result.get(tp, 0) for tp, (_first, end) in parts.items())
         if is_left_out:
-            result |= {place: min(result[place], first) for place, (first, _end) in parts.items() if place in result}
+            result |= {tp: min(result[tp], first) for tp, (first, _end) in parts.items() if tp in result}
     return result

@@ -102,9 +102,9 @@ class StateWriter:
         """Set where a share group without members is, and which later jobs are settled or delayed."""
         if not positions:
             return
-        spans = {place: at.spans for place, at in positions.items() if at.spans}
+        spans = {tp: at.spans for tp, at in positions.items() if at.spans}
         with self.unless_refused(f"share group {group}"):
-            self._cluster.begin_share(group, {place: at.start for place, at in positions.items()}, spans)
+            self._cluster.begin_share(group, {tp: at.start for tp, at in positions.items()}, spans)
             if spans and any(at.spans is None for at in self._cluster.share_positions(group).values()):
                 why = "the cluster supports them only from level 5, so they are delivered again"
                 self.missing[f"the finished and delayed jobs of share group {group} ({why})"] = None

@@ -44,7 +44,7 @@ class _FoundTopic(NamedTuple):
 
 
 def restore_plan(
-    place: Place,
+    store: Place,
     moment: str | None,
     tier_only: bool = False,
     cluster: str = "",
@@ -57,18 +57,18 @@ def restore_plan(
     :param target: returns the id of the cluster that is restored into. It is called only if several clusters have used the URL.
     :raises BackupFailed: there is nothing, or the place has the objects of several clusters and none is chosen.
     """
-    if moment is not None or not isinstance(place, BackupBucket):
-        return RestorePlan(chosen(place, moment), {}, [], [])
-    catalog = chosen(place, None) if not tier_only and made_at(place) else None
-    clusters, notes = clusters_in(place), []
+    if moment is not None or not isinstance(store, BackupBucket):
+        return RestorePlan(chosen(store, moment), {}, [], [])
+    catalog = chosen(store, None) if not tier_only and made_at(store) else None
+    clusters, notes = clusters_in(store), []
     if catalog is None or cluster not in ("", catalog.cluster):
-        tiers = {each: TierListing(place, each) for each in clusters}
+        tiers = {each: TierListing(store, each) for each in clusters}
         own = target() if len(clusters) > 1 and cluster not in clusters else ""
         clusters = clusters if cluster else _possible_sources(tiers, own, asked)
-        catalog = Catalog("", _chosen_cluster(place, {each: tiers[each] for each in clusters}, cluster, own))
+        catalog = Catalog("", _chosen_cluster(store, {each: tiers[each] for each in clusters}, cluster, own))
         notes.append("no backup is used, so records that were not uploaded, groups, users and ACLs are not restored")
     notes += [
-        f"{place.path} also has objects of the cluster {other}. To restore those, add --cluster={other}"
+        f"{store.path} also has objects of the cluster {other}. To restore those, add --cluster={other}"
         for other in clusters
         if other != catalog.cluster
     ]
@@ -77,15 +77,15 @@ def restore_plan(
         replace(catalog, topics=dict(catalog.topics), tier_ends=dict(catalog.tier_ends)), names, notes, []
     )
     if not asked or not set(asked) <= {*names, *catalog.topics}:
-        _add_topics(plan, TierListing(place, catalog.cluster), asked)
+        _add_topics(plan, TierListing(store, catalog.cluster), asked)
     if not (catalog.made or plan.catalog.topics or plan.left_out):
-        raise _nothing_in(place)
+        raise _nothing_in(store)
     return plan
 
 
-def _nothing_in(place: Place) -> BackupFailed:
+def _nothing_in(store: Place) -> BackupFailed:
     return BackupFailed(
-        f"{place.path} contains no complete backup, and no tiered topic. Check the name, or create one with `nebula backup create`"
+        f"{store.path} contains no complete backup, and no tiered topic. Check the name, or create one with `nebula backup create`"
     )
 
 
@@ -114,14 +114,14 @@ def _summary(tier: TierListing, is_own: bool) -> str:
     return "; ".join(facts)
 
 
-def _chosen_cluster(place: Place, clusters: dict[str, TierListing], wanted: str, own: str) -> str:
+def _chosen_cluster(store: Place, clusters: dict[str, TierListing], wanted: str, own: str) -> str:
     if not clusters:
-        raise _nothing_in(place)
+        raise _nothing_in(store)
     if wanted in clusters or (not wanted and len(clusters) == 1):
         return wanted or next(iter(clusters))
     what = f"no objects of the cluster {wanted}" if wanted else "the objects of several clusters"
     choices = ", ".join(f"{cluster} ({_summary(tier, cluster == own)})" for cluster, tier in clusters.items())
-    raise BackupFailed(f"{place.path} has {what}. Choose one with --cluster=ID: {choices}")
+    raise BackupFailed(f"{store.path} has {what}. Choose one with --cluster=ID: {choices}")
 
 
 def _add_topics(plan: RestorePlan, tier: TierListing, asked: Collection[str]) -> None:

@@ -57,18 +57,18 @@ class TierChunk(NamedTuple):
         return self.parsed.end
 
 
-def clusters_in(place: BackupBucket) -> list[str]:
+def clusters_in(store: BackupBucket) -> list[str]:
     """The ids of the clusters that use this URL as their tier."""
     with store_errors():
-        return sorted({*place.store.folders(TIERS), *place.store.folders(METADATA)})
+        return sorted({*store.store.folders(TIERS), *store.store.folders(METADATA)})
 
 
 class TierListing:
     """The objects that one cluster has uploaded to a backup's URL. There are none if the backup is not in a bucket."""
 
-    def __init__(self, place: Place, cluster_id: str) -> None:
-        self._store = place.store if isinstance(place, BackupBucket) else None
-        self._url = place.path
+    def __init__(self, store: Place, cluster_id: str) -> None:
+        self._store = store.store if isinstance(store, BackupBucket) else None
+        self._url = store.path
         self._cluster_id = cluster_id
         self._prefix = cluster_prefix(cluster_id)
         self._topics: dict[str, dict[int, list[TierChunk]]] = {}
@@ -195,14 +195,14 @@ class TierListing:
         return self._log_starts[key]
 
 
-def committed_batches(place: Place, chunk: TierChunk) -> bytes:
+def committed_batches(store: Place, chunk: TierChunk) -> bytes:
     """An object's batches as a chunk would have them.
 
     :raises nebula.model.DecodeError: it is corrupt. :raises FileNotFoundError: it has been deleted.
     """
-    assert isinstance(place, BackupBucket)
-    with store_errors(f"{place.path}/{chunk.name}"):
-        found = TierObject(chunk.parsed, place.store.get(chunk.name))
+    assert isinstance(store, BackupBucket)
+    with store_errors(f"{store.path}/{chunk.name}"):
+        found = TierObject(chunk.parsed, store.store.get(chunk.name))
     aborted = [{"producer_id": row[0], "first_offset": row[1]} for row in found.between(chunk.first, chunk.end)]
     return b"".join(batch for _header, batch in kept(found.batches, aborted, chunk.first, chunk.end))
 

@@ -275,8 +275,8 @@ def parse_peers(text: str) -> dict[NodeName, tuple[str, int]]:
     """
     peers: dict[NodeName, tuple[str, int]] = {}
     for part in filter(None, (p.strip() for p in text.split(","))):
-        name, _, place = part.partition(":")
-        written, _, port = place.rpartition(":")
+        name, _, address = part.partition(":")
+        written, _, port = address.rpartition(":")
         host = plain_if_address(bare_host(written))
         if not name or not host or not port.isdecimal():
             raise StartRefused(
@@ -294,7 +294,7 @@ def _peers(value: Any) -> dict[NodeName, tuple[str, int]]:
     :raises StartRefused: it is none of these.
     """
     if isinstance(value, Mapping):
-        value = [f"{name}:{place}" for name, place in value.items()]
+        value = [f"{name}:{address}" for name, address in value.items()]
     return parse_peers(value if isinstance(value, str) else ",".join(_strings(value, "peers")))
 
 

@@ -39,7 +39,7 @@ REPORT_TIMEOUT_S = 2.0
 """Longer than a live node takes to answer a question about itself."""
 PAGE = 500
 """Rows that a node tells of at once."""
-AT_ONCE = 16
+MAX_CONCURRENT_REQUESTS = 16
 """Nodes that are asked at the same time."""
 
 
@@ -278,7 +278,7 @@ def fetch_report_rows(client: NebulaClient, path: str) -> tuple[float, list[dict
     return at, rows
 
 
-def place_of(client: NebulaClient, text: str, partition: int | None = None) -> tuple[str, int | None]:
+def parse_partition(client: NebulaClient, text: str, partition: int | None = None) -> tuple[str, int | None]:
     """The topic and partition that a person means by `orders`, `orders 2` or `orders-2`. A topic may itself be named `orders-2`."""
     topic, dash, number = named(text).rpartition("-")
     if partition is None and dash and topic and number.isdecimal():
@@ -292,7 +292,7 @@ def together(ask: Callable[[T], R], items: Iterable[T]) -> list[R]:
     """Call `ask` for all items at the same time; results in their order. One node that hangs must not delay the others' answers."""
     from concurrent.futures import ThreadPoolExecutor
 
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+    with ThreadPoolExecutor(MAX_CONCURRENT_REQUESTS) as pool:
         return list(pool.map(ask, items))
 
 
@@ -300,7 +300,7 @@ def first_result(ask: Callable[[T], R | None], items: Iterable[T]) -> R | None:
     """Call `ask` for all items concurrently, and return the first result that is not None without waiting for the others."""
     from concurrent.futures import ThreadPoolExecutor, as_completed
 
-    pool = ThreadPoolExecutor(AT_ONCE)
+    pool = ThreadPoolExecutor(MAX_CONCURRENT_REQUESTS)
     try:
         responses = (each.result() for each in as_completed([pool.submit(ask, item) for item in items]))
         return next((response for response in responses if response is not None), None)
@@ -347,7 +347,7 @@ def is_nebula(client: NebulaClient, nodes: list[Node]) -> bool:
 
     from nebula.errors import ClientError
 
-    pool = ThreadPoolExecutor(AT_ONCE)
+    pool = ThreadPoolExecutor(MAX_CONCURRENT_REQUESTS)
     try:
         for configs in as_completed(
             [pool.submit(client.node_configs, node.id, timeout=REPORT_TIMEOUT_S) for node in nodes]

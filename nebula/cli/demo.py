@@ -114,7 +114,7 @@ def check(cluster: ProcessCluster, story: DemoResult) -> tuple[int, int, int, st
             if row["error_code"] == 0 and offset >= row["high_watermark"] >= total:
                 break
     lost = sum(1 for f, at in story.acked.items() for i in range(BATCH) if at + i not in found.get(f + i, []))
-    doubled = sum(len(places) - 1 for places in found.values())
+    doubled = sum(len(locations) - 1 for locations in found.values())
     return sum(map(len, found.values())), lost, doubled, digest.hexdigest()
 
 
@@ -176,8 +176,8 @@ def _run_demo(cluster: ProcessCluster, records: int, keep: bool, started_s: floa
     click.echo("  NODE  GOSSIP           RAFT             KAFKA            HTTP                   RSS")
     for name in cluster.names:
         *ports, http = Ports.of(cluster.port(name))
-        places = "  ".join(f"127.0.0.1:{port:<5d}" for port in ports)
-        click.echo(f"  {name}    {places}  http://127.0.0.1:{http:<5d}  {_rss_mb(cluster, name)} MB")
+        locations = "  ".join(f"127.0.0.1:{port:<5d}" for port in ports)
+        click.echo(f"  {name}    {locations}  http://127.0.0.1:{http:<5d}  {_rss_mb(cluster, name)} MB")
     story, began = DemoResult(), time.monotonic()
     victim = publish_all(cluster, records, story)
     seconds = time.monotonic() - began

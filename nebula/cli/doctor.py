@@ -126,7 +126,7 @@ def _check_nodes(client: Any, first: Any) -> list[Finding]:
         return dict(zip(up, together(lambda node: contact_error(addresses[node]), up), strict=True))
 
     reasons = silent(first)
-    report = steady(lambda: cluster_report(client), {node for node, why in reasons.items() if why is not None})
+    report = settled_report(lambda: cluster_report(client), {node for node, why in reasons.items() if why is not None})
     findings = list(_findings(client, report, addresses, reasons))
     if consistent(findings) is findings:
         return findings
@@ -135,7 +135,7 @@ def _check_nodes(client: Any, first: Any) -> list[Finding]:
     return lasting(findings, list(_findings(client, report, addresses, silent(report))))
 
 
-def steady(
+def settled_report(
     fetch: Callable[[], Any], silent: Collection[int] = (), sleep: Callable[[float], object] = time.sleep
 ) -> Any:
     """Call `fetch` until its result is stable, and return that.
@@ -287,11 +287,11 @@ def _placement(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:
         return
     known = [replica_moves.NamedNode(node["id"], node["node"], True, node.get("drained", False)) for node in nodes]
     try:
-        now = replica_moves.places(client)
+        now = replica_moves.current_replicas(client)
         moves = replica_moves.balancing(client, known, now)
     except ClientError:
         return
-    gaining = {node for place, goal in moves.items() for node in goal if node not in now[place]}
+    gaining = {node for tp, goal in moves.items() for node in goal if node not in now[tp]}
     for node in sparse:
         if node["id"] in gaining:
             text = f"has {counted(node['replicas'], 'replica')}, while the average node has {mean:,.0f}"

@@ -16,7 +16,7 @@ from nebula.cli.cluster import (
     cluster_report,
     connect,
     is_nebula,
-    place_of,
+    parse_partition,
     together,
     why_silent,
 )
@@ -39,7 +39,7 @@ def explain(name: str, brokers: Any) -> None:
     """Explain the state of NAME: a topic, a partition (such as alerts-0) or a consumer group."""
     with connect(brokers) as client:
         topics = client.topics(internal=True)
-        topic, number = place_of(client, name)
+        topic, number = parse_partition(client, name)
         called = _Names(client)
         try:
             lines = _topic(client, topic, number, called) if topic in topics else None
@@ -159,21 +159,21 @@ def _partition(client: Any, topic: str, each: Any, called: _Names) -> Iterator[s
         yield f"Its preferred leader is {called[[preferred]]}; leadership returns to it once it has caught up."
 
 
-def _held_up(client: Any, place: TopicPartition) -> Iterator[str]:
+def _held_up(client: Any, tp: TopicPartition) -> Iterator[str]:
     """The open transactions behind which readers wait, the one that they meet first before the others."""
     try:
         found = [
             each
-            for each in client.open_transactions(place.topic, timeout=REPORT_TIMEOUT_S)
-            if each.partitions.get(place, -1) >= 0
+            for each in client.open_transactions(tp.topic, timeout=REPORT_TIMEOUT_S)
+            if each.partitions.get(tp, -1) >= 0
         ]
     except (UnsupportedByBroker, NotAuthorised):
         return
     except ClientError as silent:  # this command is needed most when nodes are down
         yield f"Open transactions could not be checked: {silent.text or silent.what}."
         return
-    for each in sorted(found, key=lambda each: each.partitions[place])[:SHOWN]:
-        name, first = typed_name(each), each.partitions[place]
+    for each in sorted(found, key=lambda each: each.partitions[tp])[:SHOWN]:
+        name, first = typed_name(each), each.partitions[tp]
         if each.name:
             state = f"transaction {name} has been open for {span(age(each))}, and times out after {span(each.timeout_ms / 1000)}"
         else:
@@ -225,7 +225,7 @@ def _group(client: Any, name: str) -> Iterator[str]:
         "Empty": "It has no members. Its committed offsets are retained.",
     }
     portrait = client.group_portrait(name)
-    reads = {m.id: [str(place) for place in m.assignment] for m in info.members}
+    reads = {m.id: [str(tp) for tp in m.assignment] for m in info.members}
     problems = [] if portrait is None else list(describe_problems(portrait, reads))
     if not problems and info.members and report.get("trouble"):
         states["Stable"], problems = "Its members have their assignments.", [f"It is held up: {report['trouble']}."]
@@ -256,7 +256,7 @@ def _group(client: Any, name: str) -> Iterator[str]:
             bound = "at least " if any(each.lag and each.seconds is None for each in known) else ""
             yield f"The oldest record that it has not consumed was published {bound}{span(waiting)} ago."
         read = {
-            place for member in info.members for place in member.assignment
+            tp for member in info.members for tp in member.assignment
         }  # members of a share group have them together
         stuck = [each for each in known if each.lag and (each.topic, each.partition) not in read]
         if stuck:

@@ -78,7 +78,7 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> None:
     rows = [
         {
             "member": m.id, "client": m.client_id, "host": m.host.removeprefix("/"), "static": m.instance,
-            "reads": [str(place) for place in m.assignment],
+            "reads": [str(tp) for tp in m.assignment],
             "heard_s": known.get(m.id, {}).get("heard_s"), "connected": known.get(m.id, {}).get("connected"),
             **({} if m.epoch is None else {"epoch": m.epoch}),
         }
@@ -214,8 +214,8 @@ def reset(name: str, topic: str, to: str, partitions: tuple[int, ...], yes: bool
         after = client.reset_group(name, topic, start, list(partitions) or None, dry_run=not yes)
         members = len(client.describe_group(name).members) if before and not yes else 0
     rows = [
-        {"topic": place.topic, "partition": place.partition, "from": before.get(place), "to": offset}
-        for place, offset in sorted(after.items())
+        {"topic": tp.topic, "partition": tp.partition, "from": before.get(tp), "to": offset}
+        for tp, offset in sorted(after.items())
     ]
     show(rows, output)
     if isinstance(start, int) and start >= 0 and any(offset != start for offset in after.values()):
@@ -224,7 +224,7 @@ def reset(name: str, topic: str, to: str, partitions: tuple[int, ...], yes: bool
         )
     if not before:
         click.echo(f"{name} is a new group: it had no offsets", err=True)
-    if skipped := sum(max(0, offset - before[place]) for place, offset in after.items() if place in before):
+    if skipped := sum(max(0, offset - before[tp]) for tp, offset in after.items() if tp in before):
         does = "skips" if yes else "would skip"
         click.echo(f"this {does} up to {counted(skipped, 'record')} that {name} has not consumed", err=True)
     if members:

@@ -106,7 +106,7 @@ def verify(directory: str, output: str) -> int:
 
 
 def _verdict(files: PartitionFiles) -> dict[str, Any]:
-    where = "; ".join(f"{d.segment} at byte {d.at}, after {d.place}: {d.why}" for d in files.corruptions)
+    where = "; ".join(f"{d.segment} at byte {d.at}, after {d.position}: {d.why}" for d in files.corruptions)
     return {"partition": files.name, "end": str(files.end), "state": _state(files), "where": where or None}
 
 
@@ -216,12 +216,12 @@ def rescue(
     from nebula.cli.backup import parse_configs
 
     work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs))
-    names = {place.topic for place, _files in work.partitions}
+    names = {tp.topic for tp, _files in work.partitions}
     if not names:
         raise click.UsageError(f"{directory} contains no partition of {', '.join(topics) or 'a topic'}")
     if target is not None and len(names) > 1:
         raise click.UsageError(f"{directory} contains several topics; select one with --topic")
-    _mention_journal(files for _place, files in work.partitions)
+    _mention_journal(files for _tp, files in work.partitions)
     with connect(brokers) as client:
         cluster = ClusterAccess(client)
         work.plan(cluster)
@@ -235,9 +235,9 @@ def rescue(
         for note in work.notes:
             click.echo(note, err=True)
         if not yes:
-            places = [work.into(place) for place, _files in work.partitions]
-            held = {topic: client.offsets(topic) for topic in {place.topic for place in places} & set(client.topics())}
-            show([_row(held, *place, count) for place, count in zip(places, work.counts, strict=True)], "table")
+            partitions = [work.into(tp) for tp, _files in work.partitions]
+            held = {topic: client.offsets(topic) for topic in {tp.topic for tp in partitions} & set(client.topics())}
+            show([_row(held, *tp, count) for tp, count in zip(partitions, work.counts, strict=True)], "table")
             click.echo("nothing was changed; add --yes to publish these records", err=True)
             return
         with progress("publishing", sum(work.counts), "records") as done:

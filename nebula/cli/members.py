@@ -13,7 +13,7 @@ from click.core import ParameterSource
 
 from nebula.addresses import text_of
 from nebula.cli import names, replica_moves
-from nebula.cli.cluster import ELECTION_S, brokers_option, connect, fetch_report, place_of, together, why_silent
+from nebula.cli.cluster import ELECTION_S, brokers_option, connect, fetch_report, parse_partition, together, why_silent
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import counted, output_option, show, show_one, slowly
 from nebula.cli.replica_moves import NamedNode, WantedReplicas, machines, racks
@@ -116,7 +116,7 @@ def drain(node: str, fewer: bool, brokers: Any) -> int:
         _moves_off(client, known, which, fewer)  # refuse before anything changes
         marked = _mark_drained(client, known, which)
         moves = _moves_off(client, known, which, fewer)  # topics may have been created before the mark
-        alone = [str(place) for place, goal in moves.items() if len(goal) == 1]
+        alone = [str(tp) for tp, goal in moves.items() if len(goal) == 1]
         if alone and not which.up:
             text = f"{which.name} is down, and partitions such as {alone[0]} cannot move without it. See `nebula explain {alone[0]}`"
             click.echo(text, err=True)
@@ -139,7 +139,9 @@ def drain(node: str, fewer: bool, brokers: Any) -> int:
 def _moves_off(client: Any, known: list[NamedNode], which: NamedNode, fewer: bool) -> WantedReplicas:
     """Plan the moves that empty a node. :raises click.ClickException: some partitions have nowhere to go."""
     others = [each.id for each in known if each.up and not each.drained and each != which]
-    moves, stuck = drained(replica_moves.places(client), which.id, others, fewer, racks(client), machines(known))
+    moves, stuck = drained(
+        replica_moves.current_replicas(client), which.id, others, fewer, racks(client), machines(known)
+    )
     if stuck:
         more = f" and {len(stuck) - 3:,} more" if len(stuck) > 3 else ""
         raise click.ClickException(
@@ -232,7 +234,7 @@ def balance(throttle: int | None, max_moves: int, yes: bool, brokers: Any, outpu
             raise click.ClickException(
                 f"cannot balance while nodes are down: {listed(down)}. Start them, or drain them"
             )
-        now = replica_moves.places(client)
+        now = replica_moves.current_replicas(client)
         moves = replica_moves.balancing(client, known, now)
         copied = _bytes_to_copy(client, now, moves)
         show(_balance_rows(known, now, now | moves), output)
@@ -246,7 +248,7 @@ def balance(throttle: int | None, max_moves: int, yes: bool, brokers: Any, outpu
             replica_moves.run_paced(
                 client,
                 moves,
-                {place: size or 0 for place, size in copied.items()},
+                {tp: size or 0 for tp, size in copied.items()},
                 replica_moves.Pacer(max_moves, throttle),
             )
     if yes or not moves:
@@ -255,17 +257,15 @@ def balance(throttle: int | None, max_moves: int, yes: bool, brokers: Any, outpu
 
 def _bytes_to_copy(client: Any, now: WantedReplicas, moves: WantedReplicas) -> dict[TopicPartition, int | None]:
     """Estimate what each move copies; None if its size is unknown. Moves that only reorder replicas are left out."""
-    added = {place: len(set(goal) - set(now[place])) for place, goal in moves.items()}
-    topics = sorted({place.topic for place in moves if added[place]})
+    added = {tp: len(set(goal) - set(now[tp])) for tp, goal in moves.items()}
+    topics = sorted({tp.topic for tp in moves if added[tp]})
     reports = together(lambda topic: fetch_report(client, f"topics/{topic}", timeout=None) or {}, topics)
     sizes = {
         (topic, row["partition"]): row["bytes"]
         for topic, report in zip(topics, reports, strict=True)
         for row in report.get("partitions", ())
     }
-    return {
-        place: None if sizes.get(place) is None else count * sizes[place] for place, count in added.items() if count
-    }
+    return {tp: None if sizes.get(tp) is None else count * sizes[tp] for tp, count in added.items() if count}
 
 
 def _size(sizes: Collection[int | None]) -> str:
@@ -302,7 +302,7 @@ def spread(yes: bool, brokers: Any) -> int:
                 "no node has a rack, and no machine runs workers. Restart the nodes with --rack, one at a time"
             )
         running = [each.id for each in known if each.up and not each.drained]
-        moves = spread_over_racks(replica_moves.places(client), running, where, on)
+        moves = spread_over_racks(replica_moves.current_replicas(client), running, where, on)
         if moves and yes:
             replica_moves.start(client, moves)
             replica_moves.watch(lambda: len(client.moving().keys() & moves.keys()), "spreading")
@@ -330,7 +330,7 @@ def remove(node: str, expel: bool, yes: bool, brokers: Any) -> int:
         return _expel(node, yes, brokers)
     with connect(brokers) as client:
         which = replica_moves.member(replica_moves.members(client), node)
-        left = [place for place, nodes in replica_moves.places(client).items() if which.id in nodes]
+        left = [tp for tp, nodes in replica_moves.current_replicas(client).items() if which.id in nodes]
         if left:
             raise click.ClickException(
                 f"{which.name} still has replicas of {counted(len(left), 'partition')}. First run: nebula members drain {which.name}"
@@ -349,7 +349,7 @@ def _expel(node: str, yes: bool, brokers: Any) -> int:
 
     with connect(brokers) as client:
         which = replica_moves.member(replica_moves.members(client), node)
-        left = sum(which.id in nodes for nodes in replica_moves.places(client).values())
+        left = sum(which.id in nodes for nodes in replica_moves.current_replicas(client).values())
     if not yes:
         click.echo(f"would expel {which.name}; add --yes to do it", err=True)
         return 0
@@ -368,6 +368,6 @@ def _expel(node: str, yes: bool, brokers: Any) -> int:
 def leader(topic: str | None, partition: int | None, brokers: list[tuple[str, int]], output: str) -> None:
     """Show the controller or, if TOPIC is given, the leader of one PARTITION (default: 0). `orders-2` is the same as `orders 2`."""
     with connect(brokers) as client:
-        name, number = place_of(client, topic, partition) if topic else (None, 0)
+        name, number = parse_partition(client, topic, partition) if topic else (None, 0)
         node = client.leader(name, number or 0, timeout=ELECTION_S)
     show_one({"node": node.id, "address": text_of((node.host, node.port))}, output)

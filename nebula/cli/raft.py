@@ -14,7 +14,7 @@ import click
 from nebula.broker.http.console.merged_events import Bundle, Bundles
 from nebula.broker.monitoring.types import Event
 from nebula.cli import names
-from nebula.cli.cluster import brokers_option, connect, ignored_http, place_of
+from nebula.cli.cluster import brokers_option, connect, ignored_http, parse_partition
 from nebula.cli.output import cell, output_option, show
 from nebula.errors import ClientError
 
@@ -48,7 +48,7 @@ def replicas(client: Any, group: str | None, internal: bool) -> list[dict[str, A
     """A row for each replica. Values that its node has not reported are None."""
     query: dict[str, Any] = {"rows": PAGE, "internal": "1"} if internal else {"rows": PAGE}
     if group is not None:
-        topic, partition = place_of(client, group)
+        topic, partition = parse_partition(client, group)
         query |= {"q": group, "internal": "1"} if group == "controller" else {"topic": topic}
         query |= {"partition": partition} if partition is not None else {}
     found: list[dict[str, Any]] = []
@@ -126,11 +126,11 @@ def as_line(event: Event) -> str:
 
 def follow(client: Any, group: str | None, as_json: bool, sleep: Callable[[float], object] = time.sleep) -> NoReturn:
     """Print what happens until Ctrl-C. With a group, or for programs, event by event; else a line for each cause."""
-    place, causes, states, lost = "", Causes(), dict[str, str](), False
+    event_id, causes, states, lost = "", Causes(), dict[str, str](), False
     while True:
         try:
             report = client.report("cluster")
-            news = client.report(f"events?after={quote(place)}")
+            news = client.report(f"events?after={quote(event_id)}")
         except ClientError as failed:
             if not lost:
                 click.echo(f"no node responds; retrying ({failed.text or failed.what})", err=True)
@@ -139,7 +139,7 @@ def follow(client: Any, group: str | None, as_json: bool, sleep: Callable[[float
             continue
         if lost:
             click.echo("the cluster is responding again", err=True)
-        lost, place = False, news["last_event"]
+        lost, event_id = False, news["last_event"]
         for line in changes(states, report["nodes"]):
             click.echo(line, err=True)
         for kind, event in news["entries"]:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from nebula.cli import names
-from nebula.cli.cluster import brokers_option, connect, named, place_of
+from nebula.cli.cluster import brokers_option, connect, named, parse_partition
 from nebula.cli.output import counted, printable, progress
 from nebula.cli.record_lines import (
     JsonPublisher,
@@ -145,7 +145,7 @@ def produce(
         click.echo("each line is published unchanged, including the first; add --csv to read the file as CSV", err=True)
     every = None if key is None else typed(key)
     with connect(brokers, compression=compression) as client, progress("publishing", size_of(file), "B") as done:
-        topic, partition = place_of(client, topic, partition)
+        topic, partition = parse_partition(client, topic, partition)
         if as_json or as_table:
             publisher: LinePublisher = JsonPublisher(client, topic, partition, by_key, bool(normalize_json))
         else:
@@ -265,11 +265,11 @@ def consume(
     wanted, topics = matching(key, grep), tuple(map(named, topics))
     with connect(brokers) as client:
         if not partitions and not group and len(topics) == 1:
-            topic, number = place_of(client, topics[0])
+            topic, number = parse_partition(client, topics[0])
             topics, partitions = (topic,), () if number is None else (number,)
         _tell_missing(client, topics)
         chosen = list(partitions) or None
-        before, places = newest(client, topics, chosen, last) if last is not None else ([], {})
+        before, offsets = newest(client, topics, chosen, last) if last is not None else ([], {})
         goal = _goal(client, topics, chosen) if exit_at_end and begin == "earliest" and not sys.stdout.isatty() else 0
         with ExitStack() as stack:
             found: Iterator[Message] = iter(before)
@@ -277,8 +277,8 @@ def consume(
                 records = stack.enter_context(
                     client.consume(topics, chosen, begin, until=end, group=group, protocol=protocol)
                 )
-                for place, offset in places.items():
-                    records.seek(place.topic, place.partition, offset)
+                for tp, offset in offsets.items():
+                    records.seek(tp.topic, tp.partition, offset)
                 found = chain(before, records)
             if decode or (decode is None and not as_json and not raw):
                 found = _decoded(client, found, not decode and not sys.stdout.isatty(), as_declared)
@@ -422,7 +422,7 @@ def newest(
     count = min(count, NEWEST)
     with client.consume(topics, partitions, -count or "latest", until_end=True) as records:
         found = heapq.nlargest(count, records, key=_age)
-        return sorted(found, key=_age), {place: records.position(*place) for place in records.assignment()}
+        return sorted(found, key=_age), {tp: records.position(*tp) for tp in records.assignment()}
 
 
 def _age(record: Message) -> tuple[int, int]:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 PAUSE_S = 0.3
 REPORT_EVERY_S = 10.0
 """Seconds between progress lines when standard error is not a terminal."""
-AT_ONCE = 200
+PARTITIONS_PER_REQUEST = 200
 """Partitions in one request."""
 WantedReplicas = dict["TopicPartition", list[int]]
 """The nodes that shall have each partition."""
@@ -67,7 +67,7 @@ def member(known: Sequence[NamedNode], text: str) -> NamedNode:
     raise click.UsageError(f"there is no node {text!r}. Nodes: {', '.join(each.name for each in known)}")
 
 
-def places(client: Any) -> WantedReplicas:
+def current_replicas(client: Any) -> WantedReplicas:
     """Where each partition shall be: as it is, or where it is on its way to."""
     from nebula.model import TopicPartition
 
@@ -76,7 +76,7 @@ def places(client: Any) -> WantedReplicas:
         for topic in client.describe_topics(internal=True, offsets=False)
         for each in topic.partitions
     }
-    return found | {place: move.goal for place, move in client.moving().items()}
+    return found | {tp: move.goal for tp, move in client.moving().items()}
 
 
 def racks(client: Any) -> dict[int, str]:
@@ -102,8 +102,8 @@ def order(client: Any, known: Sequence[NamedNode], name: str, subject: str) -> N
 def start(client: Any, moves: Mapping[TopicPartition, Sequence[int] | None]) -> None:
     """Ask the cluster for the moves; None cancels one."""
     rows = list(moves.items())
-    for first in range(0, len(rows), AT_ONCE):
-        client.move_replicas(dict(rows[first : first + AT_ONCE]))
+    for first in range(0, len(rows), PARTITIONS_PER_REQUEST):
+        client.move_replicas(dict(rows[first : first + PARTITIONS_PER_REQUEST]))
 
 
 def watch(left: Callable[[], int], label: str) -> None:
@@ -153,10 +153,10 @@ def run_paced(client: Any, moves: WantedReplicas, copied: Mapping[TopicPartition
         with suppress(NoSuchTopic):  # deleted since the plan was made; the others of a request are accepted
             client.move_replicas(some)
 
-    reordered = [(place, goal) for place, goal in moves.items() if place not in copied]
-    for first in range(0, len(reordered), AT_ONCE):
-        start_existing(dict(reordered[first : first + AT_ONCE]))
-    waiting = deque(place for place in moves if place in copied)
+    reordered = [(tp, goal) for tp, goal in moves.items() if tp not in copied]
+    for first in range(0, len(reordered), PARTITIONS_PER_REQUEST):
+        start_existing(dict(reordered[first : first + PARTITIONS_PER_REQUEST]))
+    waiting = deque(tp for tp in moves if tp in copied)
     in_flight = set(client.moving())
     total = left = len(in_flight.union(waiting))
     report_at = time.monotonic() + REPORT_EVERY_S

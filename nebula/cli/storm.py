@@ -62,16 +62,16 @@ def storm(
         raise click.BadParameter(f"{unknown[0]!r} is not one of {', '.join(known_faults())}", param_hint="--faults")
     if problem := tier_problem(tier_server, chosen, upgrade_from):
         raise click.UsageError(problem)
-    place = os.path.abspath(directory) if directory else tempfile.mkdtemp(prefix="nebula-storm-")
-    if directory and os.path.exists(place) and os.listdir(place):
+    path = os.path.abspath(directory) if directory else tempfile.mkdtemp(prefix="nebula-storm-")
+    if directory and os.path.exists(path) and os.listdir(path):
         raise click.BadParameter(f"{directory} is not empty", param_hint="--directory")
-    os.makedirs(place, exist_ok=True)
+    os.makedirs(path, exist_ok=True)
     code = INTERRUPTED
     try:
-        code = play(Order(seed, minutes * 60, place, chosen, upgrade_from, tier_server))
+        code = play(Order(seed, minutes * 60, path, chosen, upgrade_from, tier_server))
     finally:
         if not directory and code in (0, INTERRUPTED):
-            shutil.rmtree(place, ignore_errors=True)
+            shutil.rmtree(path, ignore_errors=True)
         else:
-            click.echo(f"The nodes' logs and files are in {place}")
+            click.echo(f"The nodes' logs and files are in {path}")
     return code

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from nebula.cli import names, replica_moves
-from nebula.cli.cluster import brokers_option, cluster_report, connect, fetch_report_rows, place_of
+from nebula.cli.cluster import brokers_option, cluster_report, connect, fetch_report_rows, parse_partition
 from nebula.cli.health import out_of_sync
 from nebula.cli.output import counted, output_option, show, show_one
 from nebula.cli.running import FAILED, UNHEALTHY
@@ -147,7 +147,7 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
             ]  # fmt: skip
             show(rows, output)
             return 0
-        name, only = place_of(client, name)
+        name, only = parse_partition(client, name)
         info = client.describe_topic(name)
         configs = client.topic_configs(name).values()
         own = [f"{c.name}={c.value}" for c in configs if not c.default]
@@ -296,7 +296,7 @@ def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Any
     if bool(nodes) == cancel:
         raise click.UsageError("specify the nodes, or --cancel", click.get_current_context())
     with connect(brokers) as client:
-        topic, partition = place_of(client, name)
+        topic, partition = parse_partition(client, name)
         if cancel:
             wanted = [each for each in client.moving() if each.topic == topic and partition in (None, each.partition)]
             replica_moves.start(client, dict.fromkeys(wanted))
@@ -318,7 +318,7 @@ def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Any
                 err=True,
             )
         replica_moves.start(
-            client, {place: (turn if partition is None else goal)[:replicas] for place, turn in turns.items()}
+            client, {tp: (turn if partition is None else goal)[:replicas] for tp, turn in turns.items()}
         )
         replica_moves.watch(lambda: len(client.moving().keys() & turns.keys()), f"moving {name}")
     click.echo(f"{name} is on {', '.join(word.strip() for word in nodes.split(','))}", err=True)
@@ -335,7 +335,7 @@ def recreate(name: str, yes: bool, brokers: Any) -> int:
     partitions. Other partitions of the topic are not affected. Exits with status 1 if a group could not be reset.
     """
     with connect(brokers) as client:
-        topic, partition = place_of(client, name)
+        topic, partition = parse_partition(client, name)
         numbers = [each.partition for each in client.describe_topic(topic, offsets=False).partitions]
         empty = {each["name"] for each in (cluster_report(client) or {}).get("lost", ()) if each["empty"]}
         lost = [number for number in numbers if partition in (None, number) and f"{topic}-{number}" in empty]

@@ -50,7 +50,7 @@ def list_(brokers: Any, output: str) -> None:
         {
             "transaction": typed_name(each), "state": each.state, "producer": each.producer_id, "open_s": round(age(each), 1),
             "timeout_s": each.timeout_ms / 1000 if each.timeout_ms >= 0 else None,
-            "holds_up": [str(place) for place, first in sorted(each.partitions.items()) if first >= 0],
+            "holds_up": [str(tp) for tp, first in sorted(each.partitions.items()) if first >= 0],
         }
         for each in found
     ]  # fmt: skip

@@ -188,8 +188,8 @@ class Administration:
         self, topic: str, partition: int, before: OffsetOrEnd, *, timeout: float | None = None
     ) -> int:
         """Delete the records below offset `before` (-1: all records). Returns the offset at which the partition now begins."""
-        place = TopicPartition(topic, partition)
-        return await self._ask(lambda deadline: self._core.admin.delete_records(place, before, deadline), timeout)
+        tp = TopicPartition(topic, partition)
+        return await self._ask(lambda deadline: self._core.admin.delete_records(tp, before, deadline), timeout)
 
     @call
     async def quorums(
@@ -312,7 +312,7 @@ class Administration:
         """The offsets that the group has committed."""
 
         async def committed(deadline: float) -> dict[TopicPartition, int]:
-            return {place: each.offset for place, each in (await self._core.groups.offsets(group, deadline)).items()}
+            return {tp: each.offset for tp, each in (await self._core.groups.offsets(group, deadline)).items()}
 
         return await self._ask_about(group, committed, timeout)
 

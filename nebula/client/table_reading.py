@@ -68,9 +68,9 @@ class TableBatches:
         if not looked_at:
             looked_at = await self._range(self._topic, "earliest", "latest", partitions)
         sample = []
-        for place, (first, end) in list(looked_at.items())[:: max(1, len(looked_at) // SAMPLED_PARTITIONS)]:
+        for tp, (first, end) in list(looked_at.items())[:: max(1, len(looked_at) // SAMPLED_PARTITIONS)]:
             for begin in {first: None, max(first, end - SAMPLED): None}:
-                async for raw in self._raw({place: (begin, end)}, SAMPLE_FETCH_BYTES):
+                async for raw in self._raw({tp: (begin, end)}, SAMPLE_FETCH_BYTES):
                     sample.append(raw.slice(0, SAMPLED))
                     break
         if self._shape.may_name_schemas(sample):
@@ -93,11 +93,7 @@ class TableBatches:
                 await offsets_at(cluster, starts_by_partition(at, topic, count, numbers, default), deadline, COMMITTED)
                 for at, default in ((since, "earliest"), (until, "latest"), ("latest", "latest"))
             ]
-            return {
-                place: (first[place], end)
-                for place in sorted(first)
-                if first[place] < (end := min(last[place], stable[place]))
-            }
+            return {tp: (first[tp], end) for tp in sorted(first) if first[tp] < (end := min(last[tp], stable[tp]))}
 
         return await self._host.run(ask, self._timeout)
 
@@ -137,40 +133,36 @@ class TableBatches:
 
     async def _raw(self, spans: Spans, size: int = FETCH_BYTES) -> AsyncIterator[pa.RecordBatch]:
         """Yield the stored records, partition by partition. The next fetch is in flight while the caller processes one."""
-        for place, (at, end) in spans.items():
+        for tp, (at, end) in spans.items():
             coming = None
             while at < end:
                 try:
-                    fetched = await self._answer(coming or await self._asked(place, at, size))
+                    fetched = await self._answer(coming or await self._asked(tp, at, size))
                 except OffsetOutOfRange:  # retention has deleted the records meanwhile
-                    low = (await self._range(place.topic, "earliest", "latest", [place.partition])).get(place, (end,))[
-                        0
-                    ]
+                    low = (await self._range(tp.topic, "earliest", "latest", [tp.partition])).get(tp, (end,))[0]
                     if low <= at:
                         raise
                     at, coming = low, None
                     continue
                 hidden = AbortedBatches(fetched.aborted).covers if fetched.aborted else None
-                pieces, begun = raw_rows(fetched.data, place, at, end, hidden), at
+                pieces, begun = raw_rows(fetched.data, tp, at, end, hidden), at
                 piece = await self._host.work(partial(next, pieces, None))
                 while piece is not None:
                     (raw, at), piece = piece, await self._host.work(partial(next, pieces, None))
                     coming = (
-                        await self._asked(place, at, size)
-                        if piece is None and at < end and size == FETCH_BYTES
-                        else None
+                        await self._asked(tp, at, size) if piece is None and at < end and size == FETCH_BYTES else None
                     )
                     if len(raw):
                         yield raw
                 if at <= begun:
-                    raise CorruptRecords(f"the response for offset {begun} of {place} has no complete batch")
+                    raise CorruptRecords(f"the response for offset {begun} of {tp} has no complete batch")
 
-    async def _asked(self, place: TopicPartition, offset: Offset, size: int) -> list[Promise[Fetched]]:
+    async def _asked(self, tp: TopicPartition, offset: Offset, size: int) -> list[Promise[Fetched]]:
         """Start a fetch. The promise is wrapped in a list, so that returning it does not await it."""
         core = self._host.core
 
         async def begin(deadline: float) -> list[Promise[Fetched]]:
-            return [core.loop.spawn(fetch_batches(core.cluster, place, offset, size, deadline))]
+            return [core.loop.spawn(fetch_batches(core.cluster, tp, offset, size, deadline))]
 
         return await self._host.run(begin, self._timeout)
 

@@ -89,24 +89,24 @@ class Admission(NamedTuple):
             _refusal(configs),
         )
 
-    def check(self, place: str, batch: memoryview) -> Header:
-        """The batch's header, if the partition `place` accepts writes, and the batch is whole and not too large.
+    def check(self, label: str, batch: memoryview) -> Header:
+        """The batch's header, if the partition `label` accepts writes, and the batch is whole and not too large.
 
         :raises TopicNotWritable: the writer should retry later. :raises RefusedBatch: with the reason.
         """
         if self.refusal:
-            raise TopicNotWritable(f"{place} {self.refusal}")
+            raise TopicNotWritable(f"{label} {self.refusal}")
         return check_produced(batch, max_bytes=self.max_bytes)
 
-    def take(self, place: str, batch: memoryview, header: Header, now_ms: int) -> tuple[memoryview, Header]:
+    def take(self, label: str, batch: memoryview, header: Header, now_ms: int) -> tuple[memoryview, Header]:
         """A checked batch as it is to be stored: the very same one, or another buffer with the same records.
 
         :raises RecordsRefused: names each record that the topic does not take.
         :raises RefusedBatch: the batch has become too large. :raises InvalidBatch: the records cannot be read.
         """
         if self.schedules and (problems := list(islice(invalid_schedules(batch, header), NAMED))):
-            _refuse(place, problems, len(problems), False)
-        header = validated(self, place, batch, header, now_ms)
+            _refuse(label, problems, len(problems), False)
+        header = validated(self, label, batch, header, now_ms)
         if self.codec is None or self.codec == header.codec:
             return batch, header
         return recompressed(batch, header, self.codec, self.level, self.max_bytes)
@@ -205,7 +205,7 @@ def inspects_records(rules: Admission, header: Header, now_ms: int) -> bool:
     return not plausible or header.max_timestamp < 0 or bool(header.attributes & OWN)
 
 
-def validated(rules: Admission, place: str, batch: memoryview, header: Header, now_ms: int) -> Header:
+def validated(rules: Admission, label: str, batch: memoryview, header: Header, now_ms: int) -> Header:
     """The header as it is stored; it and the checksum are corrected in place where the client's cannot be right.
 
     :raises RecordsRefused: names each record that is invalid. :raises InvalidBatch: the records cannot be read.
@@ -213,19 +213,19 @@ def validated(rules: Admission, place: str, batch: memoryview, header: Header, n
     if rules.append_time:
         if header.attributes & LOG_APPEND_TIME:
             problem = "the batch has the timestamp type LogAppendTime, which only the broker may set"
-            _refuse(place, [(number, problem) for number in range(min(header.count, NAMED))], header.count, True)
+            _refuse(label, [(number, problem) for number in range(min(header.count, NAMED))], header.count, True)
         if rules.compacted:
-            _check(place, batch, header, now_ms, None)
+            _check(label, batch, header, now_ms, None)
         return _stamped(batch, header, header.attributes & ~OWN | LOG_APPEND_TIME, now_ms)
     if not inspects_records(rules, header, now_ms):
         return header
     bounds = now_ms - rules.before_ms, now_ms + rules.after_ms
-    largest = _check(place, batch, header, now_ms, bounds, keys=rules.compacted)
+    largest = _check(label, batch, header, now_ms, bounds, keys=rules.compacted)
     return _stamped(batch, header, header.attributes & ~OWN, largest)
 
 
 def _check(
-    place: str, batch: memoryview, header: Header, now_ms: int, bounds: tuple[int, int] | None, keys: bool = True
+    label: str, batch: memoryview, header: Header, now_ms: int, bounds: tuple[int, int] | None, keys: bool = True
 ) -> int:
     """The largest time of the records. :raises RecordsRefused: some have no key, or a time outside `bounds`."""
     problems: list[tuple[int, str]] = []
@@ -233,11 +233,11 @@ def _check(
     for number, (time, keyed) in enumerate(keys_and_times(batch, header)):
         largest = max(largest, time)
         if keys and not keyed:
-            problem = f"Compacted topic cannot accept message without key in topic partition {place}"
+            problem = f"Compacted topic cannot accept message without key in topic partition {label}"
         elif bounds is not None and time != NO_TIME and not bounds[0] <= time <= bounds[1]:
             early = time < bounds[0]
             limit = f"{'before' if early else 'after'} {_moment(bounds[not early])}"
-            problem, late = f"timestamp {time} ({_moment(time)}) is {limit}, which is out of range for {place}", True
+            problem, late = f"timestamp {time} ({_moment(time)}) is {limit}, which is out of range for {label}", True
             problem += f": the node's clock reads {_moment(now_ms)}"
         else:
             continue
@@ -245,7 +245,7 @@ def _check(
         if count <= NAMED:
             problems.append((number, problem))
     if count:
-        _refuse(place, problems, count, late)
+        _refuse(label, problems, count, late)
     return largest
 
 
@@ -257,9 +257,9 @@ def _moment(time_ms: int) -> str:
         return "not a valid date; timestamps must be in milliseconds"
 
 
-def _refuse(place: str, problems: list[tuple[int, str]], count: int, late: bool) -> None:
+def _refuse(label: str, problems: list[tuple[int, str]], count: int, late: bool) -> None:
     number, problem = problems[0]
-    text = f"{count} of the batch's records are invalid for {place}; record {number}: {problem}"
+    text = f"{count} of the batch's records are invalid for {label}; record {number}: {problem}"
     raise (
         TimestampRefused("invalid_timestamp", text, problems)
         if late

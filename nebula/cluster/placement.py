@@ -23,23 +23,23 @@ NO_RACKS: Mapping[Any, str] = {}
 NO_MACHINES: Mapping[Any, str] = {}
 
 
-def _places(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[[Any], tuple[object, object]]:
+def _domains(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[[Any], tuple[object, object]]:
     """Return a function that gives a node's machine and rack."""
 
-    def places(node: Any) -> tuple[object, object]:
+    def domains(node: Any) -> tuple[object, object]:
         machine = (machines.get(node) or (machine_of(node) if isinstance(node, str) else node),)
         return machine, racks.get(node) or machine
 
-    return places
+    return domains
 
 
 def _sharing(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[[Any, Iterable[Any]], list[bool]]:
     """Return a function that tells whether a node shares its machine, and whether it shares its rack, with any of some others."""
-    where = cache(_places(racks, machines))
+    where = cache(_domains(racks, machines))
 
     def shared(node: Any, others: Iterable[Any]) -> list[bool]:
-        taken = {place for each in others for place in enumerate(where(each))}
-        return [place in taken for place in enumerate(where(node))]
+        taken = {domain for each in others for domain in enumerate(where(each))}
+        return [domain in taken for domain in enumerate(where(node))]
 
     return shared
 
@@ -55,10 +55,10 @@ def choose(
     from the rack that has fewest."""
     left: list[N] = list(nodes)
     found: list[N] = []
-    where = _places(racks, machines)
-    taken = Counter(place for each in chosen for place in enumerate(where(each)))
+    where = _domains(racks, machines)
+    taken = Counter(domain for each in chosen for domain in enumerate(where(each)))
     for _ in range(min(count, len(left))):
-        best = min(left, key=lambda each: [taken[place] for place in enumerate(where(each))])
+        best = min(left, key=lambda each: [taken[domain] for domain in enumerate(where(each))])
         left.remove(best)
         found.append(best)
         taken.update(enumerate(where(best)))
@@ -132,7 +132,7 @@ def drained(
     load.update(each for nodes in known.values() for each in nodes if each in load)
     moves: dict[P, list[N]] = {}
     stuck = []
-    for place, nodes in sorted(known.items()):
+    for tp, nodes in sorted(known.items()):
         if node not in nodes:
             continue
         free = [each for each in load if each not in nodes]
@@ -140,11 +140,11 @@ def drained(
             free.sort(key=lambda each: (load[each], each))
             (to,) = choose(free, 1, racks, [n for n in nodes if n != node], machines)
             load[to] += 1
-            moves[place] = [to if each == node else each for each in nodes]
+            moves[tp] = [to if each == node else each for each in nodes]
         elif fewer and len(nodes) > 1:
-            moves[place] = [each for each in nodes if each != node]
+            moves[tp] = [each for each in nodes if each != node]
         else:
-            stuck.append(place)
+            stuck.append(tp)
     return moves, stuck
 
 

@@ -167,8 +167,8 @@ class ClusterState:
 
     def changes_members_in_markers(self, group: GroupID) -> bool:
         """Whether the membership changes of a partition go into term markers, where they take no offset (membership rule 4)."""
-        place = self.topics.by_group.get(group)
-        return place is not None and self.finalized(MEMBERS_IN_MARKERS) and self.topics.topics[place[0]].copies_offsets
+        tp = self.topics.by_group.get(group)
+        return tp is not None and self.finalized(MEMBERS_IN_MARKERS) and self.topics.topics[tp[0]].copies_offsets
 
     def apply(self, command: bytes) -> Result:
         """Apply one committed command and return its result.
@@ -303,8 +303,8 @@ class ClusterState:
         return [group for group in groups if group and group < self.next_group and not self._holds(name, group)]
 
     def _holds(self, name: NodeName, group: GroupID) -> bool:
-        place = self.topics.by_group.get(group)
-        return place is not None and name in self.topics.topics[place[0]].partitions[place[1]].hosts
+        tp = self.topics.by_group.get(group)
+        return tp is not None and name in self.topics.topics[tp[0]].partitions[tp[1]].hosts
 
     def _refuse_placement(
         self, assignments: tuple[ReplicaAssignment, ...], present: tuple[NodeName, ...] = ()

@@ -10,7 +10,7 @@ from nebula.model import Buffer, Offset, Term
 
 _HEADER = struct.Struct(">qiibIhiqqqhii")
 """A batch's header; `nebula.records.batch` describes it."""
-_PLACE = struct.Struct(">qiibIhi")
+_POSITION_FIELDS = struct.Struct(">qiibIhi")
 """A header up to its last offset delta."""
 _HEADER_SIZE, _LENGTH_FROM, _CRC_FROM = 61, 12, 21
 _TRANSACTIONAL, _CONTROL, _LATEST_COUNTS = 0x10, 0x20, 0x08 | 0x40
@@ -56,7 +56,7 @@ def verify(run: Buffer, offset: Offset, term: Term) -> tuple[int, Offset, Term]:
     It stops in front of the first batch that is incomplete or corrupt. The checksum does not cover a batch's length, offset and term.
     A wrong length fails it nevertheless, and the other two must continue the log: only a term marker has a higher term.
     """
-    at, size, view, unpack = 0, len(run), memoryview(run), _PLACE.unpack_from
+    at, size, view, unpack = 0, len(run), memoryview(run), _POSITION_FIELDS.unpack_from
     while size - at >= _HEADER_SIZE:
         base, length, epoch, magic, crc, attributes, delta = unpack(run, at)
         end = at + _LENGTH_FROM + length

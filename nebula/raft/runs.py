@@ -7,7 +7,7 @@ import struct
 from crc32c import crc32c
 
 from nebula.model import Buffer, InvalidBatch, Position
-from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, LENGTH_FROM, PLACE, read_header
+from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, LENGTH_FROM, POSITION_FIELDS, read_header
 from nebula.records.control import ends_transaction, is_voters
 from nebula.records.entries import DATA, MARKER, TRANSACTION_END, VOTERS, Entry, Run, follow_entry
 
@@ -46,7 +46,7 @@ def _split_batches(view: memoryview, position: Position, entries: list[Entry]) -
     term, offset = position
     at, size = 0, len(view)
     while at < size:
-        base, length, epoch, magic, crc, attributes, delta = PLACE.unpack_from(view, at)
+        base, length, epoch, magic, crc, attributes, delta = POSITION_FIELDS.unpack_from(view, at)
         end = at + LENGTH_FROM + length
         if magic != 2 or end > size or end - at < HEADER_SIZE or crc32c(view[at + CRC_FROM : end]) != crc:
             raise InvalidBatch(f"a batch after {offset}@{term} that is incomplete or has a wrong checksum")

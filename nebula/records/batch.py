@@ -17,7 +17,7 @@ from nebula.model import Buffer, InvalidBatch, Offset, Term
 HEADER = struct.Struct(">qiibIhiqqqhii")
 HEADER_SIZE = HEADER.size
 _PREFIX = struct.Struct(">qiibI")
-PLACE = struct.Struct(">qiibIhi")
+POSITION_FIELDS = struct.Struct(">qiibIhi")
 """The header up to the last offset's delta: all that is needed to check that batches follow each other."""
 BEGINNING = struct.Struct(">qii")
 """Base offset, length and term."""

@@ -95,22 +95,22 @@ def rows(batch: Buffer, header: Header) -> tuple[bytes, list[RecordSummary]]:
 
 
 def _rows(data: bytes, header: Header) -> Iterator[RecordSummary]:
-    base, place = header.base_offset, 0
+    base, cursor = header.base_offset, 0
     for _ in range(header.count):
-        at = place
-        size, place = read_varint(data, place)
-        end = place + size
-        time, body = read_varint(data, place + 1)
-        delta, place = read_varint(data, body)
-        length, place = read_varint(data, place)
+        at = cursor
+        size, cursor = read_varint(data, cursor)
+        end = cursor + size
+        time, body = read_varint(data, cursor + 1)
+        delta, cursor = read_varint(data, body)
+        length, cursor = read_varint(data, cursor)
         key = None
         if length >= 0:
-            key, place = data[place : place + length], place + length
-        value, place = read_varint(data, place)
-        if size < 0 or end > len(data) or place > end:
+            key, cursor = data[cursor : cursor + length], cursor + length
+        value, cursor = read_varint(data, cursor)
+        if size < 0 or end > len(data) or cursor > end:
             raise InvalidBatch("a record longer than its batch")
         yield RecordSummary(base + delta, key, value < 0, time, at, body, end)
-        place = end
+        cursor = end
 
 
 def compacted(

@@ -60,16 +60,16 @@ class Run(NamedTuple):
     size: int
 
 
-def follow_entry(data: Buffer, place: Position) -> tuple[Entry | None, int]:
-    """One entry of all batches in `data` that continue a log at `place` in the same term, and how many bytes they have.
+def follow_entry(data: Buffer, position: Position) -> tuple[Entry | None, int]:
+    """One entry of all batches in `data` that continue a log at `position` in the same term, and how many bytes they have.
 
     None if the first batch does not, or has no records.
     """
-    size, offset, newest, last, count, numbered, marks = follow(data, place.offset, place.term, MARKED_EVERY)
+    size, offset, newest, last, count, numbered, marks = follow(data, position.offset, position.term, MARKED_EVERY)
     if not count:
         return None, 0
     taken = data if size == len(data) else memoryview(data)[:size]
-    return Entry(Position(place.term, offset), taken, DATA, Followed(newest, last, count, numbered, marks)), size
+    return Entry(Position(position.term, offset), taken, DATA, Followed(newest, last, count, numbered, marks)), size
 
 
 def checksummed(body: bytes) -> bytes:

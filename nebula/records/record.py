@@ -185,18 +185,18 @@ def _parse(data: bytes, count: int, base_offset: int, base_timestamp: int) -> li
                 delta, at = delta >> 1 ^ -(delta & 1), at + 1
             else:
                 delta, at = varints(data, at)
-            place = data[at]
-            if place < 0x80:
-                place, at = place >> 1 ^ -(place & 1), at + 1
+            byte = data[at]
+            if byte < 0x80:
+                byte, at = byte >> 1 ^ -(byte & 1), at + 1
             else:
-                place, at = varints(data, at)
+                byte, at = varints(data, at)
             key, at = _field(data, at)
             value, at = _field(data, at)
             if data[at]:
                 headers, at = _read_headers(data, at)
             else:
                 headers, at = (), at + 1
-            records.append(new(Record, (base_offset + place, base_timestamp + delta, key, value, headers)))
+            records.append(new(Record, (base_offset + byte, base_timestamp + delta, key, value, headers)))
     except IndexError:
         raise InvalidBatch("a record field longer than its batch") from None
     if at > len(data):

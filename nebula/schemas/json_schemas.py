@@ -289,10 +289,10 @@ class Subschema:
     """One constraint. `kind` is a key of KEYWORDS, a combinator, `enum`, `const`, `not`, `if`, `$ref`, `anything` or `nothing`."""
 
     def __init__(
-        self, kind: str, place: Located, keywords: dict[str, Any], parts: Sequence[Subschema] = (), type: str = ""
+        self, kind: str, location: Located, keywords: dict[str, Any], parts: Sequence[Subschema] = (), type: str = ""
     ) -> None:
         self.kind = kind
-        self.place = place
+        self.location = location
         self.keywords = keywords
         self.parts = parts
         """The subschemas of a combinator."""
@@ -300,7 +300,7 @@ class Subschema:
         """The type that a value must have; empty if the keywords apply only to values that happen to have it."""
 
     def child(self, part: Any) -> Subschema:
-        return self.place.child(part).subschema()
+        return self.location.child(part).subschema()
 
     @cached_property
     def resolved(self) -> Subschema:
@@ -309,7 +309,7 @@ class Subschema:
         seen: set[Subschema] = set()
         while found.kind == "$ref" and found not in seen:
             seen.add(found)
-            target = found.place.lookup(found.keywords["$ref"])
+            target = found.location.lookup(found.keywords["$ref"])
             found = found if target is None else target.subschema()
         return found
 
@@ -337,17 +337,17 @@ class Subschema:
 
     def _neighbours(self, word: str) -> list[Any]:
         """The values of a keyword here and in all subschemas that apply to the same value."""
-        pending = [self.place]
+        pending = [self.location]
         found: dict[int, dict[str, Any]] = {}
         while pending:
-            place = pending.pop()
-            if id(place.json) not in found:
-                keywords = found[id(place.json)] = place.keywords
+            location = pending.pop()
+            if id(location.json) not in found:
+                keywords = found[id(location.json)] = location.keywords
                 in_place = {
                     each: keywords[each] for each in (*COMBINATORS, *CONDITIONS, *DEPENDENCIES) if each in keywords
                 }
-                pending += [place.child(each) for _at, each in _subschemas(in_place)]
-                pending += filter(None, (place.lookup(keywords[each]) for each in REFERENCES if each in keywords))
+                pending += [location.child(each) for _at, each in _subschemas(in_place)]
+                pending += filter(None, (location.lookup(keywords[each]) for each in REFERENCES if each in keywords))
         return [keywords[word] for keywords in found.values() if word in keywords]
 
     @cached_property
@@ -358,44 +358,46 @@ class Subschema:
         unevaluated = self.keywords.get("unevaluatedItems", True)
         if isinstance(items, list):
             return None, items, self.keywords.get("additionalItems", unevaluated)
-        if first is not None or (self.place.draft >= 2019 and not isinstance(items, dict)):
+        if first is not None or (self.location.draft >= 2019 and not isinstance(items, dict)):
             return None, first or [], unevaluated if items is None else items
         return items, None, self.keywords.get("additionalItems", True)
 
 
 ANYTHING = Subschema("anything", Located(True, "", 7, SchemaIndex()), {})
-NOTHING = Subschema("nothing", ANYTHING.place, {})
+NOTHING = Subschema("nothing", ANYTHING.location, {})
 
 
-def _constraints(place: Located) -> Iterator[Subschema]:
+def _constraints(location: Located) -> Iterator[Subschema]:
     """The constraints that a value must all satisfy."""
-    keywords = place.keywords
+    keywords = location.keywords
     for word in (word for word in REFERENCES if word in keywords):
-        yield Subschema("$ref", place, {"$ref": keywords[word]})
+        yield Subschema("$ref", location, {"$ref": keywords[word]})
     for word in (word for word in ("enum", "const", "not") if word in keywords):
-        yield Subschema(word, place, keywords)
+        yield Subschema(word, location, keywords)
     if any(word in keywords for word in CONDITIONS):
-        yield Subschema("if", place, keywords)
+        yield Subschema("if", location, keywords)
     for word in (word for word in COMBINATORS if word in keywords and (keywords[word] or word != "allOf")):
         distinct = {jackson_json(each, str, True): each for each in keywords[word]}
-        yield Subschema(word, place, {}, [place.child(each).subschema() for each in distinct.values()])
-    yield from _type_constraints(place, keywords)
+        yield Subschema(word, location, {}, [location.child(each).subschema() for each in distinct.values()])
+    yield from _type_constraints(location, keywords)
 
 
-def _type_constraints(place: Located, keywords: dict[str, Any]) -> Iterator[Subschema]:
+def _type_constraints(location: Located, keywords: dict[str, Any]) -> Iterator[Subschema]:
     """Confluent reads drafts from 2019-09 on with another library, which keeps a list of types apart from their keywords."""
     listed = isinstance(keywords.get("type"), list)
     types = dict.fromkeys(keywords["type"] if listed else [keywords["type"]] if "type" in keywords else [])
-    apart = listed and place.draft >= 2019
+    apart = listed and location.draft >= 2019
     typed = [
-        Subschema("number" if each == "integer" else each, place, {} if apart else keywords, type=each)
+        Subschema("number" if each == "integer" else each, location, {} if apart else keywords, type=each)
         for each in types
     ]
-    yield from [Subschema("anyOf", place, {}, typed)] if listed else typed
+    yield from [Subschema("anyOf", location, {}, typed)] if listed else typed
     covered = set() if apart else {each.kind for each in typed}
     for kind, words in KEYWORDS.items():
-        if kind not in covered and any(word in keywords and (word != "format" or place.draft < 2019) for word in words):
-            yield Subschema(kind, place, keywords)
+        if kind not in covered and any(
+            word in keywords and (word != "format" or location.draft < 2019) for word in words
+        ):
+            yield Subschema(kind, location, keywords)
 
 
 # ── compatibility ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -582,7 +584,7 @@ def _dependencies(schema: Subschema) -> dict[tuple[str, bool], Any]:
 
 def _required(writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
     for name in sorted({*reader.keywords.get("required", ())} - {*writer.keywords.get("required", ())}):
-        if "default" not in reader.place.child(reader.properties.get(name)).keywords:
+        if "default" not in reader.location.child(reader.properties.get(name)).keywords:
             added = name in reader.properties and name not in writer.properties and writer.other_properties is not True
             kind = "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL" if added else "REQUIRED_ATTRIBUTE_ADDED"
             yield kind, f"/required/{name}"

@@ -124,7 +124,7 @@ class SchemaStore:
         """The highest that each context ever had."""
         self.size = 0
         """About how much memory all versions take."""
-        self._places: dict[tuple[str, int | str], dict[tuple[str, int], None]] = {}
+        self._referrers: dict[tuple[str, int | str], dict[tuple[str, int], None]] = {}
         """Subjects and versions, by context and id, and by context and guid."""
         self._keys: dict[tuple[str, str, int], bytes] = {}
         """How other registries have spelt keys. Compaction compares bytes, so a tombstone must spell its key alike."""
@@ -177,7 +177,7 @@ class SchemaStore:
         self.last_ids[context] = max(self.last_ids.get(context, 0), new.id)
         self.size += new.size
         for key in _lookup_keys(new):
-            self._places.setdefault(key, {})[new.subject, new.version] = None
+            self._referrers.setdefault(key, {})[new.subject, new.version] = None
 
     def _remove(self, subject: str, version: int) -> None:
         old = self.subjects.get(subject, {}).pop(version, None)
@@ -187,9 +187,9 @@ class SchemaStore:
         if not self.subjects[subject]:
             del self.subjects[subject]
         for key in _lookup_keys(old):
-            del self._places[key][subject, version]
-            if not self._places[key]:
-                del self._places[key]
+            del self._referrers[key][subject, version]
+            if not self._referrers[key]:
+                del self._referrers[key]
 
     def record(self, kind: str, subject: str, value: dict[str, Any] | None, version: int = 0) -> SchemaRecord:
         """The record that sets something, or removes it."""
@@ -224,7 +224,7 @@ class SchemaStore:
         """The versions in a context that have this id or guid."""
         found = (
             self.subjects.get(subject, {}).get(version)
-            for subject, version in list(self._places.get((context, name), ()))
+            for subject, version in list(self._referrers.get((context, name), ()))
         )
         return [each for each in found if each is not None]
 
@@ -253,9 +253,9 @@ class SchemaStore:
 
     def referring(self, targets: Iterable[SchemaVersion]) -> list[SchemaVersion]:
         """The versions that refer to one of these."""
-        places = {(each.subject, each.version) for each in targets}
+        versions = {(each.subject, each.version) for each in targets}
         some = (each for each in self.everything() if "references" in each.content)
-        return [each for each in some if any(row[1:] in places for row in self.referred(each.subject, each.content))]
+        return [each for each in some if any(row[1:] in versions for row in self.referred(each.subject, each.content))]
 
     def text(self, subject: str, content: dict[str, Any]) -> SchemaText:
         """A schema with all that it refers to. :raises RegistryRefusal: something of that is not there, or it is too much."""

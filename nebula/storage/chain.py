@@ -118,9 +118,9 @@ class Chain:
 
     # ── finding ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def at(self, place: Position) -> int:
-        """The number of the segment that has the batch after `place`."""
-        return max(0, bisect_right(self.rows, place, key=lambda s: s.base) - 1)
+    def at(self, position: Position) -> int:
+        """The number of the segment that has the batch after `position`."""
+        return max(0, bisect_right(self.rows, position, key=lambda s: s.base) - 1)
 
     def view(self, number: int) -> OpenSegment:
         """A segment's file and index."""
@@ -131,24 +131,24 @@ class Chain:
         except CorruptLog as corruption:
             self.report_corruption(str(corruption))
 
-    def locate(self, number: int, place: Position) -> tuple[int, FoundBatch | None]:
-        """Where the batch after `place` begins in its segment's file. If `place` is inside a filler, also returns that filler."""
+    def locate(self, number: int, position: Position) -> tuple[int, FoundBatch | None]:
+        """Where the batch after `position` begins in its segment's file. If `position` is inside a filler, also returns that filler."""
         segment, (file, index) = self.rows[number], self.view(number)
-        known = self.cursors.get(("place", place))
+        known = self.cursors.get(("position", position))
         if known is not None and known[0] == segment.base:
             return known[1], None
-        mark = index.by_place(place)
-        at, end, last = mark.at, mark.place, None
+        mark = index.by_position(position)
+        at, end, last = mark.at, mark.position, None
         for batch in walk(file, at, end, segment.size):
-            if end >= place:
+            if end >= position:
                 break
             at, end, last = batch.at + batch.header.size, batch.end, batch
-        if end < place:
+        if end < position:
             self.report_corruption(f"the segment at {segment.base} is truncated at {end}")
-        if end > place:
-            if last is None or not is_filler(last.header) or last.end.term != place.term:
+        if end > position:
+            if last is None or not is_filler(last.header) or last.end.term != position.term:
                 self._astray(number, at, end)
-                raise InvariantBroken(f"{place} is not a batch boundary of {self.files.layout.directory}")
+                raise InvariantBroken(f"{position} is not a batch boundary of {self.files.layout.directory}")
             return last.at, last
         return at, None
 
@@ -160,11 +160,11 @@ class Chain:
         if end != segment.end:
             self.report_corruption(f"the segment at {segment.base} is truncated at {end}")
 
-    def remember(self, what: str, key: Position | Offset, base: Position, at: int, place: Position) -> None:
+    def remember(self, what: str, key: Position | Offset, base: Position, at: int, position: Position) -> None:
         """Remember where a read ended, because the reader will continue there."""
         if len(self.cursors) >= CURSORS:
             del self.cursors[next(iter(self.cursors))]
-        self.cursors[what, key] = base, at, place
+        self.cursors[what, key] = base, at, position
 
     # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -299,29 +299,29 @@ class Chain:
         oldest = self._journal.oldest_segment() if self._journal is not None else None
         return self.end if oldest is None else oldest
 
-    def sync_between(self, place: Position, end: Position) -> Position:
-        """Sync the segments between `place` and `end`, in place. Returns up to where the chain is synced then."""
+    def sync_between(self, position: Position, end: Position) -> Position:
+        """Sync the segments between `position` and `end`, in place. Returns up to where the chain is synced then."""
         for number, segment in enumerate(self.rows):
-            if place < end and segment.end > place:
+            if position < end and segment.end > position:
                 self.view(number).file.sync()
-                place = segment.end
-        return place
+                position = segment.end
+        return position
 
     # ── giving up and replacing ─────────────────────────────────────────────────────────────────────────────────────
 
-    def cut(self, place: Position) -> None:
-        """Cut off everything after `place`."""
-        number = self.at(place)
-        at, inside = self.locate(number, place)
+    def cut(self, position: Position) -> None:
+        """Cut off everything after `position`."""
+        number = self.at(position)
+        at, inside = self.locate(number, position)
         if inside is not None:  # a filler stands for committed entries, which are never truncated
-            raise InvariantBroken(f"cannot truncate to {place}: inside a filler")
+            raise InvariantBroken(f"cannot truncate to {position}: inside a filler")
         self.fence()
         if number < len(self.rows) - 1:
             self._reopen(number)
         segment, (file, index) = self.rows[-1], self.active
-        part = prefix(file, index, segment, place)
-        if (part.end, part.size) != (place, at):
-            self.report_corruption(f"{place} is not where it was in the segment at {segment.base}")
+        part = prefix(file, index, segment, position)
+        if (part.end, part.size) != (position, at):
+            self.report_corruption(f"{position} is not where it was in the segment at {segment.base}")
         segment.end, segment.size, segment.newest_ms, segment.last = part.end, part.size, part.newest_ms, part.last
         index.cut(at)
         self.cursors.clear()
@@ -342,9 +342,9 @@ class Chain:
         self.sync_names()
         self.active = opened
 
-    def drop_before(self, place: Position) -> None:
-        """Delete the segments that lie wholly before `place`, but never the last one."""
-        while len(self.rows) > 1 and self.rows[0].end <= place:
+    def drop_before(self, position: Position) -> None:
+        """Delete the segments that lie wholly before `position`, but never the last one."""
+        while len(self.rows) > 1 and self.rows[0].end <= position:
             self._unsynced.forget(self.rows[0])
             self._sealed.remove(self.rows.pop(0).base)
         self.cursors.clear()
@@ -468,29 +468,29 @@ class LogReader:
         self.read_to: Offset = 0
         """Where the latest `read_records_at` that found something ended."""
 
-    def read(self, place: Position, max_bytes: int) -> Run:
-        """Whole batches from `place` on, all from one segment; at least one if any follows. A read stops before a corrupt batch."""
+    def read(self, position: Position, max_bytes: int) -> Run:
+        """Whole batches from `position` on, all from one segment; at least one if any follows. A read stops before a corrupt batch."""
         chain = self._chain
-        if place >= chain.rows[-1].end:
-            return Run((), place, 0)
-        number = chain.at(place)
+        if position >= chain.rows[-1].end:
+            return Run((), position, 0)
+        number = chain.at(position)
         segment, (file, _) = chain.rows[number], chain.view(number)
-        at, inside = chain.locate(number, place)
+        at, inside = chain.locate(number, position)
         if inside is not None:
-            return _rest_of(inside, place)
+            return _rest_of(inside, position)
         data = read_at_least(file, HEADER_SIZE, min(max(max_bytes, HEADER_SIZE), segment.size - at), at)
         try:
             first_size = read_header(data).size
         except InvalidBatch as bad:
-            chain.report_corruption(f"no batch after {place}: {bad}")
+            chain.report_corruption(f"no batch after {position}: {bad}")
         if len(data) < first_size <= segment.size - at:  # one batch above the limit: it goes alone
             data = read_at_least(file, first_size, first_size, at)
-        size, offset, term = verify(data, place.offset, place.term)
+        size, offset, term = verify(data, position.offset, position.term)
         end = Position(term, offset)
         # Only the next batch could show that a marker's term is corrupt, and it may not be among these.
-        if not size or (term != place.term and not self._outline.contains(end, chain.end)):
-            chain.report_corruption(f"the log is corrupt after {place}")
-        chain.remember("place", end, segment.base, at + size, end)
+        if not size or (term != position.term and not self._outline.contains(end, chain.end)):
+            chain.report_corruption(f"the log is corrupt after {position}")
+        chain.remember("position", end, segment.base, at + size, end)
         return Run((memoryview(data)[:size],) if size < len(data) else (data,), end, size)
 
     # ── by offset ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -502,7 +502,7 @@ class LogReader:
         for number in range(first, len(rows)):
             segment, (file, index) = rows[number], self._chain.view(number)
             mark = index.by_offset(offset) if number == first else index.marks[0]
-            at, end = mark.at, mark.place
+            at, end = mark.at, mark.position
             if known is not None and known[0] == segment.base and known[1] >= at:
                 at, end = known[1:]
             for batch in walk(file, at, end, segment.size):
@@ -586,8 +586,8 @@ class LogReader:
                 continue
             file, index = self._chain.view(number)
             mark = index.by_time(timestamp_ms)
-            end = mark.place
-            for batch in walk(file, mark.at, mark.place, segment.size, check=True):
+            end = mark.position
+            for batch in walk(file, mark.at, mark.position, segment.size, check=True):
                 end = batch.end
                 if newest_of(batch) >= timestamp_ms and batch.end > start.position:
                     records = timed_records(read_batch(file, batch))
@@ -610,7 +610,7 @@ class LogReader:
         return max(((r.timestamp, r.offset) for r in found), key=lambda row: (row[0], -row[1]), default=None)
 
 
-def _rest_of(inside: FoundBatch, place: Position) -> Run:
-    """The part of a filler after `place`."""
-    data = rest(inside.header, place.offset)
+def _rest_of(inside: FoundBatch, position: Position) -> Run:
+    """The part of a filler after `position`."""
+    data = rest(inside.header, position.offset)
     return Run((data,), inside.end, len(data))

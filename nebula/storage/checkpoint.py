@@ -29,7 +29,7 @@ from nebula.storage.segment import LastBatch, Segment
 
 OWN_ROWS = 64
 """The maximum number of rows in the checkpoint itself, 4 kB. With segments of 8 MiB a new list is due after half a GiB."""
-AT_ONCE = 1000
+ROWS_PER_CALL = 1000
 """Rows that are encoded in one call, which no other thread can interrupt: three milliseconds."""
 _row = attrgetter("base", "end", "size", "newest_ms", "last")
 
@@ -122,7 +122,7 @@ def _shared(listed: list[tuple[Any, ...]], rows: list[tuple[Any, ...]]) -> tuple
 
 
 def _write_list(disk: Disk, layout: LogLayout, rows: list[tuple[Any, ...]]) -> SegmentList:
-    parts = (json.dumps(rows[first : first + AT_ONCE])[1:-1] for first in range(0, len(rows), AT_ONCE))
+    parts = (json.dumps(rows[first : first + ROWS_PER_CALL])[1:-1] for first in range(0, len(rows), ROWS_PER_CALL))
     data = f"[{', '.join(parts)}]".encode()
     disk.replace_file(layout.segment_list(crc32c(data)), data)
     return SegmentList(crc32c(data), rows)

@@ -44,11 +44,11 @@ class CheckpointWriter:
         outline: Outline,
         durability: Durability,
         snapshots: Snapshots,
-        place: Position,
+        position: Position,
         behind: int,
         level: FinalizedLevel,
     ) -> None:
-        """`place` is the position of the checkpoint on disk, and `behind` the number of bytes in the log after it."""
+        """`position` is the position of the checkpoint on disk, and `behind` the number of bytes in the log after it."""
         self._files = files
         self._jobs = jobs
         self._chain = chain
@@ -58,7 +58,7 @@ class CheckpointWriter:
         self._level = level
         self._list: SegmentList | None = None
         """The list that the checkpoint on disk names, if that is certain."""
-        self.written = self.claimed = place
+        self.written = self.claimed = position
         self._counted = chain.appended - behind
         """How much the chain had appended when the checkpoint last moved."""
         self.busy = False
@@ -70,26 +70,26 @@ class CheckpointWriter:
 
     # ── in place ────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def move(self, place: Position) -> bool:
-        """Move the checkpoint up to `place`, which is committed and durable. It takes two fsyncs. False if the disk is full."""
-        return self._write(self._make(place, self.written), needed=False)
+    def move(self, position: Position) -> bool:
+        """Move the checkpoint up to `position`, which is committed and durable. It takes two fsyncs. False if the disk is full."""
+        return self._write(self._make(position, self.written), needed=False)
 
-    def cut(self, place: Position) -> None:
-        """The log will be cut at `place`. Move the checkpoint back if it is above that, or the next start would see bit rot."""
-        if place < self.claimed:
-            self.renew(place)
+    def cut(self, position: Position) -> None:
+        """The log will be cut at `position`. Move the checkpoint back if it is above that, or the next start would see bit rot."""
+        if position < self.claimed:
+            self.renew(position)
 
-    def renew(self, place: Position) -> None:
-        """Rewrite the checkpoint at `place`, even if that is lower than before."""
-        self._write(self._make(place, NOWHERE), needed=True)
+    def renew(self, position: Position) -> None:
+        """Rewrite the checkpoint at `position`, even if that is lower than before."""
+        self._write(self._make(position, NOWHERE), needed=True)
 
-    def start_over(self, place: Position) -> None:
+    def start_over(self, position: Position) -> None:
         """Replace a checkpoint that describes the log as it was before a repair, even by a lower one.
 
         A leader that has compacted more sends wider batches, and the old place may lie within one. The next start would take that for bit
         rot. On a full disk no checkpoint is left, and the next start reads the whole log.
         """
-        if self._write(self._make(place, NOWHERE), needed=False):
+        if self._write(self._make(position, NOWHERE), needed=False):
             return
         with suppress(FileNotFoundError):
             self._files.disk.unlink(self._files.layout.checkpoint)
@@ -144,10 +144,10 @@ class CheckpointWriter:
 
     def renew_soon(self, then: Callable[[], None]) -> None:
         """Rewrite the checkpoint with the current segments, and then call `then`."""
-        place = max(self.written, self._durability.sure)
-        made = self._make(place, NOWHERE)
+        position = max(self.written, self._durability.sure)
+        made = self._make(position, NOWHERE)
         if made is None:
-            raise InvariantBroken(f"no checkpoint can be made at {place}")
+            raise InvariantBroken(f"no checkpoint can be made at {position}")
         self._write_soon(made.checkpoint, then)
 
     def _write_soon(self, checkpoint: Checkpoint, then: Callable[[], None]) -> None:
@@ -176,14 +176,14 @@ class CheckpointWriter:
 
     # ── making one ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _make(self, place: Position, above: Position) -> PreparedCheckpoint | None:
-        """The checkpoint at the last boundary between batches up to `place`; None if that is not higher than `above`."""
+    def _make(self, position: Position, above: Position) -> PreparedCheckpoint | None:
+        """The checkpoint at the last boundary between batches up to `position`; None if that is not higher than `above`."""
         chain, outline = self._chain, self._outline
-        if place < outline.start.position or place <= above:
+        if position < outline.start.position or position <= above:
             return None
-        number = chain.at(place)
+        number = chain.at(position)
         file, index = chain.view(number)
-        part = prefix(file, index, chain.rows[number], place)
+        part = prefix(file, index, chain.rows[number], position)
         if part.end <= above:
             return None
         configs = tuple(config for config in outline.configs if config[0] <= part.end)

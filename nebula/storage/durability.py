@@ -32,27 +32,27 @@ class Durability:
         """The lower of the two."""
         return min(self.committed, self.persisted)
 
-    def persist(self, place: Position) -> None:
-        """A sync round has covered the log up to `place`."""
-        if place > self.persisted:
-            self.persisted = place
+    def persist(self, position: Position) -> None:
+        """A sync round has covered the log up to `position`."""
+        if position > self.persisted:
+            self.persisted = position
         if self._mark is not None:
             self._mark.move(self.persisted)
 
-    def synced_apart(self, place: Position) -> None:
-        """The log's files were synced up to `place`, but perhaps not their names. So the mark does not move yet."""
-        self.persisted = place
+    def synced_apart(self, position: Position) -> None:
+        """The log's files were synced up to `position`, but perhaps not their names. So the mark does not move yet."""
+        self.persisted = position
 
-    def commit(self, place: Position) -> None:
-        """The log is on a quorum up to `place`."""
-        if place > self.committed:
-            self.committed = place
+    def commit(self, position: Position) -> None:
+        """The log is on a quorum up to `position`."""
+        if position > self.committed:
+            self.committed = position
 
-    def cut(self, place: Position) -> None:
-        """The log will be cut at `place`. When this returns, the mark is not above that, and that is durable."""
+    def cut(self, position: Position) -> None:
+        """The log will be cut at `position`. When this returns, the mark is not above that, and that is durable."""
         if self._mark is not None:
-            self._mark.lower(place)
-        self.persisted = min(self.persisted, place)
+            self._mark.lower(position)
+        self.persisted = min(self.persisted, position)
 
 
 _SLOT = struct.Struct(">IIqqq")
@@ -63,8 +63,8 @@ partitions over time."""
 SLOTS_PER_BLOCK = 4096 // _SLOT.size
 
 
-def _encode_mark(group: GroupID, generation: int, place: Position) -> bytes:
-    return checksummed(_SLOT.pack(0, generation, group, *place)[4:])
+def _encode_mark(group: GroupID, generation: int, position: Position) -> bytes:
+    return checksummed(_SLOT.pack(0, generation, group, *position)[4:])
 
 
 def read_mark(pread: Callable[[int, int], bytes], group: GroupID) -> tuple[int, Position] | None:
@@ -116,8 +116,8 @@ class SyncMarks:
         try:
             yield
             held, self._held = self._held, None
-            for group, (generation, place) in held.items():
-                self.write(group, generation, place)
+            for group, (generation, position) in held.items():
+                self.write(group, generation, position)
         finally:
             self._held = None
 
@@ -135,20 +135,20 @@ class SyncMarks:
         """Read slots. Unreadable ones count as empty."""
         return read_zero_filled(self._file, size, at)[0]
 
-    def move(self, group: GroupID, generation: int, place: Position) -> None:
+    def move(self, group: GroupID, generation: int, position: Position) -> None:
         """Write a group's slot soon."""
-        (self._moved if self._held is None else self._held)[group] = generation, place
+        (self._moved if self._held is None else self._held)[group] = generation, position
 
-    def write(self, group: GroupID, generation: int, place: Position, *, sync: bool = False) -> None:
+    def write(self, group: GroupID, generation: int, position: Position, *, sync: bool = False) -> None:
         """Write a group's slot. Generation 0 empties it."""
         if not 0 <= group < MAX_GROUPS:
             return
         if self._held is not None:
-            self._held[group] = generation, place
+            self._held[group] = generation, position
             return
         self._moved.pop(group, None)
         try:
-            self._file.pwritev([_encode_mark(group, generation, place)], group * _SLOT.size)
+            self._file.pwritev([_encode_mark(group, generation, position)], group * _SLOT.size)
         except OSError as error:
             if sync or not is_full(error):
                 raise
@@ -206,7 +206,7 @@ class SyncMark:
         self._marks = marks
         self._group = group
         self._generation = 0
-        self._place: Position | None = None
+        self._position: Position | None = None
         self.had = START
         """How far this log, or an earlier one in its place, is known to have come."""
 
@@ -215,20 +215,20 @@ class SyncMark:
         found = self._marks.read(self._group)
         self._generation = generation
         self.had = found[1] if found is not None else START
-        self._place = found[1] if found is not None and found[0] == generation else None
-        return self._place
+        self._position = found[1] if found is not None and found[0] == generation else None
+        return self._position
 
-    def move(self, place: Position) -> None:
-        """The log is durable here up to `place`."""
-        if self._place != place:
-            self._place = place
-            self._marks.move(self._group, self._generation, place)
+    def move(self, position: Position) -> None:
+        """The log is durable here up to `position`."""
+        if self._position != position:
+            self._position = position
+            self._marks.move(self._group, self._generation, position)
 
-    def lower(self, place: Position) -> None:
-        """The log will be cut at `place`, so lower the mark. Durable when this returns."""
-        if self._place is not None and self._place > place:
-            self._place = place
-            self._marks.write(self._group, self._generation, place, sync=True)
+    def lower(self, position: Position) -> None:
+        """The log will be cut at `position`, so lower the mark. Durable when this returns."""
+        if self._position is not None and self._position > position:
+            self._position = position
+            self._marks.write(self._group, self._generation, position, sync=True)
 
     def clear(self) -> None:
         """Remove the mark, because the log is new or deleted. Durable when this returns, or at the end of `SyncMarks.held`."""

@@ -118,10 +118,10 @@ def decode_frame(data: bytes) -> JournalFrame:
     return JournalFrame(number, entries, table[count:])
 
 
-def _entry(group: GroupID, generation: int, size: int, *places: int) -> JournalEntry:
-    if min(group, *places) < 0:
+def _entry(group: GroupID, generation: int, size: int, *positions: int) -> JournalEntry:
+    if min(group, *positions) < 0:
         raise DecodeError("a journal entry has a negative group or position")
-    base_term, base_offset, at, end_term, end_offset = places
+    base_term, base_offset, at, end_term, end_offset = positions
     return JournalEntry(group, generation, size, Position(base_term, base_offset), at, Position(end_term, end_offset))
 
 

@@ -152,11 +152,11 @@ def _replay_log(disk: Disk, found: LogEntries) -> list[str]:
 def _quarantine(disk: Disk, layout: LogLayout, newest: JournalEntry | None) -> None:
     """Make recovery read the whole log. Its former end is unknown: writes after its `newest` entry may have bypassed the journal."""
     is_current = newest is not None and disk.exists(layout.segment(newest.generation, newest.base))
-    place, note = newest.end if newest is not None and is_current else START, JOURNAL_DAMAGED
+    position, note = newest.end if newest is not None and is_current else START, JOURNAL_DAMAGED
     with suppress(FileNotFoundError, DecodeError):
         earlier = Quarantine.decode(read_small_file(disk, layout.quarantine))
-        place, note = max(place, earlier.place), REPLICATED if earlier.note == SURVEYED else earlier.note
-    disk.replace_file(layout.quarantine, Quarantine(place, note, former_end_unknown=True).encode())
+        position, note = max(position, earlier.position), REPLICATED if earlier.note == SURVEYED else earlier.note
+    disk.replace_file(layout.quarantine, Quarantine(position, note, former_end_unknown=True).encode())
 
 
 def _close(disk: Disk, layout: NodeLayout, contents: JournalContents) -> None:

@@ -280,10 +280,10 @@ class NebulaLog(Outlined):
     def note_corruption(self) -> None:
         """Record in the quarantine file how far this log has reached, because it is corrupt. Durable when this returns."""
         if not self.is_alone:
-            places = [self._durability.persisted, self._checkpoints.claimed]
-            place = max(places if self.quarantine is None else [*places, self.quarantine])
+            positions = [self._durability.persisted, self._checkpoints.claimed]
+            position = max(positions if self.quarantine is None else [*positions, self.quarantine])
             note = REPLICATED if self.outline.is_replicated_since(self._durability.committed) else ""
-            quarantine = Quarantine(place, note, self.former_end_unknown)
+            quarantine = Quarantine(position, note, self.former_end_unknown)
             self._files.disk.replace_file(self._files.layout.quarantine, quarantine.encode())
 
     report_damage = report_corruption  # its name in earlier releases
@@ -539,10 +539,10 @@ class Compaction:
 
     # ── what comes in between ───────────────────────────────────────────────────────────────────────────────────────
 
-    def cut(self, place: Position) -> None:
-        """The log is cut at `place`. What a leader sends after it is not compacted: the leader may have compacted less."""
-        if self.clean > place:
-            self._write(replace(self._cleaning, clean=place))
+    def cut(self, position: Position) -> None:
+        """The log is cut at `position`. What a leader sends after it is not compacted: the leader may have compacted less."""
+        if self.clean > position:
+            self._write(replace(self._cleaning, clean=position))
 
     def conclude(self) -> None:
         """End a pass that a crash has interrupted, with a checkpoint of the present rows. Called when the log is opened."""
@@ -597,13 +597,13 @@ class LogStart:
             found = segment.base
         return max(found, self._outline.start.position)
 
-    def producers_before(self, place: Position) -> Iterator[tuple[Header, TransactionEnd | None]]:
-        """Headers of the batches from the log's start up to `place`, and what the ends of transactions say, read with new descriptors.
+    def producers_before(self, position: Position) -> Iterator[tuple[Header, TransactionEnd | None]]:
+        """Headers of the batches from the log's start up to `position`, and what the ends of transactions say, read with new descriptors.
 
         It may run on another thread, because these segments do not change.
         :raises FileNotFoundError: they were deleted meanwhile. :raises CorruptLog: a chain is broken.
         """
-        rows = [segment for segment in self._chain.rows if segment.base < place]
+        rows = [segment for segment in self._chain.rows if segment.base < position]
         return _headers(self._files, rows, self._outline.start.position)
 
     # ── moving ──────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -52,22 +52,22 @@ class MemoryLog(Outlined):
     def end(self) -> Position:
         return self._entries[-1].end if self._entries else self.start()
 
-    def read(self, place: Position, max_bytes: int) -> Run:
-        """Whole batches from `place` on; at least one if any follows."""
+    def read(self, position: Position, max_bytes: int) -> Run:
+        """Whole batches from `position` on; at least one if any follows."""
         chunks: list[Buffer] = []
-        size, end = 0, place
-        for entry in self._entries[self._number(place) :]:
+        size, end = 0, position
+        for entry in self._entries[self._number(position) :]:
             if size and size + len(entry.data) > max_bytes:
                 break
             chunks.append(entry.data)
             size, end = size + len(entry.data), entry.end
         return Run(tuple(chunks), end, size)
 
-    def _number(self, place: Position) -> int:
-        """How many entries lie before `place`. :raises InvariantBroken: it is not between two batches."""
-        number = bisect_right(self._entries, place, key=lambda e: e.end)
-        if place != (self._entries[number - 1].end if number else self.start()) and place < self.end():
-            raise InvariantBroken(f"{place} is not a batch boundary of this log")
+    def _number(self, position: Position) -> int:
+        """How many entries lie before `position`. :raises InvariantBroken: it is not between two batches."""
+        number = bisect_right(self._entries, position, key=lambda e: e.end)
+        if position != (self._entries[number - 1].end if number else self.start()) and position < self.end():
+            raise InvariantBroken(f"{position} is not a batch boundary of this log")
         return number
 
     # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -96,14 +96,14 @@ class MemoryLog(Outlined):
         """Does nothing, because there is no start that would read the log."""
         return True
 
-    def truncate(self, place: Position) -> None:
-        """Cut off everything after `place`, with its terms and memberships."""
-        if not self.contains(place):
-            raise InvariantBroken(f"cannot truncate to {place}: not in this log")
-        del self._entries[self._number(place) :]
-        self._bases = [base for base in self._bases if base <= place] or [self.start()]
+    def truncate(self, position: Position) -> None:
+        """Cut off everything after `position`, with its terms and memberships."""
+        if not self.contains(position):
+            raise InvariantBroken(f"cannot truncate to {position}: not in this log")
+        del self._entries[self._number(position) :]
+        self._bases = [base for base in self._bases if base <= position] or [self.start()]
         self._filled = sum(len(entry.data) for entry in self._entries if entry.end > self._bases[-1])
-        self.outline.cut(place)
+        self.outline.cut(position)
 
     def reset(self, start: StartRecord) -> None:
         """Start over from a leader's start record."""

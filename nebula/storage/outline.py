@@ -39,10 +39,10 @@ class Outline:
         if entry.changes_members:
             self.configs.append((entry.end, *read_voters(entry.data)))
 
-    def cut(self, place: Position) -> None:
-        """Forget what lies after `place`."""
-        self.terms.cut(place)
-        self.configs = [config for config in self.configs if config[0] <= place]
+    def cut(self, position: Position) -> None:
+        """Forget what lies after `position`."""
+        self.terms.cut(position)
+        self.configs = [config for config in self.configs if config[0] <= position]
 
     def check_start(self, start: StartRecord, end: Position) -> None:
         """Check that the log may begin at `start`. :raises InvariantBroken: its start would move back, or leave the log."""
@@ -65,27 +65,27 @@ class Outline:
         """
         return len(self.configs[-1][1]) == 1
 
-    def is_replicated_since(self, place: Position) -> bool:
-        """Whether the membership in force at `place`, and every later one, has several voters."""
-        first = max(0, bisect_right(self.configs, place, key=lambda config: config[0]) - 1)
+    def is_replicated_since(self, position: Position) -> bool:
+        """Whether the membership in force at `position`, and every later one, has several voters."""
+        first = max(0, bisect_right(self.configs, position, key=lambda config: config[0]) - 1)
         return all(len(config[1]) > 1 for config in self.configs[first:])
 
-    def contains(self, place: Position, end: Position) -> bool:
-        """Whether `place` is in the closed offset range of its term in this log."""
+    def contains(self, position: Position, end: Position) -> bool:
+        """Whether `position` is in the closed offset range of its term in this log."""
         start = self.start.position
-        if place == start:
+        if position == start:
             return True
-        found = self.terms.find(place.term, end.offset)
-        if found is None or found[0] != place.term:
+        found = self.terms.find(position.term, end.offset)
+        if found is None or found[0] != position.term:
             return False
-        return found[1] <= place.offset <= found[2] and start <= place <= end
+        return found[1] <= position.offset <= found[2] and start <= position <= end
 
-    def record_at(self, place: Position, visible: Offset, producers: bytes) -> StartRecord:
-        """The start record of a log that begins at `place`, where the producers have the state `producers`."""
-        config = [config for config in self.configs if config[0] <= place][-1]
-        terms = tuple((row.term, row.offset) for row in self.terms.upto(place))
+    def record_at(self, position: Position, visible: Offset, producers: bytes) -> StartRecord:
+        """The start record of a log that begins at `position`, where the producers have the state `producers`."""
+        config = [config for config in self.configs if config[0] <= position][-1]
+        terms = tuple((row.term, row.offset) for row in self.terms.upto(position))
         visible = max(visible, self.start.log_start)
-        return StartRecord(place, terms, config[1], config[2], producers, self.start.snapshot, visible)
+        return StartRecord(position, terms, config[1], config[2], producers, self.start.snapshot, visible)
 
 
 class Outlined(ABC):
@@ -109,9 +109,9 @@ class Outlined(ABC):
         """Producer state at the log's start."""
         return self.outline.start.producers
 
-    def record_at(self, place: Position, visible: Offset, producers: bytes) -> StartRecord:
-        """The start record of a log that begins at `place`, where the producers have the state `producers`."""
-        return self.outline.record_at(place, visible, producers)
+    def record_at(self, position: Position, visible: Offset, producers: bytes) -> StartRecord:
+        """The start record of a log that begins at `position`, where the producers have the state `producers`."""
+        return self.outline.record_at(position, visible, producers)
 
     def configs(self) -> list[GroupMembers]:
         return list(self.outline.configs)
@@ -121,9 +121,9 @@ class Outlined(ABC):
         """Whether the group has only one voter."""
         return self.outline.is_alone
 
-    def contains(self, place: Position) -> bool:
-        """Whether `place` is in the closed offset range of its term in this log. This is the consistency check of AppendEntries."""
-        return self.outline.contains(place, self.end())
+    def contains(self, position: Position) -> bool:
+        """Whether `position` is in the closed offset range of its term in this log. This is the consistency check of AppendEntries."""
+        return self.outline.contains(position, self.end())
 
     def last_in_term(self, term: Term) -> Position:
         """Where `term` ends in this log, or the nearest earlier term that is here."""
@@ -164,12 +164,12 @@ class Terms:
     def add(self, marker_end: Position) -> None:
         self.rows.append(marker_end)
 
-    def cut(self, place: Position) -> None:
-        """Forget terms that begin after `place`."""
-        self.rows = [row for row in self.rows if row <= place]
+    def cut(self, position: Position) -> None:
+        """Forget terms that begin after `position`."""
+        self.rows = [row for row in self.rows if row <= position]
 
-    def upto(self, place: Position) -> tuple[Position, ...]:
-        return tuple(row for row in self.rows if row <= place)
+    def upto(self, position: Position) -> tuple[Position, ...]:
+        return tuple(row for row in self.rows if row <= position)
 
     def since(self, start: Position, before: Iterable[tuple[Term, Offset]]) -> Terms:
         """The index of a log that begins at `start`. `before` are the terms in its start record."""

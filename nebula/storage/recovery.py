@@ -183,18 +183,18 @@ class Recovery:
             self._disk.unlink(path)
             self._changed = True
 
-    def _know(self, place: Position) -> None:
-        self._known = max(self._known or place, place)
+    def _know(self, position: Position) -> None:
+        self._known = max(self._known or position, position)
 
     def _read_quarantine(self) -> Position:
         try:
             data = read_small_file(self._disk, self._layout.quarantine)
-            place, note, self.former_end_unknown = Quarantine.decode(data)
-            self._noted, self.note = place, note
+            position, note, self.former_end_unknown = Quarantine.decode(data)
+            self._noted, self.note = position, note
             self._surveyed, self.returned = note == SURVEYED, note == RETURNED
             self._was_replicated = not self.returned
             self._has_other_voters = note in (REPLICATED, SURVEYED)
-            return place
+            return position
         except DecodeError:  # corrupt, or torn by a crash while many such files were written together
             self.former_end_unknown = True
             return max(self._bases[-1] if self._bases else self._start.position, self._had)

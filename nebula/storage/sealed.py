@@ -93,8 +93,8 @@ class Sealed:
 
     def close(self, base: Position | None = None) -> None:
         """Close one segment, or all."""
-        for place in [base] if base is not None else list(self._open):
-            found = self._open.pop(place, None)
+        for segment_base in [base] if base is not None else list(self._open):
+            found = self._open.pop(segment_base, None)
             if found is not None:
                 found.file.close()
 

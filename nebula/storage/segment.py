@@ -1,8 +1,8 @@
 """The chain of batches in one segment's file: walking along it, finding its end, and the sparse index of places in it.
 
 The valid part of a file ends where its chain ends, never at the file's size: space may be reserved ahead, and a crash may leave anything
-after the last synced batch. A batch continues the chain at `place` if its base offset is `place.offset` and its term is not below
-`place.term`. It must be a marker if its term is higher, and must not be one if its term is the same.
+after the last synced batch. A batch continues the chain at `position` if its base offset is `position.offset` and its term is not below
+`position.term`. It must be a marker if its term is higher, and must not be one if its term is the same.
 """
 
 from __future__ import annotations
@@ -64,19 +64,19 @@ class FoundBatch(NamedTuple):
     header: Header
 
 
-def continues(place: Position, header: Header) -> bool:
-    """Whether a batch with this header may follow at `place`."""
-    if header.base_offset != place.offset or header.leader_epoch < place.term:
+def continues(position: Position, header: Header) -> bool:
+    """Whether a batch with this header may follow at `position`."""
+    if header.base_offset != position.offset or header.leader_epoch < position.term:
         return False
-    return header.is_marker == (header.leader_epoch > place.term) and (header.is_marker or header.width > 0)
+    return header.is_marker == (header.leader_epoch > position.term) and (header.is_marker or header.width > 0)
 
 
-def is_next(place: Position, entry: Entry) -> bool:
-    """Whether this entry may follow at `place`. The batches within an entry that was scanned are already known to be contiguous."""
+def is_next(position: Position, entry: Entry) -> bool:
+    """Whether this entry may follow at `position`. The batches within an entry that was scanned are already known to be contiguous."""
     if entry.followed is None:
-        return continues(place, read_header(entry.data))
+        return continues(position, read_header(entry.data))
     offset, _length, term = BEGINNING.unpack_from(entry.data)
-    return bool(offset == place.offset and term == place.term)
+    return bool(offset == position.offset and term == position.term)
 
 
 def read_at_least(file: File, needed: int, size: int, at: int) -> bytes:
@@ -96,8 +96,8 @@ def read_batch(file: File, batch: FoundBatch) -> bytes:
     return data
 
 
-def walk(file: File, at: int, place: Position, limit: int, *, check: bool = False) -> Iterator[FoundBatch]:
-    """The batches from `at` in the file, which is at `place` in the log, as long as they continue the chain. `check` tests CRCs too.
+def walk(file: File, at: int, position: Position, limit: int, *, check: bool = False) -> Iterator[FoundBatch]:
+    """The batches from `at` in the file, which is at `position` in the log, as long as they continue the chain. `check` tests CRCs too.
 
     :raises UnreadableLog: the next batch cannot be read.
     """
@@ -111,7 +111,7 @@ def walk(file: File, at: int, place: Position, limit: int, *, check: bool = Fals
         except InvalidBatch:
             return
         size = header.size
-        if at + size > limit or not continues(place, header):
+        if at + size > limit or not continues(position, header):
             return
         if check:
             if at + size > start + len(block):
@@ -119,8 +119,8 @@ def walk(file: File, at: int, place: Position, limit: int, *, check: bool = Fals
             if len(block) < at - start + size or not crc_ok(block, at - start):
                 return
         end = Position(header.leader_epoch, header.end_offset)
-        yield FoundBatch(place, end, at, header)
-        at, place = at + size, end
+        yield FoundBatch(position, end, at, header)
+        at, position = at + size, end
 
 
 def newest_of(batch: FoundBatch) -> int:
@@ -136,12 +136,12 @@ def note(segment: Segment, index: SparseIndex, end: Position, size: int, newest_
     segment.end, segment.size = end, segment.size + size
 
 
-def prefix(file: File, index: SparseIndex, segment: Segment, place: Position) -> Segment:
-    """The row of the part of `segment` up to `place`, or up to the last boundary between batches before it."""
-    mark = index.before(place)
-    part = Segment(segment.base, mark.place, mark.at, mark.newest_ms, NO_BATCH)
-    for batch in walk(file, mark.at, mark.place, segment.size):
-        if batch.end > place:
+def prefix(file: File, index: SparseIndex, segment: Segment, position: Position) -> Segment:
+    """The row of the part of `segment` up to `position`, or up to the last boundary between batches before it."""
+    mark = index.before(position)
+    part = Segment(segment.base, mark.position, mark.at, mark.newest_ms, NO_BATCH)
+    for batch in walk(file, mark.at, mark.position, segment.size):
+        if batch.end > position:
             break
         part.end, part.size = batch.end, batch.at + batch.header.size
         part.newest_ms = max(part.newest_ms, newest_of(batch))
@@ -199,9 +199,9 @@ MAGIC = b"NEBi"
 
 
 class IndexMark(NamedTuple):
-    """The batch after `place` begins at `at` in the file. No record before it in the segment is newer than `newest_ms`."""
+    """The batch after `position` begins at `at` in the file. No record before it in the segment is newer than `newest_ms`."""
 
-    place: Position
+    position: Position
     at: int
     newest_ms: int
 
@@ -223,10 +223,10 @@ class SparseIndex:
         self.marks = [IndexMark(base, 0, -1)]
         self._every = EVERY
 
-    def add(self, place: Position, at: int, newest_ms: int) -> None:
-        """Note that the batch after `place` begins at `at`."""
+    def add(self, position: Position, at: int, newest_ms: int) -> None:
+        """Note that the batch after `position` begins at `at`."""
         if at - self.marks[-1].at >= self._every:
-            self.marks.append(IndexMark(place, at, newest_ms))
+            self.marks.append(IndexMark(position, at, newest_ms))
             if len(self.marks) > MAX_MARKS:
                 self.marks, self._every = self.marks[::2], self._every * 2
 
@@ -236,22 +236,22 @@ class SparseIndex:
 
     def head(self, at: int) -> SparseIndex:
         """A copy that ends at `at`."""
-        part = SparseIndex(self.marks[0].place)
+        part = SparseIndex(self.marks[0].position)
         part.marks = list(self.marks)
         part.cut(at)
         return part
 
-    def by_place(self, place: Position) -> IndexMark:
-        """Where to begin the search for the batch after `place`."""
-        return self.marks[max(0, bisect_right(self.marks, place, key=lambda m: m.place) - 1)]
+    def by_position(self, position: Position) -> IndexMark:
+        """Where to begin the search for the batch after `position`."""
+        return self.marks[max(0, bisect_right(self.marks, position, key=lambda m: m.position) - 1)]
 
-    def before(self, place: Position) -> IndexMark:
-        """The last mark that stands before `place`, or the first of all."""
-        return self.marks[max(0, bisect_left(self.marks, place, key=lambda m: m.place) - 1)]
+    def before(self, position: Position) -> IndexMark:
+        """The last mark that stands before `position`, or the first of all."""
+        return self.marks[max(0, bisect_left(self.marks, position, key=lambda m: m.position) - 1)]
 
     def by_offset(self, offset: Offset) -> IndexMark:
         """Where to begin the search for the batch that has `offset`."""
-        return self.marks[max(0, bisect_right(self.marks, offset, key=lambda m: m.place.offset) - 1)]
+        return self.marks[max(0, bisect_right(self.marks, offset, key=lambda m: m.position.offset) - 1)]
 
     def reach(self, at: int, limit: int, below: Offset, term: Term) -> IndexMark | None:
         """The furthest mark within `limit` bytes behind `at`, up to the offset `below`, with no term marker in between.
@@ -260,9 +260,9 @@ class SparseIndex:
         """
         number = bisect_right(self.marks, at + limit, key=lambda m: m.at)
         while number and (mark := self.marks[number - 1]).at > at:
-            if mark.place.term == term and mark.place.offset <= below:
+            if mark.position.term == term and mark.position.offset <= below:
                 return mark
-            number = min(number - 1, bisect_right(self.marks, Position(term, below), key=lambda m: m.place))
+            number = min(number - 1, bisect_right(self.marks, Position(term, below), key=lambda m: m.position))
         return None
 
     def by_time(self, timestamp_ms: int) -> IndexMark:
@@ -270,7 +270,7 @@ class SparseIndex:
         return self.marks[max(0, bisect_right(self.marks, timestamp_ms - 1, key=lambda m: m.newest_ms) - 1)]
 
     def encode(self, size: int, last: LastBatch) -> bytes:
-        rows = b"".join(_MARK.pack(*mark.place, mark.at, mark.newest_ms) for mark in self.marks)
+        rows = b"".join(_MARK.pack(*mark.position, mark.at, mark.newest_ms) for mark in self.marks)
         body = _HEAD.pack(MAGIC, 0, size, *last)[8:] + rows
         return MAGIC + checksummed(body)
 

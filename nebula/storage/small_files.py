@@ -55,15 +55,15 @@ JOURNAL_DAMAGED = "journal"
 class Quarantine(NamedTuple):
     """The contents of a log's `quarantine` file."""
 
-    place: Position
+    position: Position
     note: str = ""
     """SURVEYED, REPLICATED, RETURNED, JOURNAL_DAMAGED or empty."""
     former_end_unknown: bool = False
-    """The log may have reached further than `place`."""
+    """The log may have reached further than `position`."""
 
     def encode(self) -> bytes:
         """JSON, whose last field is the CRC-32C of the others. Releases up to 0.3.0 write and read only the first three fields."""
-        fields = [*self.place, self.note, self.former_end_unknown]
+        fields = [*self.position, self.note, self.former_end_unknown]
         return json.dumps([*fields, crc32c(json.dumps(fields).encode())]).encode()
 
     @classmethod

@@ -34,29 +34,29 @@ class Snapshots:
     def __init__(self, disk: Disk, layout: LogLayout) -> None:
         self._disk = disk
         self._paths = layout.snapshots
-        self._places: list[Position | None] = [None, None]
+        self._positions: list[Position | None] = [None, None]
         self._firm = 0
         """The number of the firm file."""
         self._saves = 0
         """How many saves there were since that file became the firm one."""
 
-    def save(self, place: Position, state: bytes, commit: Position | None = None) -> None:
-        """Save `state`, which belongs to `place`.
+    def save(self, position: Position, state: bytes, commit: Position | None = None) -> None:
+        """Save `state`, which belongs to `position`.
 
         With `commit`, the snapshot that was saved before may become the firm one: if that is due, and its place is committed. That costs a
         sync. So leave `commit` out when a node stops, because it may have thousands of logs.
         """
         number = 1 - self._firm
-        latest, firm = self._places[number], self._places[self._firm]
+        latest, firm = self._positions[number], self._positions[self._firm]
         if latest is not None and (firm is None or self._saves >= FIRM_EVERY):
             synced = commit is not None and latest <= commit and self._sync(self._paths[number])
             if synced or firm is None:
                 self._firm, number = number, self._firm
                 self._saves = 0 if synced else FIRM_EVERY
         self._saves += 1
-        body = _HEAD.pack(0, *place)[4:] + state
+        body = _HEAD.pack(0, *position)[4:] + state
         write_cache(self._disk, self._paths[number], checksummed(body))
-        self._places[number] = place
+        self._positions[number] = position
 
     def _sync(self, path: str) -> bool:
         try:
@@ -71,14 +71,14 @@ class Snapshots:
 
     def forget(self) -> None:
         """The log starts over, so both snapshots are useless."""
-        self._places = [None, None]
+        self._positions = [None, None]
 
-    def oldest_place(self) -> Offset | None:
+    def oldest_offset(self) -> Offset | None:
         """The lowest offset that a file on the disk claims as its place, whether it is believed or not; None if there is no file."""
-        found = [self._read_place(path) for path in self._paths if self._disk.exists(path)]
+        found = [self._read_offset(path) for path in self._paths if self._disk.exists(path)]
         return min(found, default=None)
 
-    def _read_place(self, path: str) -> Offset:
+    def _read_offset(self, path: str) -> Offset:
         file = self._disk.open(path)
         try:
             head = read_readable(file, _HEAD.size, 0)[0]
@@ -90,9 +90,9 @@ class Snapshots:
         """The latest snapshot whose place is `believed`."""
         found = [self._read(path) for path in self._paths]
         good = [(each[0], number) for number, each in enumerate(found) if each is not None and believed(each[0])]
-        self._places = [None, None]
-        for place, number in good:
-            self._places[number] = place
+        self._positions = [None, None]
+        for position, number in good:
+            self._positions[number] = position
         if not good:
             return None
         self._firm = min(good)[1]  # the later one may not be committed

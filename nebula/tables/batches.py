@@ -27,7 +27,7 @@ RAW = pa.schema([
 
 
 def raw_rows(
-    data: Buffer, place: TopicPartition, first: Offset, end: Offset, hidden: Hidden | None = None
+    data: Buffer, tp: TopicPartition, first: Offset, end: Offset, hidden: Hidden | None = None
 ) -> Iterator[tuple[pa.RecordBatch, Offset]]:
     """The records from `first` to before `end`, as tables of the schema `RAW`, each with the offset behind the batches
     read so far.
@@ -39,7 +39,7 @@ def raw_rows(
     found = native.columns(data, first, end, True) if native.columns and hidden is None else None
     if found is not None:
         if found[0] >= 0:
-            yield _of_buffers(place.partition, found[1]), found[0]
+            yield _of_buffers(tp.partition, found[1]), found[0]
         return
     view, at, behind, plain = memoryview(data), 0, -1, bytearray()
     try:
@@ -51,19 +51,19 @@ def raw_rows(
                 plain += decompressed(view[at : at + header.size], header)
             at, behind = at + header.size, header.end_offset
             if len(plain) >= PIECE:
-                yield _of_plain(plain, place, first, end), behind
+                yield _of_plain(plain, tp, first, end), behind
                 plain = bytearray()
     except InvalidBatch as corrupt:
-        raise CorruptRecords(f"the batch at offset {max(first, behind)} of {place}: {corrupt}") from corrupt
+        raise CorruptRecords(f"the batch at offset {max(first, behind)} of {tp}: {corrupt}") from corrupt
     if behind >= 0:
-        yield _of_plain(plain, place, first, end), behind
+        yield _of_plain(plain, tp, first, end), behind
 
 
-def _of_plain(plain: bytearray, place: TopicPartition, first: Offset, end: Offset) -> pa.RecordBatch:
+def _of_plain(plain: bytearray, tp: TopicPartition, first: Offset, end: Offset) -> pa.RecordBatch:
     """The records of uncompressed batches. Python parses them if the C extension is missing, or to identify a corrupt one."""
     found = native.columns(plain, first, end, False) if native.columns else None
     if found is not None:
-        return _of_buffers(place.partition, found[1])
+        return _of_buffers(tp.partition, found[1])
     rows: list[Any] = []
     for at, header in walk(plain):
         try:
@@ -72,12 +72,10 @@ def _of_plain(plain: bytearray, place: TopicPartition, first: Offset, end: Offse
                 raise InvalidBatch("a timestamp that exceeds 64 bits")
         except InvalidBatch as corrupt:
             raise CorruptRecords(
-                f"offsets {header.base_offset} to {header.end_offset - 1} of {place}: {corrupt}"
+                f"offsets {header.base_offset} to {header.end_offset - 1} of {tp}: {corrupt}"
             ) from corrupt
         rows += some
-    return pa.record_batch(
-        [[place.partition] * len(rows), *(zip(*rows, strict=True) if rows else [[]] * 5)], schema=RAW
-    )
+    return pa.record_batch([[tp.partition] * len(rows), *(zip(*rows, strict=True) if rows else [[]] * 5)], schema=RAW)
 
 
 def _of_buffers(partition: int, made: list[bytes]) -> pa.RecordBatch:

@@ -132,8 +132,8 @@ class EmbeddedCluster:
         leaders = {
             replica: replica.term
             for node in self.nodes.values()
-            for place, replica in node.replicas.by_name.items()
-            if place.topic in topics and replica.serving
+            for tp, replica in node.replicas.by_name.items()
+            if tp.topic in topics and replica.serving
         }
 
         def deposed() -> bool:
@@ -172,7 +172,7 @@ class EmbeddedCluster:
 
         def led() -> bool:
             replicas = [row for node in self.nodes.values() for row in node.replicas.by_name.items()]
-            served = {place for place, each in replicas if place.topic in sizes and each.serving}
+            served = {tp for tp, each in replicas if tp.topic in sizes and each.serving}
             return len(served) >= sum(sizes.values())
 
         await until(self.node, f"{topic} has leaders", led)

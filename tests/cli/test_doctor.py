@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.doctor import _fast_path, _unreached, consistent, lasting, steady, summary
+from nebula.cli.doctor import _fast_path, _unreached, consistent, lasting, settled_report, summary
 from nebula.cli.findings import Finding
 from nebula.client import NebulaClient
 from nebula.errors import AuthenticationFailed, ServerError
@@ -26,7 +26,7 @@ class SteadyTests(SynchronousTestCase):
     def looks(self, *answers: Any, silent: tuple[int, ...] = ()) -> tuple[Any, int]:
         """What is believed after these answers, and how many were needed."""
         left = list(answers)
-        found = steady(lambda: left.pop(0), silent, lambda _seconds: None)
+        found = settled_report(lambda: left.pop(0), silent, lambda _seconds: None)
         return found["verdict"]["status"], len(answers) - len(left)
 
     def test_a_follower_that_is_late_for_a_moment(self) -> None:

@@ -20,7 +20,7 @@ from nebula.model import StartRefused
 from nebula.tap import Options
 from nebula.testing import Broker
 from tests.cli.running import nebula
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 GLOSSARY = Path(__file__).resolve().parents[2] / "docs" / "glossary.md"
 RENAMED: tuple[tuple[str, str, Any, Any, tuple[str, ...]], ...] = (
@@ -84,7 +84,7 @@ class SettingTests(SynchronousTestCase):
 
     def test_reported_names(self) -> None:
         """If this failed, scripts would miss a released name, or the console would find differences between releases' settings."""
-        node = BrokerInHand(**{old: value for old, _new, value, *_rest in RENAMED})
+        node = ManualBroker(**{old: value for old, _new, value, *_rest in RENAMED})
         resource = {"resource_type": 4, "resource_name": "1", "configuration_keys": None}
         asked = maybeDeferred(node.ask, "DescribeConfigs", 4, {"resources": [resource]})
         node.step_on()

@@ -128,8 +128,8 @@ class TaskTests(StreamsStory):
     def test_commits(self) -> None:
         """Broken: an instance that lost a task overwrites the offsets of its successor."""
         self.join("a")
-        self.assertEqual(self.group.place_of("t", 2), active(2)[0])
-        self.assertEqual(self.group.place_of("other", 2), None)
+        self.assertEqual(self.group.partition_of("t", 2), active(2)[0])
+        self.assertEqual(self.group.partition_of("other", 2), None)
         self.assertEqual(self.group.reads(self.group.members["a"]), {"t": [0, 1, 2, 3]})
 
     def test_the_first_waits_for_others(self) -> None:

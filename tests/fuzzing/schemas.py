@@ -12,7 +12,7 @@ from nebula.schemas.__main__ import do
 from nebula.schemas.store import SchemaStore
 from nebula.schemas.values import decoded_json, framing
 from tests.fuzzing.inputs import Parser
-from tests.schemas.test_api import FIRST, FOREIGN, RegistryInHand
+from tests.schemas.test_api import FIRST, FOREIGN, ManualRegistry
 from tests.schemas.test_kinds import CHANGES, EVERY_PROTO, TREE
 
 REQUESTS = [
@@ -30,7 +30,7 @@ def request(data: bytes) -> None:
     with suppress(ValueError, RecursionError):
         said = json.loads(body)
         json.dumps(said)
-    RegistryInHand(FOREIGN)(line, said)
+    ManualRegistry(FOREIGN)(line, said)
 
 
 def stored(data: bytes) -> None:

@@ -12,7 +12,7 @@ from zope.interface import implementer
 
 from tests.fuzzing.inputs import Parser
 from tests.fuzzing.wire import REQUESTS
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 EACH = 5000
 """Requests to one node. The next gets an empty one, since requests leave topics and groups behind."""
@@ -52,7 +52,7 @@ class Served:
         """Send one request. :raises Exception: its answer failed."""
         self._surprises.begin()
         if not self._left:
-            self._node, self._left = BrokerInHand(data_dir="/"), EACH
+            self._node, self._left = ManualBroker(data_dir="/"), EACH
             self._node.create("t", 2)
         self._left -= 1
         connection = self._node.server.buildProtocol(None)

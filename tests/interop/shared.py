@@ -23,7 +23,7 @@ LARGE = os.urandom(900_000)
 """Just below the default of 1 MiB, and no codec can make it smaller."""
 PAYLOADS: list[bytes | None] = [b"plain", b"", None, b"line\nbreak\r\n", b"\x00\xff", LARGE]
 
-AT_ONCE = {"GROUP_INITIAL_DELAY": "0", "GROUP_CONSUMER_HEARTBEAT": "0.3"}
+NO_GROUP_DELAYS = {"GROUP_INITIAL_DELAY": "0", "GROUP_CONSUMER_HEARTBEAT": "0.3"}
 """Settings of a cluster whose groups do not wait for more members, and which tells members soon what is new."""
 
 _running: dict[int, ProcessCluster] = {}

@@ -14,9 +14,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import eventually
 from tests.interop.shared import (
-    AT_ONCE,
     ILLEGAL_NAMES,
     LARGE,
+    NO_GROUP_DELAYS,
     PAYLOADS,
     fresh,
     is_gone,
@@ -31,7 +31,7 @@ class AiokafkaTests(SynchronousTestCase):
     """One story per test, each with an event loop of its own."""
 
     def setUp(self) -> None:
-        self.cluster = shared("clients", settings=AT_ONCE)
+        self.cluster = shared("clients", settings=NO_GROUP_DELAYS)
         logging.getLogger("aiokafka").setLevel(logging.CRITICAL)
         self.addCleanup(logging.getLogger("aiokafka").setLevel, logging.NOTSET)
 

@@ -24,9 +24,9 @@ from nebula.model import TopicPartition as Place
 from nebula.testing.processes import PATIENT_S, eventually
 from nebula.testing.wireclient import WireClient
 from tests.interop.shared import (
-    AT_ONCE,
     ILLEGAL_NAMES,
     LARGE,
+    NO_GROUP_DELAYS,
     PAYLOADS,
     end_offset,
     fresh,
@@ -46,7 +46,7 @@ class Base(SynchronousTestCase):
     size = 3
 
     def setUp(self) -> None:
-        self.cluster = shared("clients", self.size, AT_ONCE)
+        self.cluster = shared("clients", self.size, NO_GROUP_DELAYS)
 
     def produce(self, topic: str, rows: list[dict[str, Any]], **config: Any) -> list[KafkaError | None]:
         """Send all; the error, or None, of each in the order of the reports."""

@@ -9,14 +9,14 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import eventually
-from tests.interop.shared import AT_ONCE, fresh, shared
+from tests.interop.shared import NO_GROUP_DELAYS, fresh, shared
 
 
 class ConsumerProtocolTests(SynchronousTestCase):
     """Members that come and go."""
 
     def setUp(self) -> None:
-        self.cluster = shared("clients", 3, AT_ONCE)
+        self.cluster = shared("clients", 3, NO_GROUP_DELAYS)
         self.servers = {"bootstrap.servers": self.cluster.bootstrap, "log_level": 0}
         self.values: list[bytes] = []
         """What the consumers have read."""

@@ -18,9 +18,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import eventually
 from tests.interop.shared import (
-    AT_ONCE,
     ILLEGAL_NAMES,
     LARGE,
+    NO_GROUP_DELAYS,
     PAYLOADS,
     fresh,
     is_gone,
@@ -37,7 +37,7 @@ class Base(SynchronousTestCase):
     size = 3
 
     def setUp(self) -> None:
-        self.cluster = shared("clients", self.size, AT_ONCE)
+        self.cluster = shared("clients", self.size, NO_GROUP_DELAYS)
         self.servers = self.cluster.bootstrap.split(",")
 
     def producer(self, **config: Any) -> KafkaProducer:

@@ -19,11 +19,11 @@ from nebula.errors import (
     TimedOut,
 )
 from nebula.testing.processes import ProcessCluster, eventually
-from tests.interop.shared import AT_ONCE, fresh, shared
+from tests.interop.shared import NO_GROUP_DELAYS, fresh, shared
 
 
 def nodes() -> ProcessCluster:
-    return shared("clients", settings=AT_ONCE)
+    return shared("clients", settings=NO_GROUP_DELAYS)
 
 
 def client(cluster: ProcessCluster | None = None, **settings: Any) -> NebulaClient:

@@ -27,7 +27,7 @@ from nebula.errors import (
 )
 from nebula.testing.processes import ProcessCluster
 from tests.client.server import Server, certificate
-from tests.interop.shared import AT_ONCE, fresh, shared
+from tests.interop.shared import NO_GROUP_DELAYS, fresh, shared
 
 ELSEWHERE = """
 import sys
@@ -74,7 +74,7 @@ class DeferredCase(TestCase):
     def client(self, cluster: ProcessCluster | None = None, **settings: Any) -> Client:
         from twisted.internet import reactor
 
-        nodes = cluster or shared("clients", settings=AT_ONCE)
+        nodes = cluster or shared("clients", settings=NO_GROUP_DELAYS)
         addresses = [nodes.client_address(name) for name in nodes.names]
         made = Client(reactor, *addresses[0], seeds=addresses, heartbeat_interval=0.3, **settings)
         self.addCleanup(made.close)
@@ -94,7 +94,7 @@ class DeferredTests(DeferredCase):
 
     async def test_any_reactor(self) -> None:
         """If this failed, a program that has chosen its reactor, as for asyncio, could not use the client."""
-        cluster = shared("clients", settings=AT_ONCE)
+        cluster = shared("clients", settings=NO_GROUP_DELAYS)
         environ = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
         for name, kind in (("select", "SelectReactor"), ("asyncio", "AsyncioSelectorReactor")):
             command = ["-c", ELSEWHERE, name, str(cluster.client_address("n1")[1]), fresh("elsewhere")]
@@ -103,7 +103,7 @@ class DeferredTests(DeferredCase):
 
     async def test_a_worker_is_stopped(self) -> None:
         """If this failed, a worker that is stopped in order would end with a traceback, or a replay would take a part for the whole."""
-        cluster = shared("clients", settings=AT_ONCE)
+        cluster = shared("clients", settings=NO_GROUP_DELAYS)
         environ = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
         for kind, wanted in (("worker", (0, "the loop has ended\n")), ("replay", (1, ""))):
             command = ["-c", WORKER, cluster.bootstrap, fresh("worker"), kind]

@@ -17,7 +17,7 @@ from nebula.broker.trust.secret import Secret, admin_password
 from nebula.ports import Ports
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import nebula
-from tests.interop.shared import AT_ONCE, shared
+from tests.interop.shared import NO_GROUP_DELAYS, shared
 
 
 def replace(path: str, text: bytes) -> None:
@@ -28,7 +28,7 @@ def replace(path: str, text: bytes) -> None:
 
 
 def the_cluster() -> ProcessCluster:
-    return shared("secured", settings=AT_ONCE, secured=True)
+    return shared("secured", settings=NO_GROUP_DELAYS, secured=True)
 
 
 class SecuredTests(SynchronousTestCase):

@@ -29,7 +29,7 @@ DAMAGE = (
            LogReader._verified, "if intact < size and", "if (intact := intact and size) < size and",
            (Test(f"{FILES}.FlippedBitTests.test_consumers"),)),
     Mutant("durability 11: a marker's term is sent unverified",
-           LogReader.read, "term != place.term and", "False and",
+           LogReader.read, "term != position.term and", "False and",
            (Test(f"{FILES}.FlippedBitTests.test_followers"),)),
     Mutant("durability 11: a search by time trusts the headers",
            LogReader._records_since, ", check=True", "",

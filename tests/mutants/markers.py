@@ -51,7 +51,7 @@ MEMBERS_IN_MARKERS = (
            SteadyGroups._send_resignations, "replica.members.changing_in_marker", "False",
            (Test("broker.replicas.test_steady.LeaderFaultTests.test_standing_to_change_members"),)),
     Mutant("a change in a marker hides the last record from lag",
-           ReplicaState.records_end, " and place not in outline.terms.rows", "",
+           ReplicaState.records_end, " and position not in outline.terms.rows", "",
            (Seeds("moves during a restore", (3,)),)),
 )
 # fmt: on

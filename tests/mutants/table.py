@@ -275,13 +275,13 @@ DISK = (
            Chain.cut, "file.sync()", "pass",
            (Test("storage.test_log.CrashTests.test_truncation_is_final"),)),
     Mutant("a log is cut before its mark is lowered",
-           Durability.cut, "self._mark.lower(place)", "pass",
+           Durability.cut, "self._mark.lower(position)", "pass",
            (Test("storage.test_marks.MarkTests.test_truncation_lowers_it_first"),)),
     Mutant("a checkpoint stays above the place where the log was cut",
-           CheckpointWriter.cut, "if place < self.claimed:", "if False:",
+           CheckpointWriter.cut, "if position < self.claimed:", "if False:",
            (Test("storage.test_crash.CheckpointTests.test_truncation_below_it_moves_it_back"),)),
     Mutant("a checkpoint from before a repair is kept",
-           CheckpointWriter.start_over, "self._make(place, NOWHERE)", "self._make(place, self.written)",
+           CheckpointWriter.start_over, "self._make(position, NOWHERE)", "self._make(position, self.written)",
            (Test("storage.test_crash.RotTests.test_repaired_with_wider_batches"),)),
 )
 DELETION = (

@@ -29,7 +29,7 @@ TIERS = (
            TieredPartition._delete, "await self.replica.delete_records(max(name.end for name in expired))", "pass",
            (Test(f"{SCENES}.Deleting.test_a_cut_off_leader_deletes_nothing"),)),
     Mutant("local deletion moves the log start",
-           Cleaner._begin_at, "tiered=visible < place.offset", "tiered=False",
+           Cleaner._begin_at, "tiered=visible < position.offset", "tiered=False",
            (Test(f"{SCENES}.Reading.test_the_log_start_survives_restarts"),)),
     Mutant("retention does not wait for the listing",
            TieredPartition.summaries, "return None", "return []",

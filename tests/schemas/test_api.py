@@ -31,7 +31,7 @@ FOREIGN = [
 """Records as other registries write them."""
 
 
-class RegistryInHand:
+class ManualRegistry:
     """A store, the topic that it has read, and somebody who has these `rights`, or all."""
 
     def __init__(self, log: Any = ()) -> None:
@@ -76,15 +76,15 @@ class RegistryInHand:
         found = self(f"POST subjects/{subject}/versions?{query}", {"schema": json.dumps(said), **more})
         return found if isinstance(found, int) else (found["id"], found["version"])
 
-    def compacted(self) -> RegistryInHand:
+    def compacted(self) -> ManualRegistry:
         """One that reads the topic after compaction has removed old records and tombstones."""
         last = {key: at for at, (key, _value) in enumerate(self.log)}
-        return RegistryInHand([each for at, each in enumerate(self.log) if last[each[0]] == at and each[1] is not None])
+        return ManualRegistry([each for at, each in enumerate(self.log) if last[each[0]] == at and each[1] is not None])
 
 
 class ApiTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.ask = RegistryInHand()
+        self.ask = ManualRegistry()
 
     def tearDown(self) -> None:
         """Whatever a test has done, a node that starts later knows the same."""
@@ -221,7 +221,7 @@ class ApiTests(SynchronousTestCase):
             "m": {"id": 3, "guid": guid, "schema": '"int"', "metadata": {"properties": {"n": 1}}},
             "r": {"id": 4, "schema": '"long"', "ruleSet": {"any": 1}},
         }  # fmt: skip
-        ask = self.ask = RegistryInHand([SchemaStore().record("SCHEMA", *each, 1) for each in stored.items()])
+        ask = self.ask = ManualRegistry([SchemaStore().record("SCHEMA", *each, 1) for each in stored.items()])
         self.assertEqual(ask("POST subjects/other/versions", {"schemaType": "PROTOBUF", "schema": text})["id"], 1)
         self.assertEqual([ask.register("a", FIRST), ask.register("r", "long")], [(2, 1), (4, 1)])
         found = ask("POST subjects/n/versions", {"schema": '"int"', "metadata": {"properties": {"n": 1}}})
@@ -391,7 +391,7 @@ class ApiTests(SynchronousTestCase):
 
     def test_another_registry_moves_in(self) -> None:
         """If this failed, a copy of another registry's topic would mean something else here."""
-        ask = self.ask = RegistryInHand(FOREIGN)
+        ask = self.ask = ManualRegistry(FOREIGN)
         self.assertEqual([ask("GET subjects"), ask("GET schemas/ids/41/schema")], [["p"], '"int"'])
         sent = {"schemaType": "PROTOBUF", "schema": schema("PROTOBUF", proto("message A {}")).serialized()}
         self.assertEqual([ask("POST subjects/p/versions", sent)["id"], ask.register("b", FIRST)], [7, (42, 1)])

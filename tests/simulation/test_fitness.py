@@ -219,7 +219,7 @@ class CutLinkTests(SynchronousTestCase):
             scene._probe("before the fault")
             scene.run_for(3.0)
             node = scene.members["n1"].node
-            coordinator = scene.members[node.view.leader(node.broker.transactions.place_of("prober")[1])[0]]
+            coordinator = scene.members[node.view.leader(node.broker.transactions.locate("prober")[1])[0]]
             cut(scene, coordinator, *others(scene, coordinator))
             self.assertLess(scene._probe("after the cut"), 8.0)
 

@@ -1,4 +1,4 @@
-"""BrokerInHand: a node that is a cluster by itself, from its disk up to what clients ask, in the hand of a test.
+"""ManualBroker: a node that is a cluster by itself, from its disk up to what clients ask, in the hand of a test.
 
 Every part is the production's. Time, the ends of turns, sockets and other nodes are the test's.
 """
@@ -53,7 +53,7 @@ class TurnClock(Clock):
             call.func(*call.args, **call.kw)
 
 
-class ClientInHand(ClientProtocol):
+class ManualClient(ClientProtocol):
     """A client's connection without a socket. It keeps its answers."""
 
     def __init__(self, server: NodeServer) -> None:
@@ -76,7 +76,7 @@ async def _unknown(name: str, *_more: Any) -> None:
     raise NebulaError(f"a node in hand has no report or order {name!r}")
 
 
-class BrokerInHand(ManualHost):
+class ManualBroker(ManualHost):
     """The node n1, unless it is told another name."""
 
     def __init__(
@@ -108,7 +108,7 @@ class BrokerInHand(ManualHost):
         )  # fmt: skip
         self.groups, self.transactions, self.shares = broker.groups, broker.transactions, broker.shares
         self.calls, self.server = broker.calls, broker.server
-        self.client = ClientInHand(self.server)
+        self.client = ManualClient(self.server)
         self.membership.begin()
         while not self.cluster.caught_up:
             self.step_on()
@@ -179,7 +179,7 @@ class BrokerInHand(ManualHost):
     def connected(self, voter: Voter) -> bool:
         return self.others.get(voter.node) == voter.incarnation
 
-    def steady(self, name: NodeName, _seconds: float) -> bool:
+    def is_stable(self, name: NodeName, _seconds: float) -> bool:
         return name in self.others
 
     def greet_again(self) -> None:

@@ -52,6 +52,6 @@ class LayoutTests(SynchronousTestCase):
         again = ManualHost(disk)
         list(again.replicas.reopen())
         self.assertEqual(
-            {group: replica.place for group, replica in again.replicas.groups.items()}, dict(enumerate(places, 1))
+            {group: replica.tp for group, replica in again.replicas.groups.items()}, dict(enumerate(places, 1))
         )
         self.assertEqual({replica.end.offset for replica in again.replicas.groups.values()}, {1})

@@ -21,7 +21,7 @@ from nebula.workers.machine import Machine
 from nebula.workers.notices import CAUGHT_UP, NOTICES, PAUSE_S, CaughtUpNotice
 
 
-class SystemInHand(Clock):
+class FakeProcessReactor(Clock):
     """The part of a reactor that starts processes."""
 
     def __init__(self) -> None:
@@ -59,7 +59,7 @@ class MachineProcessTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.addCleanup(signal.signal, signal.SIGUSR2, signal.getsignal(signal.SIGUSR2))
-        self.system = SystemInHand()
+        self.system = FakeProcessReactor()
         settings = load_settings({"node": "n1", "workers": "2", "data_dir": self.mktemp()}, {})
         self.machine = Machine(settings, ["--id", "n1", "--workers", "2"], "json", self.system)
         self.machine.startService()

@@ -279,17 +279,17 @@ class DistrustCheck:
 
     def tick(self) -> None:
         """Called about once a second."""
-        places = self._clients.connections
+        connections = self._clients.connections
         if not self._distrusted():
             self._since = None
-            if places.closed:
-                places.closed = ""
+            if connections.closed:
+                connections.closed = ""
                 self.log.info("the other nodes trust this node again, so it is serving clients")
             return
         if self._since is None:
             self._since = self._seconds()
-        if not places.closed and self._seconds() - self._since >= AFTER_S:
-            places.closed = "the other nodes do not trust this node"
+        if not connections.closed and self._seconds() - self._since >= AFTER_S:
+            connections.closed = "the other nodes do not trust this node"
             self._clients.close_all()
             self.log.critical(
                 "this node is not serving clients: the secret was rotated, so the other nodes do not trust it. "

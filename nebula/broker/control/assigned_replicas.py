@@ -172,18 +172,18 @@ class AssignedReplicas:
 
     def _is_new(self, group: GroupID) -> bool:
         """Whether the replica must be created. After a start, most are open or at least on disk, and nothing waits for those."""
-        place = self._state.topics.by_group.get(group)
-        if place is None or group in self._replicas.groups or not self._current:
+        tp = self._state.topics.by_group.get(group)
+        if tp is None or group in self._replicas.groups or not self._current:
             return False
-        return not self._replicas.on_disk(group, str(TopicPartition(*place)))
+        return not self._replicas.on_disk(group, str(TopicPartition(*tp)))
 
     def _open(self, group: GroupID) -> tuple[Replica, bool] | None:
         """Open one replica. A founding voter's log begins with all founding voters, even unregistered ones; any other's begins with
         none."""
-        place = self._state.topics.by_group.get(group)
-        if place is None:
+        found = self._state.topics.by_group.get(group)
+        if found is None:
             return None  # deleted while queued
-        topic, tp = self._state.topics.topics[place[0]], TopicPartition(*place)
+        topic, tp = self._state.topics.topics[found[0]], TopicPartition(*found)
         info = topic.partitions[tp.partition]
         if self._me not in info.hosts:
             return None  # moved away while queued
@@ -295,12 +295,12 @@ class WantedVoters:
         changed = state.topics.by_group.keys() if self._changed is None else self._changed
         nodes = {name: Voter(name, info.incarnation) for name, info in state.nodes.items()} if changed else {}
         for group in changed:
-            place = state.topics.by_group.get(group)
+            tp = state.topics.by_group.get(group)
             self.unsettled.discard(group)
-            if place is None:
+            if tp is None:
                 self._goals.pop(group, None)
                 continue
-            info = state.topics.topics[place[0]].partitions[place[1]]
+            info = state.topics.topics[tp[0]].partitions[tp[1]]
             self._goals[group] = tuple(nodes[name] for name in info.goal if name in nodes)
             if not info.settled:
                 self.unsettled.add(group)

@@ -248,16 +248,16 @@ class Controller:
         A state with thousands of topics takes several calls, between which commands are applied as usual.
         """
         if self._encoding is None:
-            place = self.replica.applied
-            if self._grown < max(at_least, self._snapshot_size) or place.offset != self.applied:
+            position = self.replica.applied
+            if self._grown < max(at_least, self._snapshot_size) or position.offset != self.applied:
                 return False
-            self._encoding = place, self._grown, self.state.encoded_parts(), []
-        place, covered, parts, made = self._encoding
+            self._encoding = position, self._grown, self.state.encoded_parts(), []
+        position, covered, parts, made = self._encoding
         made += (new := list(islice(parts, SNAPSHOT_PARTS_AT_ONCE)))
         if len(new) == SNAPSHOT_PARTS_AT_ONCE:
             return False
         snapshot, self._encoding = b"".join(made), None
-        self.replica.begin_at(place, place.offset, b"", snapshot)
+        self.replica.begin_at(position, position.offset, b"", snapshot)
         self._grown, self._snapshot_size = self._grown - covered, len(snapshot)
         return True
 

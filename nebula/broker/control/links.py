@@ -35,7 +35,7 @@ class Links(Protocol):
     def up(self, name: NodeName) -> bool:
         """Whether the named node is connected."""
 
-    def steady(self, name: NodeName, seconds: float) -> bool:
+    def is_stable(self, name: NodeName, seconds: float) -> bool:
         """Whether the node has been connected continuously for `seconds`."""
 
     def silence(self, name: NodeName) -> float | None:

@@ -99,7 +99,7 @@ class ClusterMembership(ReplicaListener):
         )
         self.mover = ReplicaMover(
             replicas, links.connected, self._reached,
-            lambda voter: links.steady(voter.node, settings.leader_return),
+            lambda voter: links.is_stable(voter.node, settings.leader_return),
             lambda group: self.view.state.changes_members_in_markers(group), may_take_over,
         )  # fmt: skip
         self.announcements = LeaderAnnouncements(replicas, links, clock)
@@ -416,10 +416,10 @@ def lost_partner(state: ClusterState, me: Voter, replica: Replica) -> tuple[Vote
     if replica.leads or len(members.voters) != 2 or not members.may_stand:
         return None
     other = next(voter for voter in members.voters if voter != me)
-    known, place = state.nodes.get(other.node), state.topics.by_group.get(replica.group)
-    if known is None or known.incarnation == other.incarnation or place is None:
+    known, tp = state.nodes.get(other.node), state.topics.by_group.get(replica.group)
+    if known is None or known.incarnation == other.incarnation or tp is None:
         return None
-    info = state.topics.topics[place[0]].partitions[place[1]]
+    info = state.topics.topics[tp[0]].partitions[tp[1]]
     is_one_of_two = len(info.replicas) > 1 and me.node in info.replicas and me.node in info.goal
     if not is_one_of_two and info.goal != (me.node,):
         return None

@@ -49,7 +49,7 @@ class ReplicaMover:
         replicas: Replicas,
         connected: Callable[[Voter], bool],
         reached: Callable[[GroupID, tuple[Voter, ...]], None],
-        steady: Callable[[Voter], bool] = lambda _voter: True,
+        is_stable: Callable[[Voter], bool] = lambda _voter: True,
         in_marker: Callable[[GroupID], bool] = lambda _group: False,
         may_take_over: Callable[[Replica, Voter], bool] = lambda _replica, _voter: True,
     ) -> None:
@@ -57,7 +57,7 @@ class ReplicaMover:
         self._connected = connected
         self._reached = reached
         """Called with a group and its target voters once they are committed, if the group was reassigned or a report was requested."""
-        self._steady = steady
+        self._is_stable = is_stable
         """Whether a node has been up long enough for clients to connect immediately. A client that just failed to
         connect backs off (librdkafka: up to 10 s), and the returned partitions would wait as long.
         """
@@ -221,7 +221,7 @@ class ReplicaMover:
         group, members = replica.group, replica.members
         if preferred == self._replicas.me:
             return
-        is_ready = self._connected(preferred) and self._steady(preferred) and members.has_caught_up(preferred)
+        is_ready = self._connected(preferred) and self._is_stable(preferred) and members.has_caught_up(preferred)
         if not (is_ready and self._may_take_over(replica, preferred)):
             self._ready_since.pop(group, None)
         elif self._ready_since.setdefault(group, now) <= now - BACK_FOR_S and self._may_hand_back():

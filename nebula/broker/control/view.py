@@ -105,8 +105,8 @@ class ClusterView(ReplicaListener):
     def partition(self, group: GroupID) -> PartitionPlacement | None:
         """The partition that `group` replicates; None if there is none any more."""
         topics = self.state.topics
-        place = topics.by_group.get(group)
-        return topics.topics[place[0]].partitions[place[1]] if place is not None else None
+        tp = topics.by_group.get(group)
+        return topics.topics[tp[0]].partitions[tp[1]] if tp is not None else None
 
     def node_id(self, name: NodeName | None) -> int:
         """A node's permanent id; -1 when unknown."""
@@ -197,8 +197,8 @@ class ClusterView(ReplicaListener):
         self.members_changed(replica)
 
     def members_changed(self, replica: Replica) -> None:
-        if replica.place is not None:
-            self._changed(replica.place.topic)
+        if replica.tp is not None:
+            self._changed(replica.tp.topic)
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
         self.members_changed(replica)
@@ -297,9 +297,9 @@ class ClusterView(ReplicaListener):
         self._waits.changed()
 
     def _hint_changed(self, group: GroupID) -> None:
-        place = self.state.topics.by_group.get(group)
-        if place is not None:
-            self._changed(place[0])
+        tp = self.state.topics.by_group.get(group)
+        if tp is not None:
+            self._changed(tp[0])
 
     # ── waiting ─────────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -63,11 +63,11 @@ class ConsumedOffsets:
             lives = [offset for offset in (live, known_live) if offset is not None]
             self._floors[key] = min(lives, default=None), min(every, known_every)
 
-    def needs(self, idle_ms: int, place: TopicPartition) -> NeededOffsets:
+    def needs(self, idle_ms: int, tp: TopicPartition) -> NeededOffsets:
         """The offsets that groups still need in one partition. A group is live if it has members or committed within `idle_ms`."""
-        if self._missing or (idle_ms, place.topic) not in self._asked:
+        if self._missing or (idle_ms, tp.topic) not in self._asked:
             return NeededOffsets(False)
-        return NeededOffsets(True, *self._floors.get((idle_ms, place.topic, place.partition), (None, None)))
+        return NeededOffsets(True, *self._floors.get((idle_ms, tp.topic, tp.partition), (None, None)))
 
 
 class ConsumedRounds:

@@ -43,7 +43,7 @@ from nebula.cluster.groups import (
 from nebula.cluster.groups import records as formats
 from nebula.cluster.groups.assigned import AssignedGroup, ConsumedTopic
 from nebula.cluster.groups.assigned.group import AnySettings, AssignmentTask
-from nebula.cluster.groups.assigned.member import AnyPlace, MemberHeartbeat, MembershipResult
+from nebula.cluster.groups.assigned.member import AnyUnit, MemberHeartbeat, MembershipResult
 from nebula.cluster.groups.classic.group import DEAD, EMPTY, record
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
 from nebula.cluster.groups.description import describe_assigned_group
@@ -313,8 +313,8 @@ class GroupShard(Shard):
         return replied(lambda reply: self.write(rows, lambda code: reply(GroupError(code) if code else None), producer))
 
     def heartbeat(
-        self, group: AssignedGroup[Any, Any, AnyPlace], ask: MemberHeartbeat[Any, AnyPlace]
-    ) -> Deferred[MembershipResult[AnyPlace]]:
+        self, group: AssignedGroup[Any, Any, AnyUnit], ask: MemberHeartbeat[Any, AnyUnit]
+    ) -> Deferred[MembershipResult[AnyUnit]]:
         """Fire with the response once the changes that it reports are committed. :raises GroupError: (as failure) the
         member is refused.
         """
@@ -373,9 +373,9 @@ class GroupShard(Shard):
                 group.offsets.end_transaction(producer_id, committed)
                 self.tidy(group)
 
-    def forget(self, group: AnyGroup, places: Iterable[PartitionKey]) -> Deferred[None]:
+    def forget(self, group: AnyGroup, partitions: Iterable[PartitionKey]) -> Deferred[None]:
         """Delete some of a group's offsets, also if they are not committed yet. :raises GroupError: (as failure) they stay."""
-        known = [place for place in places if place in group.offsets or group.offsets.in_use(place)]
+        known = [tp for tp in partitions if tp in group.offsets or group.offsets.in_use(tp)]
         if not known:
             return succeed(None)
         group.offsets.flying.update(known)
@@ -386,13 +386,13 @@ class GroupShard(Shard):
                 group.offsets.drop(known)
             return failure
 
-        return self._written([(formats.offset_key(group.name, *place), None) for place in known]).addBoth(over)
+        return self._written([(formats.offset_key(group.name, *tp), None) for tp in known]).addBoth(over)
 
     def end_deleted(self, group: ShareGroup, topic_ids: Container[bytes]) -> int:
         """Make a share group forget the given deleted topics. Returns how many of them it had read."""
         gone = [topic_id for topic_id in group.begun if topic_id in topic_ids]
         if gone:
-            self.states.end(group, [place for place in group.begun_places() if place.topic_id in topic_ids])
+            self.states.end(group, [tp for tp in group.begun_partitions() if tp.topic_id in topic_ids])
             group.end_topics(gone)
             replied(group.save).addErrback(_passed)
         return len(gone)
@@ -404,15 +404,15 @@ class GroupShard(Shard):
         """
         if not group.seal():  # another deletion is in flight; a retry will find no group
             return fail(GroupError(errors.COORDINATOR_NOT_AVAILABLE if group.state == DEAD else errors.NON_EMPTY_GROUP))
-        places = {*group.offsets, *group.offsets.flying, *group.offsets.waiting}
-        keys = [formats.offset_key(group.name, *place) for place in places]
+        partitions = {*group.offsets, *group.offsets.flying, *group.offsets.waiting}
+        keys = [formats.offset_key(group.name, *tp) for tp in partitions]
 
         def over(failure: Failure | None) -> Failure | None:
             if failure is None:
                 self._drop(group)
                 self._outdated.pop(group.name, None)
                 if isinstance(group, ShareGroup):
-                    self.states.end(group, group.begun_places())
+                    self.states.end(group, group.begun_partitions())
             elif self.alive:
                 group.unseal()
             return failure
@@ -420,9 +420,9 @@ class GroupShard(Shard):
         return self._written([(key, None) for key in (*keys, *self._keys(group))]).addBoth(over)
 
 
-def offset_row(group: str, place: PartitionKey, committed: Committed) -> KeyedRow:
+def offset_row(group: str, tp: PartitionKey, committed: Committed) -> KeyedRow:
     """An offset as the log has it."""
-    return formats.offset_key(group, *place), formats.offset_value(committed)
+    return formats.offset_key(group, *tp), formats.offset_value(committed)
 
 
 REBALANCES = 5
@@ -476,13 +476,13 @@ class Coordinators(CoordinatedTopic[GroupShard]):
             now_ms = self._shards.wall_ms() if self._cluster.caught_up else -1
             self._shards.sweeps.topic_deleted(name, bytes.fromhex(topic_id), now_ms)
 
-    def takes_markers(self, place: TopicPartition) -> bool:
+    def takes_markers(self, tp: TopicPartition) -> bool:
         """Whether a marker may be written to this partition. An offsets partition must be loaded first."""
-        return place.topic != TOPIC or self._shards.get(place.partition) is not None
+        return tp.topic != TOPIC or self._shards.get(tp.partition) is not None
 
-    def transaction_ended(self, place: TopicPartition, producer_id: int, committed: bool) -> None:
+    def transaction_ended(self, tp: TopicPartition, producer_id: int, committed: bool) -> None:
         """A marker is committed in a partition that this node leads."""
-        shard = self._shards.get(place.partition) if place.topic == TOPIC else None
+        shard = self._shards.get(tp.partition) if tp.topic == TOPIC else None
         if shard is not None:
             shard.end_transaction(producer_id, committed)
 
@@ -677,24 +677,24 @@ def _forget(shard: GroupShard, deleted: DeletedTopics) -> Iterator[int]:
             continue
         yield 1 + len(group.offsets) // 20
         rows = *group.offsets.items(), *group.offsets.waiting.rows()
-        places = list({place: None for place, row in rows if deleted.had(place[0], row)})
-        for first in range(0, len(places), EXPIRED_MAX):
+        partitions = list({tp: None for tp, row in rows if deleted.had(tp[0], row)})
+        for first in range(0, len(partitions), EXPIRED_MAX):
             if (now := shard.groups.get(name)) is not None and shard.alive:
-                gone = [each for each in places[first : first + EXPIRED_MAX] if _is_gone(shard, now, each, deleted)]
+                gone = [each for each in partitions[first : first + EXPIRED_MAX] if _is_gone(shard, now, each, deleted)]
                 shard.forget(now, gone).addErrback(_passed)  # else they expire
                 yield WRITE + len(gone)
         if isinstance(group, ShareGroup):
             yield WRITE * shard.end_deleted(group, deleted.ids)
 
 
-def _is_gone(shard: GroupShard, group: AnyGroup, place: PartitionKey, deleted: DeletedTopics) -> bool:
+def _is_gone(shard: GroupShard, group: AnyGroup, tp: PartitionKey, deleted: DeletedTopics) -> bool:
     """Whether the offset still belongs to a deleted topic. One for a later topic of the same name may have replaced it,
     or be in flight.
     """
-    row, topic = group.offsets.get(place), place[0]
-    if place not in group.offsets.waiting and (row is None or not deleted.had(topic, row)):
+    row, topic = group.offsets.get(tp), tp[0]
+    if tp not in group.offsets.waiting and (row is None or not deleted.had(topic, row)):
         return False
-    return not group.offsets.in_use(place) or shard.topic(topic) is None
+    return not group.offsets.in_use(tp) or shard.topic(topic) is None
 
 
 def _sweep(shard: GroupShard) -> Iterator[int]:
@@ -779,17 +779,17 @@ class GroupTopics:
         # Configs are checked when they are set, but a default or a bound may have changed since.
         return found if found.heartbeat_s < found.session_s else replace(found, heartbeat_s=found.session_s / 3)
 
-    def assign(self, task: AssignmentTask[AnyPlace], then: Callable[[dict[str, frozenset[AnyPlace]]], None]) -> None:
+    def assign(self, task: AssignmentTask[AnyUnit], then: Callable[[dict[str, frozenset[AnyUnit]]], None]) -> None:
         """Compute an assignment, on a thread if that takes long."""
         if self._jobs is None or task.size < BESIDE:
             then(task.run())
             return
 
-        def job() -> Job[dict[str, frozenset[AnyPlace]]]:
+        def job() -> Job[dict[str, frozenset[AnyUnit]]]:
             yield
             return task.run()
 
-        def done(goals: dict[str, frozenset[AnyPlace]] | None, error: BaseException | None) -> None:
+        def done(goals: dict[str, frozenset[AnyUnit]] | None, error: BaseException | None) -> None:
             if goals is None:
                 self.log.error(
                     "computing a group's assignment failed, so the previous one is kept: {error}", error=error

@@ -86,7 +86,7 @@ class PartitionLag(NamedTuple):
         return max(0, self.end - max(self.committed, self.start) - self.settled)
 
 
-GroupPlace = tuple[str, str, int, Offset]
+GroupPosition = tuple[str, str, int, Offset]
 """A group, a topic, a partition, and the offset where the group is there."""
 
 
@@ -113,7 +113,7 @@ class LagWatch:
         self._rows: list[PartitionLag] = []
         self._asked_at = float("-inf")
         self._warned = False
-        self._stalls: dict[GroupPlace, int] = {}
+        self._stalls: dict[GroupPosition, int] = {}
         """Since when each offset that was stalled in the latest round has been so, in milliseconds since 1970."""
         self.measured_ms = 0
         """The time of the latest round, in milliseconds since 1970."""
@@ -178,18 +178,18 @@ class LagWatch:
         rows = await self._with_states(rows, keys, pace)
         self._rows = await self._with_stalls(rows, pace)
 
-    async def _measure(self, by_leader: Mapping[NodeName, list[GroupPlace]], pace: Pace) -> list[PartitionLag]:
+    async def _measure(self, by_leader: Mapping[NodeName, list[GroupPosition]], pace: Pace) -> list[PartitionLag]:
         rows: list[PartitionLag] = []
         for leader, everywhere in by_leader.items():
             for first in range(0, len(everywhere), ASKED):
-                places = everywhere[first : first + ASKED]
+                partitions = everywhere[first : first + ASKED]
                 if first:
                     await pace.rest()
                 try:
-                    responses = await self._ask(leader, [place[1:] for place in places])
+                    responses = await self._ask(leader, [key[1:] for key in partitions])
                 except NebulaError:
                     break  # its partitions are leaderless: omit them rather than report zero lag
-                for (group, topic, index, committed), response in zip(places, responses, strict=False):
+                for (group, topic, index, committed), response in zip(partitions, responses, strict=False):
                     if response is not None:
                         end, seconds, start = (*response, 0)[:3]  # version 0.1.0 does not say the start
                         rows.append(PartitionLag(group, topic, index, committed, int(end), float(seconds), int(start)))
@@ -203,30 +203,30 @@ class LagWatch:
         """
         groups = {name: group for shard in self._coordinators.shards() for name, group in shard.groups.items()}
         subscribed = cache(lambda name: groups[name].subscribed())
-        now_ms, stalls, found = self._clock.wall_ms(), dict[GroupPlace, int](), []
+        now_ms, stalls, found = self._clock.wall_ms(), dict[GroupPosition, int](), []
         async for row in pace.through(rows, 2):
-            group, place = groups.get(row.group), row[:4]
+            group, key = groups.get(row.group), row[:4]
             commit = group.offsets.get(row[1:3]) if row.seconds and group is not None and group.members else None
             if group is not None and commit is not None and row.topic in (subscribed(row.group) or (row.topic,)):
                 begun_ms = max(self.measured_ms, commit.time_ms, now_ms - round(row.seconds * 1000), group.since_ms)
-                stalls[place] = self._stalls.get(place, begun_ms)
-                row = row._replace(stalled_s=max(0, now_ms - stalls[place]) / 1000)
+                stalls[key] = self._stalls.get(key, begun_ms)
+                row = row._replace(stalled_s=max(0, now_ms - stalls[key]) / 1000)
             found.append(row)
         self._stalls, self.measured_ms = stalls, now_ms
         return found
 
     def _shared(self, groups: Iterable[AnyGroup]) -> dict[tuple[str, str, int], ShareKey]:
         """The partitions that the share groups among `groups` read, by group, topic and number."""
-        places = (
+        partitions = (
             ((group.name, topic.name, number), ShareKey(group.name, topic_id.hex(), number))
             for group in groups
             if isinstance(group, ShareGroup)
             for topic_id, topic in group.begun.items()
             for number in topic.partitions
         )
-        return dict(islice(places, MAX_GROUP_PARTITIONS))
+        return dict(islice(partitions, MAX_GROUP_PARTITIONS))
 
-    async def _starts(self, keys: Mapping[tuple[str, str, int], ShareKey]) -> list[GroupPlace]:
+    async def _starts(self, keys: Mapping[tuple[str, str, int], ShareKey]) -> list[GroupPosition]:
         """The positions of share groups in the partitions that they have begun to read."""
         states = await self._states.describe([(key, 0) for key in keys.values()], 0.0) if keys else []
         return [
@@ -243,7 +243,7 @@ class LagWatch:
         asked = [(keys[row[:3]], row.start) for row in shared]
         states = await self._states.describe(asked, 0.0, self._cluster.finalized(SHARE_SPANS)) if shared else []
         known: dict[tuple[str, str, int], PartitionLag] = {}
-        later: dict[NodeName, list[GroupPlace]] = {}
+        later: dict[NodeName, list[GroupPosition]] = {}
         for row, state in zip(shared, states, strict=True):
             if state is None:
                 continue
@@ -275,15 +275,15 @@ class LagWatch:
             return None
         return self._cluster.live_leader(topic.partitions[index].group)[0]
 
-    def _group_by_leader(self, positions: Iterable[GroupPlace]) -> dict[NodeName, list[GroupPlace]]:
+    def _group_by_leader(self, positions: Iterable[GroupPosition]) -> dict[NodeName, list[GroupPosition]]:
         """Group positions by the leader of their partition, omitting those without a leader."""
-        found: dict[NodeName, list[GroupPlace]] = {}
+        found: dict[NodeName, list[GroupPosition]] = {}
         for position in positions:
             if (leader := self._leader(*position[1:3])) is not None:
                 found.setdefault(leader, []).append(position)
         return found
 
-    async def _by_leader(self, shared: Sequence[GroupPlace], pace: Pace) -> dict[NodeName, list[GroupPlace]]:
+    async def _by_leader(self, shared: Sequence[GroupPosition], pace: Pace) -> dict[NodeName, list[GroupPosition]]:
         """Return the positions of all groups, by the leader of their partition. `shared` has those of share groups."""
         cluster, count, found = self._cluster, len(shared), self._group_by_leader(shared)
         for shard in self._coordinators.shards():

@@ -217,7 +217,7 @@ class LedSharePartition:
         queue: ShareQueue,
     ) -> None:
         self.key = key
-        self.place = TopicIdIndex(bytes.fromhex(key.topic_id), key.partition)
+        self.tp = TopicIdIndex(bytes.fromhex(key.topic_id), key.partition)
         self._queue = queue
         self.outcomes = outcomes
         self._catch_up = catch_up
@@ -464,7 +464,7 @@ class LedSharePartition:
         self.reader.forget()
         deleted = machine.trim(self.replica.log_start)
         expired = machine.expire(now, self.settings)
-        if expired or deleted or (self.place not in self._queue.ready and self.has_news()):  # configs may have changed
+        if expired or deleted or (self.tp not in self._queue.ready and self.has_news()):  # configs may have changed
             self.moved()
         if now - self._written_at > STAMP_S and now - self.used_at < UNUSED_S:
             machine.version += 1
@@ -636,7 +636,7 @@ class RecordCollector:
         """Deliver the part of `portion` in these batches, up to `limit` records in all. `aborted` is sorted by first offset."""
         ahead, ends = list(reversed(aborted)), dict[int, Offset]()
         seen = done = portion.first  # between the two lies nothing for the group: holes, markers, aborted records
-        for chunk, place, header in ((memoryview(each), *found) for each in chunks for found in walk(each)):
+        for chunk, at, header in ((memoryview(each), *found) for each in chunks for found in walk(each)):
             if self.records >= limit or self.looks <= 0 or seen >= portion.end:
                 break
             self.looks -= 1
@@ -653,7 +653,7 @@ class RecordCollector:
             rows = self._machine.acquire(self._member, first, min(seen, end), left, self._now, self._settings)
             if rows and header.base_offset != self._last:
                 self._last = header.base_offset
-                self.batches.append(chunk[place : place + header.size])
+                self.batches.append(chunk[at : at + header.size])
                 self.nbytes += header.size
             self.rows += rows
             self.records += sum(row.end - row.first for row in rows)

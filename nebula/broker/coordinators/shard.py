@@ -390,7 +390,7 @@ class LeadershipChanges(ReplicaListener):
         self.any = True
 
     def opened(self, replica: Replica) -> None:
-        self.any = self.any or (replica.place is not None and replica.place.topic == self._topic)
+        self.any = self.any or (replica.tp is not None and replica.tp.topic == self._topic)
 
     def closing(self, replica: Replica) -> None:
         self.opened(replica)
@@ -427,7 +427,7 @@ class CoordinatedTopic(ClusterListener, Generic[S]):
         """Seconds on a monotonic clock."""
         return self._led.now()
 
-    def place_of(self, key: str) -> tuple[int, GroupID] | None:
+    def locate(self, key: str) -> tuple[int, GroupID] | None:
         """(partition, its Raft group) that a key belongs to; None while the topic does not exist."""
         topic = self._cluster.topic(self.name)
         if topic is None:
@@ -440,13 +440,13 @@ class CoordinatedTopic(ClusterListener, Generic[S]):
 
         :raises NebulaError: the `refusal` for a key that is not this node's, or is not loaded yet.
         """
-        place = self.place_of(key)
-        if place is None:
+        location = self.locate(key)
+        if location is None:
             raise self._refusal(errors.COORDINATOR_NOT_AVAILABLE)
-        replica = self._replicas.by_name.get(TopicPartition(self.name, place[0]))
+        replica = self._replicas.by_name.get(TopicPartition(self.name, location[0]))
         if replica is None or not replica.leads:
             raise self._refusal(errors.NOT_COORDINATOR)
-        shard = self._led.get(place[0])
+        shard = self._led.get(location[0])
         if shard is None:
             raise self._refusal(errors.COORDINATOR_LOAD_IN_PROGRESS)
         return shard

@@ -31,7 +31,7 @@ class TopicIdIndex(NamedTuple):
 class QueuedPartition(Protocol):
     """A partition that the group reads."""
 
-    place: TopicIdIndex
+    tp: TopicIdIndex
 
     def has_news(self) -> bool:
         """Whether a member would get records or an error. Calls `ShareQueue.moved` at the next change of the log."""
@@ -41,7 +41,7 @@ class WaitingFetch(Protocol):
     """A member's request that waits for records."""
 
     @property
-    def places(self) -> Collection[TopicIdIndex]:
+    def partitions(self) -> Collection[TopicIdIndex]:
         """The partitions that the member reads."""
 
     def attempt_now(self) -> None:
@@ -69,7 +69,7 @@ class ShareQueue:
 
     def moved(self, partition: QueuedPartition) -> None:
         """Note that a partition may have more for the members."""
-        self.ready[partition.place] = partition
+        self.ready[partition.tp] = partition
         if self.waiting:
             self._offers[partition] = None
             self._offer_soon()
@@ -82,20 +82,20 @@ class ShareQueue:
         if self.waiting:
             self._wake_all_soon()
 
-    def ready_among(self, places: Collection[TopicIdIndex]) -> Iterator[TopicIdIndex]:
+    def ready_among(self, partitions: Collection[TopicIdIndex]) -> Iterator[TopicIdIndex]:
         """The partitions of a member that may have records for it."""
-        fewer, more = (places, self.ready) if len(places) <= len(self.ready) else (self.ready, places)
+        fewer, more = (partitions, self.ready) if len(partitions) <= len(self.ready) else (self.ready, partitions)
         return filter(more.__contains__, list(fewer))
 
     def visited(self, partition: QueuedPartition) -> None:
         """Note that a member has taken what it could of a partition."""
         self._drop(partition)
         if partition.has_news():
-            self.ready[partition.place] = partition
+            self.ready[partition.tp] = partition
 
     def _drop(self, partition: QueuedPartition) -> None:
-        if self.ready.get(partition.place) is partition:
-            del self.ready[partition.place]
+        if self.ready.get(partition.tp) is partition:
+            del self.ready[partition.tp]
 
     def _offer(self) -> None:
         """Offer each changed partition to the members that wait for it, until it has nothing left (rule 2)."""
@@ -114,8 +114,8 @@ class ShareQueue:
             if fetches is None:
                 self.visited(partition)
                 fetches = iter(list(self.waiting))
-            for fetch in fetches if partition.place in self.ready else ():
-                if partition.place in fetch.places and fetch in self.waiting:
+            for fetch in fetches if partition.tp in self.ready else ():
+                if partition.tp in fetch.partitions and fetch in self.waiting:
                     self._offers[partition] = fetches
                     return fetch
         return None

@@ -304,8 +304,8 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
     def _by_leader(self, rows: Sequence[StateRow], numbers: Sequence[int]) -> dict[NodeName | None, list[int]]:
         found: dict[NodeName | None, list[int]] = {}
         for number in numbers:
-            place = self.place_of(ShareKey(*rows[number][:3]).text)
-            leader = self._cluster.live_leader(place[1])[0] if place is not None else None
+            location = self.locate(ShareKey(*rows[number][:3]).text)
+            leader = self._cluster.live_leader(location[1])[0] if location is not None else None
             found.setdefault(leader, []).append(number)
         return found
 
@@ -387,11 +387,11 @@ class ShareGroupStates:
 
     def begin(self, group: ShareGroup, rows: Sequence[NewState]) -> Deferred[list[int]]:
         """Set a group's start offset in each of these partitions, even in those that it has read before."""
-        return self._ask("begin", [[*_key(group, row.place), group.epoch, row.start, *row.spans] for row in rows])
+        return self._ask("begin", [[*_key(group, row.tp), group.epoch, row.start, *row.spans] for row in rows])
 
-    def end(self, group: ShareGroup, places: Iterable[TopicIdPartition]) -> Deferred[list[int]]:
+    def end(self, group: ShareGroup, partitions: Iterable[TopicIdPartition]) -> Deferred[list[int]]:
         """Delete the group's states for these partitions."""
-        return self._ask("end", [[*_key(group, place)] for place in places])
+        return self._ask("end", [[*_key(group, tp)] for tp in partitions])
 
     def _ask(self, what: str, rows: Sequence[StateRow]) -> Deferred[list[int]]:
         def failed(failure: Failure) -> list[int]:
@@ -404,5 +404,5 @@ class ShareGroupStates:
         return asked.addCallbacks(lambda responses: [code for code, _state in responses], failed)
 
 
-def _key(group: ShareGroup, place: TopicIdPartition) -> ShareKey:
-    return ShareKey(group.name, place.topic_id.hex(), place.partition)
+def _key(group: ShareGroup, tp: TopicIdPartition) -> ShareKey:
+    return ShareKey(group.name, tp.topic_id.hex(), tp.partition)

@@ -118,19 +118,19 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
             return True
         return False
 
-    async def add(self, name: str, asker: ProducerEpoch, places: Iterable[TransactionPartition]) -> Transaction:
+    async def add(self, name: str, asker: ProducerEpoch, partitions: Iterable[TransactionPartition]) -> Transaction:
         """Add partitions to the transaction. Fast producers send this while their previous transaction is still getting its markers."""
-        return await self._additions.submit((name, asker), places)
+        return await self._additions.submit((name, asker), partitions)
 
-    async def _add_all(self, key: NamedProducer, places: list[TransactionPartition]) -> Transaction:
+    async def _add_all(self, key: NamedProducer, partitions: list[TransactionPartition]) -> Transaction:
         (name, asker), now_ms = key, self._clock.wall_ms()
-        return await self._change(name, lambda row, _id: transitions.add(row, asker, places, now_ms))
+        return await self._change(name, lambda row, _id: transitions.add(row, asker, partitions, now_ms))
 
-    async def verify(self, name: str, asker: ProducerEpoch, places: Iterable[TransactionPartition]) -> Partitions:
-        """Return all partitions of the open transaction. :raises TransactionRefused: none is open, or it lacks one of `places`."""
+    async def verify(self, name: str, asker: ProducerEpoch, partitions: Iterable[TransactionPartition]) -> Partitions:
+        """Return all partitions of the open transaction. :raises TransactionRefused: none is open, or it lacks one of `partitions`."""
         shard = self.shard(name)
         try:
-            transitions.verify(shard.rows.get(name), asker, places)
+            transitions.verify(shard.rows.get(name), asker, partitions)
             return shard.rows[name].partitions
         finally:
             await self._confirm(shard)
@@ -149,7 +149,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
     # ── what partitions ask ─────────────────────────────────────────────────────────────────────────────────────────
 
     async def enter(
-        self, name: str, asker: ProducerEpoch, places: list[TransactionPartition], add: bool
+        self, name: str, asker: ProducerEpoch, partitions: list[TransactionPartition], add: bool
     ) -> Collection[TransactionPartition]:
         """Ask the id's coordinator, wherever it is, whether its producer may write to these partitions now.
 
@@ -160,16 +160,14 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         """
         until = self._clock.seconds() + ENTER_S
         while True:
-            code, listed = await self._ask(name, asker, places, add)
+            code, listed = await self._ask(name, asker, partitions, add)
             if not code:
-                return listed or places
+                return listed or partitions
             if code not in AGAIN or self._clock.seconds() >= until:
                 raise TransactionRefused(code)
             await pause(self._clock, ENTER_AGAIN_S)
 
-    async def admit(
-        self, replica: Replica, place: TopicPartition, name: str, asker: ProducerEpoch, *, add: bool
-    ) -> None:
+    async def admit(self, replica: Replica, tp: TopicPartition, name: str, asker: ProducerEpoch, *, add: bool) -> None:
         """Verify that a locally led partition may accept a batch of the producer's transaction.
 
         A marker that arrives during the verification may end that transaction, and the batch would then open a hanging
@@ -178,7 +176,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         :raises TransactionRefused: see `enter`.
         """
         ends = replica.producers.state.transactions.last_ends
-        wanted = [(place.topic, place.partition)]
+        wanted = [(tp.topic, tp.partition)]
         if not replica.serving:  # it may be so new a leader that the change has not been announced
             self._verified.forget(asker.producer_id)
         if not add and wanted[0] in self._verified.of(name, asker):
@@ -193,53 +191,53 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
             errors.CONCURRENT_TRANSACTIONS, "the producer's transactions end faster than they begin"
         )
 
-    async def _enter_all(self, key: tuple[NamedProducer, bool], places: list[TransactionPartition]) -> bool:
+    async def _enter_all(self, key: tuple[NamedProducer, bool], partitions: list[TransactionPartition]) -> bool:
         """Enter several partitions at once. Return False if only some may be in the transaction, so that each has to ask."""
         (name, asker), add = key
         if add:
-            await self.enter(name, asker, places, add)
-        elif not all(place in self._verified.of(name, asker) for place in places):
+            await self.enter(name, asker, partitions, add)
+        elif not all(tp in self._verified.of(name, asker) for tp in partitions):
             try:
-                await self._verified.learn(name, asker, partial(self.enter, name, asker, places, add))
+                await self._verified.learn(name, asker, partial(self.enter, name, asker, partitions, add))
             except TransactionRefused as refused:
-                if refused.kafka_code != errors.TRANSACTION_ABORTABLE or len(places) == 1:
+                if refused.kafka_code != errors.TRANSACTION_ABORTABLE or len(partitions) == 1:
                     raise
                 return False
         return True
 
     async def _ask(
-        self, name: str, asker: ProducerEpoch, places: list[TransactionPartition], add: bool
+        self, name: str, asker: ProducerEpoch, partitions: list[TransactionPartition], add: bool
     ) -> tuple[int, list[TransactionPartition]]:
         """Ask the coordinator once. Return its error code, and the transaction's partitions if it lists them."""
-        place = self.place_of(name)
-        leader = self._cluster.live_leader(place[1])[0] if place is not None else None
+        location = self.locate(name)
+        leader = self._cluster.live_leader(location[1])[0] if location is not None else None
         if leader is None:
             return errors.COORDINATOR_NOT_AVAILABLE, []
         if leader == self._cluster.me.node:
-            return await self._answer(name, *asker, places, add)
+            return await self._answer(name, *asker, partitions, add)
         try:
             if add or not self._cluster.finalized(TRANSACTION_PARTITIONS):
                 return int(
-                    await call_leader(self._links, self._clock, leader, ENTER_CALL, (name, *asker, places, add))
+                    await call_leader(self._links, self._clock, leader, ENTER_CALL, (name, *asker, partitions, add))
                 ), []
-            code, listed = await call_leader(self._links, self._clock, leader, VERIFY_CALL, (name, *asker, places))
+            code, listed = await call_leader(self._links, self._clock, leader, VERIFY_CALL, (name, *asker, partitions))
         except NebulaError:
             return errors.COORDINATOR_NOT_AVAILABLE, []
         return code, [(topic, index) for topic, index in listed]
 
     def _entered(
-        self, name: str, producer_id: int, epoch: int, places: list[TransactionPartition], add: bool
+        self, name: str, producer_id: int, epoch: int, partitions: list[TransactionPartition], add: bool
     ) -> Deferred[int]:
         """Handle a peer's request to add or verify partitions, and return a Kafka error code."""
-        return self._answer(name, producer_id, epoch, places, add).addCallback(lambda answer: answer[0])
+        return self._answer(name, producer_id, epoch, partitions, add).addCallback(lambda answer: answer[0])
 
     def _answer(
-        self, name: str, producer_id: int, epoch: int, places: list[TransactionPartition], add: bool = False
+        self, name: str, producer_id: int, epoch: int, partitions: list[TransactionPartition], add: bool = False
     ) -> Deferred[tuple[int, list[TransactionPartition]]]:
         """Add or verify partitions. Return a Kafka error code and, after a verification, all partitions of the transaction."""
 
         async def answer() -> tuple[int, list[TransactionPartition]]:
-            asker, wanted = ProducerEpoch(producer_id, epoch), [(topic, index) for topic, index in places]
+            asker, wanted = ProducerEpoch(producer_id, epoch), [(topic, index) for topic, index in partitions]
             try:
                 if not add:
                     return 0, sorted(await self.verify(name, asker, wanted))
@@ -320,9 +318,9 @@ class PendingMarkers:
         self.left = set(row.partitions)
         self.flying: set[TransactionPartition] = set()
 
-    def marker(self, place: TransactionPartition) -> MarkerRow:
+    def marker(self, tp: TransactionPartition) -> MarkerRow:
         row = self.row
-        return (*place, row.producer_id, row.epoch, row.status.committed, self.shard.term)
+        return (*tp, row.producer_id, row.epoch, row.status.committed, self.shard.term)
 
 
 class MarkerSender:
@@ -378,26 +376,26 @@ class MarkerSender:
                 continue
             if not ending.left:
                 self._complete(ending)
-            for place in ending.left - ending.flying:
-                leader = self._leader(place)
+            for tp in ending.left - ending.flying:
+                leader = self._leader(tp)
                 if leader is None:
-                    missing.append((ending, place))
+                    missing.append((ending, tp))
                 elif leader and len(calls.setdefault(leader, [])) < IN_ONE_CALL:
-                    calls[leader].append((ending, place))
-                    ending.flying.add(place)
+                    calls[leader].append((ending, tp))
+                    ending.flying.add(tp)
         for leader, sent in calls.items():
-            self._call(leader, [ending.marker(place) for ending, place in sent]).addCallbacks(
+            self._call(leader, [ending.marker(tp) for ending, tp in sent]).addCallbacks(
                 partial(self._answered, sent), partial(self._failed, sent)
             )
         if missing:
             self._find(missing)
 
-    def _leader(self, place: TransactionPartition) -> NodeName | None:
+    def _leader(self, tp: TransactionPartition) -> NodeName | None:
         """The partition's leader; "" if it has none right now, None if the partition seems not to exist."""
-        topic = self._cluster.topic(place[0])
-        if topic is None or place[1] >= len(topic.partitions):
+        topic = self._cluster.topic(tp[0])
+        if topic is None or tp[1] >= len(topic.partitions):
             return None
-        return self._cluster.live_leader(topic.partitions[place[1]].group)[0] or ""
+        return self._cluster.live_leader(topic.partitions[tp[1]].group)[0] or ""
 
     def _call(self, leader: NodeName, rows: list[MarkerRow]) -> Deferred[Any]:
         if leader == self._cluster.me.node:
@@ -405,18 +403,18 @@ class MarkerSender:
         return call_leader(self._links, self._clock, leader, MARKERS_CALL, rows)
 
     def _answered(self, sent: list[tuple[PendingMarkers, TransactionPartition]], codes: list[int]) -> None:
-        for (ending, place), code in zip(sent, codes, strict=True):
-            ending.flying.discard(place)
+        for (ending, tp), code in zip(sent, codes, strict=True):
+            ending.flying.discard(tp)
             if not code or code in FENCED:
-                self._done(ending, place)
+                self._done(ending, tp)
 
     def _failed(self, sent: list[tuple[PendingMarkers, TransactionPartition]], failure: Any) -> None:
-        for ending, place in sent:
-            ending.flying.discard(place)
+        for ending, tp in sent:
+            ending.flying.discard(tp)
         failure.trap(NebulaError)
 
-    def _done(self, ending: PendingMarkers, place: TransactionPartition) -> None:
-        ending.left.discard(place)
+    def _done(self, ending: PendingMarkers, tp: TransactionPartition) -> None:
+        ending.left.discard(tp)
         if not ending.left:
             self._complete(ending)
 
@@ -427,9 +425,9 @@ class MarkerSender:
             return
 
         def on_read_point(decided: Offset) -> None:
-            for ending, place in missing:
-                if controller.applied >= decided and self._leader(place) is None:
-                    self._done(ending, place)
+            for ending, tp in missing:
+                if controller.applied >= decided and self._leader(tp) is None:
+                    self._done(ending, tp)
 
         controller.read_point().addCallbacks(on_read_point, lambda failure: failure.trap(NebulaError) and None)
 
@@ -516,10 +514,10 @@ CODES: dict[type[Exception], int] = {
 class TransactionalOffsets(Protocol):
     """The store of offsets that are pending in open transactions."""
 
-    def takes_markers(self, place: TopicPartition) -> bool:
+    def takes_markers(self, tp: TopicPartition) -> bool:
         """Whether the partition's offsets are fully loaded, so that a marker may follow."""
 
-    def transaction_ended(self, place: TopicPartition, producer_id: int, committed: bool) -> None:
+    def transaction_ended(self, tp: TopicPartition, producer_id: int, committed: bool) -> None:
         """Called when a marker is committed in the partition."""
 
 
@@ -563,11 +561,11 @@ class MarkerWriter:
     def _append(self, row: MarkerRow) -> None:
         topic, index, producer_id, epoch, committed, coordinator_epoch = row
         self._ending(producer_id)
-        place = TopicPartition(topic, index)
-        replica = self._replicas.by_name.get(place)
+        tp = TopicPartition(topic, index)
+        replica = self._replicas.by_name.get(tp)
         if replica is None or not replica.serving:
             return self._settle(row, errors.NOT_LEADER_OR_FOLLOWER)
-        if not self._offsets.takes_markers(place):
+        if not self._offsets.takes_markers(tp):
             return self._settle(row, errors.COORDINATOR_LOAD_IN_PROGRESS)
         known = self._topic(topic)
         if known is not None and known.copies_offsets and producer_id not in replica.producers.state.transactions.open:

@@ -23,7 +23,7 @@ from nebula.cluster.transactions import records as formats
 from nebula.cluster.transactions.reservations import MAX_TRANSACTION_PARTITIONS, Partitions, reserve
 from nebula.wire import errors
 
-ROW, PLACE = 900, 150
+ROW, PARTITION = 900, 150
 """Bytes of memory that an id takes beside its name, and each partition of its transaction."""
 MAX_SHARD_BYTES = 256 << 20
 """The maximum memory for one shard's transactional IDs, about 250,000. New ones are then rejected; unused ones expire after a week."""
@@ -224,4 +224,4 @@ def _record(name: str, row: Transaction | None) -> KeyedRow:
 
 
 def _size(name: str, row: Transaction | None) -> int:
-    return 0 if row is None else ROW + len(name) + PLACE * len(row.partitions)
+    return 0 if row is None else ROW + len(name) + PARTITION * len(row.partitions)

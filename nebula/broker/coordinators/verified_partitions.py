@@ -19,11 +19,11 @@ from nebula.model import Term, Voter
 
 
 class Verification(NamedTuple):
-    """A coordinator's response about one transaction. `places` is empty while the request is in flight."""
+    """A coordinator's response about one transaction. `partitions` is empty while the request is in flight."""
 
     name: str
     epoch: int
-    places: set[TransactionPartition]
+    partitions: set[TransactionPartition]
 
 
 class VerifiedPartitions(ReplicaListener):
@@ -35,7 +35,7 @@ class VerifiedPartitions(ReplicaListener):
     def of(self, name: str, asker: ProducerEpoch) -> Collection[TransactionPartition]:
         """The partitions that may accept a batch of this producer without asking its coordinator."""
         known = self._by_producer.get(asker.producer_id)
-        return known.places if known is not None and (known.name, known.epoch) == (name, asker.epoch) else ()
+        return known.partitions if known is not None and (known.name, known.epoch) == (name, asker.epoch) else ()
 
     async def learn(
         self, name: str, asker: ProducerEpoch, ask: Callable[[], Awaitable[Collection[TransactionPartition]]]
@@ -43,9 +43,9 @@ class VerifiedPartitions(ReplicaListener):
         """Remember the result of `ask`, unless it is outdated when it arrives."""
         entry = self._by_producer[asker.producer_id] = Verification(name, asker.epoch, set())
         try:
-            entry.places.update(await ask())
+            entry.partitions.update(await ask())
         finally:
-            if not entry.places and self._by_producer.get(asker.producer_id) is entry:
+            if not entry.partitions and self._by_producer.get(asker.producer_id) is entry:
                 del self._by_producer[asker.producer_id]
 
     def forget(self, producer_id: int) -> None:

@@ -95,7 +95,7 @@ class Corruption:
 
     segment: str
     at: int
-    place: Position
+    position: Position
     why: str
 
 
@@ -207,10 +207,10 @@ class PartitionFiles:
         return True
 
 
-def _readable_batches(file: ReadOnlyFile, at: int, place: Position, check: bool) -> Iterator[FoundBatch]:
+def _readable_batches(file: ReadOnlyFile, at: int, position: Position, check: bool) -> Iterator[FoundBatch]:
     """Walk a segment. A batch that cannot be read ends the chain, as a corrupt one does."""
     with suppress(UnreadableLog):
-        yield from walk(file, at, place, file.size(), check=check)
+        yield from walk(file, at, position, file.size(), check=check)
 
 
 def _behind(file: ReadOnlyFile, at: int) -> tuple[int, Position] | None:
@@ -245,11 +245,11 @@ def journal_notice(found: Iterable[PartitionFiles]) -> str:
 
 
 def _durable(layout: LogLayout, generation: int) -> Position | None:
-    places = [START]
+    positions = [START]
     with suppress(FileNotFoundError, DecodeError), open(layout.checkpoint, "rb") as file:
         checkpoint = Checkpoint.decode(file.read())
         if checkpoint.generation == generation:
-            places.append(checkpoint.position)
+            positions.append(checkpoint.position)
     with suppress(FileNotFoundError):
         marks = ReadOnlyFile(NodeLayout(os.path.dirname(layout.parent)).marks)
         try:
@@ -257,8 +257,8 @@ def _durable(layout: LogLayout, generation: int) -> Position | None:
         finally:
             marks.close()
         if found is not None and found[0] == generation:
-            places.append(found[1])
-    return max(places) if len(places) > 1 else None
+            positions.append(found[1])
+    return max(positions) if len(positions) > 1 else None
 
 
 def partitions(directory: str) -> list[PartitionFiles]:

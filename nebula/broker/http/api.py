@@ -128,13 +128,13 @@ class EventsLeaf(Leaf):
         if stream is None:
             return NOT_DONE_YET
 
-        def tell(name: str, place: str, data: Mapping[str, object]) -> None:
+        def tell(name: str, event_id: str, data: Mapping[str, object]) -> None:
             try:
                 self.reader(request)
             except NebulaError:  # the user was removed, or has another password
                 stream.abort()
             else:
-                stream.send(message(data, place, "" if name == "event" else name))
+                stream.send(message(data, event_id, "" if name == "event" else name))
 
         stream.stop = begin(tell)
         return NOT_DONE_YET

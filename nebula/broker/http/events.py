@@ -29,9 +29,9 @@ KEEP_ALIVE_S = 15.0
 """Idle seconds after which a comment is sent, so that proxies and readers keep the connection open."""
 
 
-def message(data: object, place: object = "", name: str = "") -> bytes:
+def message(data: object, event_id: object = "", name: str = "") -> bytes:
     """One server-sent event."""
-    head = (f"event: {name}\n" if name else "") + (f"id: {place}\n" if place else "")
+    head = (f"event: {name}\n" if name else "") + (f"id: {event_id}\n" if event_id else "")
     return f"{head}data: {json.dumps(data)}\n\n".encode()
 
 

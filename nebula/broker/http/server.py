@@ -387,7 +387,7 @@ def sent_on(request: Request) -> tuple[int, str]:
 PATHS = (b"topics", b"subjects", b"schemas", b"config", b"mode", b"compatibility", b"contexts", b"associations", b"v1")
 STALLED_S = 60.0
 """Seconds after which a client that reads none of its response is disconnected."""
-AT_ONCE = 256 << 10
+BYTES_PER_WRITE = 256 << 10
 """Bytes written to the socket between checks of whether it is full."""
 
 
@@ -428,9 +428,9 @@ class PacedResponse(PacedSender):
             request.finish()
 
     async def _write(self, data: bytes) -> None:
-        for at in range(0, max(1, len(data)), AT_ONCE):
+        for at in range(0, max(1, len(data)), BYTES_PER_WRITE):
             if not self._gone:
-                self._request.write(data[at : at + AT_ONCE])
+                self._request.write(data[at : at + BYTES_PER_WRITE])
             if self._room is not None:
                 timer = self._reactor.callLater(STALLED_S, self.cut)
                 await self._room

@@ -238,8 +238,8 @@ class PendingProduceResponse(ResponseSlot):
             topic, row = [(topic, row) for topic in body["responses"] for row in topic["partition_responses"]][number]
             code = row["error_code"] = known_code("Produce", self._version, code_of(error))
             row["error_message"], row["log_start_offset"] = str(error) or None, -1
-            place = topic.get("name") or topic.get("topic_id"), row["index"]
-            self.connection.refused.note(place, read_header(self._headers, number * HEADER_SIZE), code)
+            tp = topic.get("name") or topic.get("topic_id"), row["index"]
+            self.connection.refused.note(tp, read_header(self._headers, number * HEADER_SIZE), code)
             self.chunks = [b"".join(wire.encode_response(0, self._version, serial, found))]
         self.committed()
 

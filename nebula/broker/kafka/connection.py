@@ -205,25 +205,25 @@ class RefusedBatches:
                 break
             del self.rows[oldest]
 
-    def note(self, place: NamedPartition, header: Header | None, code: int) -> None:
+    def note(self, tp: NamedPartition, header: Header | None, code: int) -> None:
         if header is None or header.producer_id < 0 or code in KNOWN:
             return
         following = (header.base_sequence + header.last_offset_delta + 1) % SEQUENCES
         response = code if code in AGAIN else errors.OUT_OF_ORDER_SEQUENCE_NUMBER
-        self.rows.pop((place, header.producer_id), None)
-        self.rows[place, header.producer_id] = LatestRefusal(header.producer_epoch, following, response, self._request)
+        self.rows.pop((tp, header.producer_id), None)
+        self.rows[tp, header.producer_id] = LatestRefusal(header.producer_epoch, following, response, self._request)
 
-    def behind(self, place: NamedPartition, header: Header) -> int:
+    def behind(self, tp: NamedPartition, header: Header) -> int:
         """The error code for a batch that directly follows a rejected one; 0 for any other, which starts a new sequence."""
-        refused = self.rows.pop((place, header.producer_id), None)
+        refused = self.rows.pop((tp, header.producer_id), None)
         if refused is None:
             return 0
         follows = (header.producer_epoch, header.base_sequence) == (refused.epoch, refused.following)
         return refused.code if follows else 0
 
-    def defers(self, place: NamedPartition, header: Header, software: str) -> bool:
+    def defers(self, tp: NamedPartition, header: Header, software: str) -> bool:
         """Whether a batch that follows a gap gets a retriable error, because its client may still send the missing one."""
-        key = place, header.producer_id, header.producer_epoch, header.base_sequence
+        key = tp, header.producer_id, header.producer_epoch, header.base_sequence
         if key in self._early or not LIBRDKAFKA.search(software):
             return False
         if len(self._early) >= MAX_REFUSALS:

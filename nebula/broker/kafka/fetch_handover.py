@@ -110,7 +110,7 @@ def _position(topic: bytes, part: FetchedPartition, replica: Replica) -> FetchPo
         hint, hint_position = segment.end, segment.size
     else:
         mark = chain.active.sparse.by_offset(part.next_offset)
-        hint, hint_position = mark.place, mark.at
+        hint, hint_position = mark.position, mark.at
     asked = part.asked
     sent_high_watermark, sent_log_start = part.sent or (-1, -1)
     return FetchPosition(

@@ -206,7 +206,7 @@ class FollowerReads:
     def _followed(self, groups: list[GroupID]) -> None:
         for group in groups:
             replica = self._replicas.groups.get(group)
-            if replica is not None and replica.leads and replica.place is not None:
+            if replica is not None and replica.leads and replica.tp is not None:
                 self._heard[group] = self._seconds()
                 replica.announce_commits(True)
 

@@ -137,12 +137,12 @@ class InProcessPublisher:
         records, header = self._admitted(admission, TopicPartition(topic, index), batch)
         return {"partition": index, "offset": await replica.append(records, header)}
 
-    def _admitted(self, admission: Admission, place: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
+    def _admitted(self, admission: Admission, tp: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
         """The batch as it is to be stored. :raises InvalidBatch: the topic refuses it."""
         records = memoryview(batch)
-        records, header = admission.take(str(place), records, checked(admission, str(place), records), self._wall_ms())
+        records, header = admission.take(str(tp), records, checked(admission, str(tp), records), self._wall_ms())
         if admission.schema_parts:
-            self._schemas.check(place.topic, admission.schema_parts, records)
+            self._schemas.check(tp.topic, admission.schema_parts, records)
         return records, header
 
 
@@ -240,8 +240,8 @@ class DeadLetters:
         self, led: LedSharePartition, target: Topic, offset: Offset, deliveries: int, copy: Record | None
     ) -> None:
         """:raises PublishFailed: the topic is unavailable. :raises InvalidBatch: it refuses the letter even without the copy."""
-        place = led.replica.place
-        topic = place.topic if place is not None else led.key.topic_id
+        tp = led.replica.tp
+        topic = tp.topic if tp is not None else led.key.topic_id
         at_limit = deliveries >= led.settings.deliveries
         origin = {
             "topic": topic,

@@ -22,7 +22,7 @@ from nebula.broker.kafka.refusals import CallRefused, CloseConnection, code_of
 from nebula.broker.process.turns import Turns
 from nebula.wire import errors
 
-AT_ONCE = 50
+MAX_CONCURRENT_ROWS = 50
 """Rows of one request that run concurrently. A forwarded command is a peer call, and those are limited too."""
 MAX_BYTES = 100 << 20
 """The maximum response size, the same as for requests. A request for more (the documented configs of 10,000 topics)
@@ -94,7 +94,7 @@ async def each_row(asked: Sequence[Any], act: Callable[[Any], Awaitable[Any]], r
             except Exception as error:  # `code_of` logs unexpected ones
                 rows[at] = refuse(row, code_of(error), str(error) or None)
 
-    await all_done(work() for _ in range(min(AT_ONCE, len(asked))))
+    await all_done(work() for _ in range(min(MAX_CONCURRENT_ROWS, len(asked))))
     return rows
 
 
@@ -150,12 +150,12 @@ class Rows:
     async def each_partition(self, body: Any, act: Callable[[str, Any], Awaitable[Any]]) -> Any:
         """Like `each`, for topic rows with partitions. `act` receives the topic name and one partition's row."""
         (name,), topics = self.named, self.listed(body)[1]
-        places = [(topic[name], part) for topic in topics for part in topic["partitions"]]
+        items = [(topic[name], part) for topic in topics for part in topic["partitions"]]
 
-        def refuse(place: tuple[str, Any], code: int, text: str | None) -> Any:
-            return self.refuse({"partitions": [place[1]]}, code, text)["partitions"][0]
+        def refuse(item: tuple[str, Any], code: int, text: str | None) -> Any:
+            return self.refuse({"partitions": [item[1]]}, code, text)["partitions"][0]
 
-        rows = iter(await each_row(places, lambda place: act(*place), refuse))
+        rows = iter(await each_row(items, lambda item: act(*item), refuse))
         return {
             self.answered: [
                 {name: each[name], "partitions": [*islice(rows, len(each["partitions"]))]} for each in topics

@@ -77,15 +77,15 @@ class Comparison:
     def add(self, kind: ObstacleKind, text: str, subject: str = "", detail: str = "") -> None:
         self.obstacles.append(Obstacle(kind, text, subject, detail or subject))
 
-    def add_partition(self, kind: ObstacleKind, text: str, place: TopicPartition, detail: str = "") -> None:
-        self.add(kind, text, place.topic, f"{place} ({detail})" if detail else str(place))
+    def add_partition(self, kind: ObstacleKind, text: str, tp: TopicPartition, detail: str = "") -> None:
+        self.add(kind, text, tp.topic, f"{tp} ({detail})" if detail else str(tp))
 
-    def add_losses(self, place: TopicPartition, losses: MirrorLosses) -> None:
+    def add_losses(self, tp: TopicPartition, losses: MirrorLosses) -> None:
         if losses.skipped:
             text = "records expired at the source before they were copied"
-            self.add_partition("losses", text, place, counted(losses.skipped, "offset"))
+            self.add_partition("losses", text, tp, counted(losses.skipped, "offset"))
         if losses.tombstones:
-            self.add_partition("losses", "tombstones may be lost, so that deleted keys remain", place)
+            self.add_partition("losses", "tombstones may be lost, so that deleted keys remain", tp)
 
     def blocking(self, accepted: Collection[str] = ()) -> list[str]:
         """The lines of the obstacles that are not accepted."""

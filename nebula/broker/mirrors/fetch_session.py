@@ -64,9 +64,9 @@ class FetchSession:
         self.throttled = 0
         """The number of responses in a row that a quota has emptied."""
 
-    def require_rows(self, places: Iterable[TopicPartition]) -> None:
+    def require_rows(self, partitions: Iterable[TopicPartition]) -> None:
         """Make the next response describe these partitions, even if they have not changed."""
-        if any(place in self._sent for place in places):
+        if any(tp in self._sent for tp in partitions):
             self._restart()
 
     def _restart(self) -> None:
@@ -120,15 +120,14 @@ class FetchSession:
 
     def _request(self, wanted: Mapping[TopicPartition, WantedPartition], wait_ms: int) -> dict[str, Any]:
         sent = self._sent
-        changed = [(place, each) for place, each in wanted.items() if sent.get(place) != each]
-        if any(place in sent and sent[place].topic_id != each.topic_id for place, each in changed):
+        changed = [(tp, each) for tp, each in wanted.items() if sent.get(tp) != each]
+        if any(tp in sent and sent[tp].topic_id != each.topic_id for tp, each in changed):
             self._restart()
             return self._request(wanted, wait_ms)
-        forgotten = sorted((place, each) for place, each in sent.items() if place not in wanted)
+        forgotten = sorted((tp, each) for tp, each in sent.items() if tp not in wanted)
         share = max(MIN_PARTITION_BYTES, MAX_FETCH_BYTES // max(1, sum(each.is_behind for each in wanted.values())))
         topics = [
-            {**topic, "partitions": [_partition(place, each, share) for place, each in run]}
-            for topic, run in _runs(changed)
+            {**topic, "partitions": [_partition(tp, each, share) for tp, each in run]} for topic, run in _runs(changed)
         ]
         return {
             "max_wait_ms": wait_ms,
@@ -140,7 +139,7 @@ class FetchSession:
             "rack_id": "",
             "topics": topics,
             "forgotten_topics_data": [
-                {**topic, "partitions": [place.partition for place, _each in run]} for topic, run in _runs(forgotten)
+                {**topic, "partitions": [tp.partition for tp, _each in run]} for topic, run in _runs(forgotten)
             ],
         }
 
@@ -157,7 +156,7 @@ class FetchSession:
             return None
         if code:
             raise from_kafka(code, "fetching from the source")
-        names = {each.topic_id: place.topic for place, each in wanted.items()} if body["responses"] else {}
+        names = {each.topic_id: tp.topic for tp, each in wanted.items()} if body["responses"] else {}
         rows = {
             TopicPartition(topic.get("topic") or names[topic["topic_id"]], row["partition_index"]): row
             for topic in body["responses"]
@@ -168,9 +167,9 @@ class FetchSession:
         return rows
 
 
-def _partition(place: TopicPartition, wanted: WantedPartition, max_bytes: int) -> dict[str, int]:
+def _partition(tp: TopicPartition, wanted: WantedPartition, max_bytes: int) -> dict[str, int]:
     return {
-        "partition": place.partition,
+        "partition": tp.partition,
         "current_leader_epoch": wanted.leader_epoch,
         "fetch_offset": wanted.offset,
         "partition_max_bytes": max_bytes,

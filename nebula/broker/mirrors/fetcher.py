@@ -123,7 +123,7 @@ class MirrorFetcher:
 
     def logs(self) -> list[list[Any]]:
         """The topic, the number and the `LocalLog` of each partition."""
-        return [[*each.copy.place, *each.copy.local_log] for each in self.partitions.values() if each.copy.is_current]
+        return [[*each.copy.tp, *each.copy.local_log] for each in self.partitions.values() if each.copy.is_current]
 
     async def _assign(self) -> float:
         """Follow the leaders on both sides, and start the loops that are missing."""
@@ -167,7 +167,7 @@ class MirrorFetcher:
 
     async def _refresh(self) -> None:
         try:
-            await self._client.refresh(sorted({each.copy.place.topic for each in self.partitions.values()}))
+            await self._client.refresh(sorted({each.copy.tp.topic for each in self.partitions.values()}))
         except ClientError as failed:
             self._refresh_failures = min(self._refresh_failures + 1, 10)
             for each in self.partitions.values():
@@ -181,21 +181,21 @@ class MirrorFetcher:
 
     def _route(self, each: FetchedCopy) -> None:
         """Find a partition's leader at the source."""
-        place = each.copy.place
-        known = self._metadata.topics.get(place.topic)
+        tp = each.copy.tp
+        known = self._metadata.topics.get(tp.topic)
         each.broker = -1
         each.stopped = ""
         if known is None or known.error == errors.UNKNOWN_TOPIC_OR_PARTITION:
             each.stopped = DELETED
         elif known.error:
-            each.error = describe_error(from_kafka(known.error, f"describing topic {place.topic}"))
+            each.error = describe_error(from_kafka(known.error, f"describing topic {tp.topic}"))
         elif not is_same_topic(each.copy.topic.own, known.id):
             each.stopped = RECREATED
-        elif self._metadata.leader(place) < 0:
+        elif self._metadata.leader(tp) < 0:
             each.error = "the partition has no leader at the source"
         else:
-            each.broker = self._metadata.leader(place)
-            each.epoch = self._metadata.term(place)
+            each.broker = self._metadata.leader(tp)
+            each.epoch = self._metadata.term(tp)
             each.topic_id = known.id if any(known.id) else b""
 
     async def _fetch_from(self, broker: int, session: FetchSession) -> float | None:
@@ -247,12 +247,12 @@ class MirrorFetcher:
 
     async def _check_epochs(self, broker: int, due: list[FetchedCopy]) -> list[FetchedCopy]:
         """Check the epochs that need it, and return the partitions that may be fetched."""
-        unchecked = {each.copy.place: each for each in due if each.copy.unchecked_epoch != NO_EPOCH}
+        unchecked = {each.copy.tp: each for each in due if each.copy.unchecked_epoch != NO_EPOCH}
         if not unchecked:
             return due
-        wanted = {place: (each.epoch, each.copy.unchecked_epoch) for place, each in unchecked.items()}
-        for place, found in (await epoch_ends(self._client, broker, wanted)).items():
-            await self._guarded(unchecked[place], self._check_epoch(unchecked[place], found))
+        wanted = {tp: (each.epoch, each.copy.unchecked_epoch) for tp, each in unchecked.items()}
+        for tp, found in (await epoch_ends(self._client, broker, wanted)).items():
+            await self._guarded(unchecked[tp], self._check_epoch(unchecked[tp], found))
         return [each for each in due if each.copy.unchecked_epoch == NO_EPOCH]
 
     async def _check_epoch(self, each: FetchedCopy, found: EpochEnd | ClientError) -> None:
@@ -263,10 +263,9 @@ class MirrorFetcher:
     async def _fetch(self, session: FetchSession, due: list[FetchedCopy]) -> FetchedRows | None:
         """Send a Fetch request. The leader epochs make the source refuse it after a leader change."""
         wanted = {
-            each.copy.place: WantedPartition(each.topic_id, each.epoch, each.copy.position, each.is_behind)
-            for each in due
+            each.copy.tp: WantedPartition(each.topic_id, each.epoch, each.copy.position, each.is_behind) for each in due
         }
-        unknown = [each.copy.place for each in due if not each.copy.has_row]
+        unknown = [each.copy.tp for each in due if not each.copy.has_row]
         session.require_rows(unknown)
         rows = await self._client.call(partial(session.fetch, wanted, 0 if unknown else MAX_WAIT_MS))
         if session.throttled >= THROTTLED_RESPONSES:
@@ -281,25 +280,25 @@ class MirrorFetcher:
         outside = {}
         positions = {}
         for each in due:
-            row = rows.get(each.copy.place)
+            row = rows.get(each.copy.tp)
             each.heard_at = now
             if row is None:
                 if each.copy.has_row:
                     each.error = ""
                     each.copy.follow_source()
             elif row["error_code"] == errors.OFFSET_OUT_OF_RANGE:
-                outside[each.copy.place] = each
+                outside[each.copy.tp] = each
             else:
                 positions[each] = each.copy.position
                 await self._guarded(each, self._read(each, row, pace))
                 if each.copy.is_ahead and not row["records"]:
-                    outside[each.copy.place] = each
+                    outside[each.copy.tp] = each
             if pace.spend(2 if row is None else 10):
                 await pace.rest()
         if outside:
-            epochs = {place: each.epoch for place, each in outside.items()}
-            for place, found in (await source_ranges(self._client, broker, epochs)).items():
-                await self._guarded(outside[place], self._adjust(outside[place], found))
+            epochs = {tp: each.epoch for tp, each in outside.items()}
+            for tp, found in (await source_ranges(self._client, broker, epochs)).items():
+                await self._guarded(outside[tp], self._adjust(outside[tp], found))
         await self._store_logs([each for each in due if each.copy.next_log is not None])
         served = []
         for each, before in positions.items():
@@ -311,7 +310,7 @@ class MirrorFetcher:
 
     async def _read(self, each: FetchedCopy, row: dict[str, Any], pace: Pace) -> None:
         if row["error_code"]:
-            raise self._client.refusal(each.copy.place, row["error_code"])
+            raise self._client.refusal(each.copy.tp, row["error_code"])
         await each.copy.read(row, pace)
         each.stable_end = row["last_stable_offset"]
         each.error = ""
@@ -334,7 +333,7 @@ class MirrorFetcher:
             for group, each in some.items():
                 each.copy.log, each.copy.next_log = each.copy.next_log, None
                 if group in fenced:
-                    self._fail(each, NotLeading(f"the leader of {each.copy.place} has changed"))
+                    self._fail(each, NotLeading(f"the leader of {each.copy.tp} has changed"))
                     each.copy.log = None
 
     async def _adjust(self, each: FetchedCopy, found: tuple[Offset, Offset] | ClientError) -> None:
@@ -343,8 +342,8 @@ class MirrorFetcher:
         skipped = await each.copy.adjust(*found)
         if skipped:
             text = "{place}: {count} offsets expired at the source of mirror {name} before they were copied"
-            self.log.error(text, place=str(each.copy.place), count=skipped, name=self._name)
-            self._on_skipped(each.copy.place.topic, skipped)
+            self.log.error(text, place=str(each.copy.tp), count=skipped, name=self._name)
+            self._on_skipped(each.copy.tp.topic, skipped)
 
     async def _guarded(self, each: FetchedCopy, work: Awaitable[None]) -> None:
         """Await one partition's work. Its errors do not affect the other partitions."""
@@ -355,7 +354,7 @@ class MirrorFetcher:
                 each.copy.reset()
                 await each.copy.report(diverged=str(diverged))
                 text = "{place} of mirror {name} is stopped: {why}"
-                self.log.error(text, place=str(each.copy.place), name=self._name, why=str(diverged))
+                self.log.error(text, place=str(each.copy.tp), name=self._name, why=str(diverged))
         except NebulaError as error:
             self._fail(each, error)
         except Exception:

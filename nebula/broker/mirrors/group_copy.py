@@ -71,9 +71,7 @@ class GroupCopy:
         self._capped = []
         failed = await self._read(ends, found)
         rows = {
-            name: [
-                SourceOffset(*place, *each, ends[place], place.topic in taken_over) for place, each in offsets.items()
-            ]
+            name: [SourceOffset(*tp, *each, ends[tp], tp.topic in taken_over) for tp, each in offsets.items()]
             for name, offsets in self._offsets.items()
             if name not in failed
         }
@@ -101,9 +99,7 @@ class GroupCopy:
         """Find the offsets beyond the source's own ends, which no mirror ever reaches. The ends must be newer than the offsets."""
         capped = set(self._capped)
         for name, offsets in self._offsets.items():
-            if beyond := [
-                place for place, each in offsets.items() if each.offset > source_ends.get(place, each.offset)
-            ]:
+            if beyond := [tp for tp, each in offsets.items() if each.offset > source_ends.get(tp, each.offset)]:
                 detail = f"{name} ({beyond[0]}: {offsets[beyond[0]].offset:,})"
                 found.add("offsets", "groups are beyond the end of a partition at the source", name, detail)
             elif name in capped:
@@ -130,7 +126,7 @@ class GroupCopy:
                 found.add(*OBSTACLES["failed"], name, f"{name} ({describe_error(outcome)})")
                 failed.add(name)
                 current[name] = self._offsets.get(name, {})
-            elif offsets := {place: each for place, each in outcome[1].items() if place in ends and each.offset >= 0}:
+            elif offsets := {tp: each for tp, each in outcome[1].items() if tp in ends and each.offset >= 0}:
                 current[name] = offsets
                 if outcome[0] not in IDLE_STATES:
                     found.add("members", "groups have members at the source", name)

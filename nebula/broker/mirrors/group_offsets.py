@@ -106,7 +106,7 @@ class MirroredOffsets:
         pace = Pace(self._host.turns)
         names = []
         for group in list(shard.groups.values()):
-            if any(self._is_copy(mirror, place[0], row) for place, row in group.offsets.items()):
+            if any(self._is_copy(mirror, tp[0], row) for tp, row in group.offsets.items()):
                 names.append(group.name)
             if pace.spend(2 + len(group.offsets) // 4):
                 await pace.rest()
@@ -145,14 +145,14 @@ class MirroredOffsets:
         examples: dict[OffsetOutcome, str] = {}
         changed = {}
         for row in rows:
-            place = row.topic, row.partition
+            tp = row.topic, row.partition
             topic = self._topic(mirror.name, row.topic)
             if row.end == NOT_COPYING:
                 continue
-            if topic is None or group.offsets.in_use(place):
+            if topic is None or group.offsets.in_use(tp):
                 examples["pending"] = f"{row.topic}-{row.partition}"
                 continue
-            old = group.offsets.get(place)
+            old = group.offsets.get(tp)
             old = old if old is not None and self._cluster.is_current_topic(row.topic, old) else None
             topic_id = bytes.fromhex(topic.topic_id)
             copy = Committed(
@@ -161,7 +161,7 @@ class MirroredOffsets:
             is_outdated = row.has_taken_over and old is not None and old.time_ms < mirror.created_ms
             new, outcome = next_offset(old, copy, read is None or row.topic in read, is_outdated)
             if new is not None and new != old:
-                changed[place] = new._replace(topic_id=topic_id)
+                changed[tp] = new._replace(topic_id=topic_id)
             if outcome != "equal" and outcome not in examples:
                 here = "none" if new is None else f"{new.offset:,}"
                 examples[outcome] = f"{row.topic}-{row.partition}: {here} here, {row.offset:,} at the source"

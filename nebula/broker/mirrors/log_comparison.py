@@ -47,10 +47,10 @@ class LogComparison:
         found: Comparison,
     ) -> dict[TopicPartition, Offset]:
         """Compare the mirrored partitions, and return their ends at the source. :raises ClientError: the source does not respond."""
-        places = [
+        partitions = [
             TopicPartition(name, number) for name, known in sources.items() for number in range(len(known.leaders))
         ]
-        source_logs = await self._source_logs([place for place in places if self._metadata.leader(place) >= 0])
+        source_logs = await self._source_logs([tp for tp in partitions if self._metadata.leader(tp) >= 0])
         ends: dict[str, Hashable] = {
             name: tuple(
                 log.end
@@ -61,38 +61,38 @@ class LogComparison:
         }
         self._stillness.observe(ends, self._clock.seconds(), found)
         copying = {}
-        for place in places:
-            row = rows.get(place)
+        for tp in partitions:
+            row = rows.get(tp)
             if row is not None and row["state"] == "stopped":
-                found.add_partition("stopped", "not being copied", place)
-            elif place not in source_logs:
-                found.add_partition("failing", "without a leader at the source", place)
+                found.add_partition("stopped", "not being copied", tp)
+            elif tp not in source_logs:
+                found.add_partition("failing", "without a leader at the source", tp)
             elif row is None or row["state"] == "failing":
-                found.add_partition("failing", "copying fails", place)
+                found.add_partition("failing", "copying fails", tp)
             elif row["state"] == "checking":
-                found.add_partition("checking", CHECKING, place)
+                found.add_partition("checking", CHECKING, tp)
             else:
-                copying[place] = row["end"] or 0
-                self._compare_offsets(place, row, logs.get(place), source_logs[place], found)
-        topics = counted(len({place.topic for place in copying}), "topic")
+                copying[tp] = row["end"] or 0
+                self._compare_offsets(tp, row, logs.get(tp), source_logs[tp], found)
+        topics = counted(len({tp.topic for tp in copying}), "topic")
         starts = len(copying.keys() & logs.keys())
         found.compared.append(
             f"the log starts and ends of {counted(starts, 'partition')} in {topics}"
             if starts == len(copying)
             else f"the ends of {counted(len(copying), 'partition')} in {topics}, and the log starts of {starts:,} of them"
         )
-        await self._compare_epochs({place: end for place, end in copying.items() if place in logs}, logs, found)
-        return {place: source_logs[place].end for place in copying}
+        await self._compare_epochs({tp: end for tp, end in copying.items() if tp in logs}, logs, found)
+        return {tp: source_logs[tp].end for tp in copying}
 
-    async def _source_logs(self, places: list[TopicPartition]) -> dict[TopicPartition, SourceLog]:
-        starts = await self._client.list_offsets(dict.fromkeys(places, EARLIEST))
-        stable = await self._client.list_offsets(dict.fromkeys(places, LATEST), COMMITTED)
-        ends = await self._client.list_offsets(dict.fromkeys(places, LATEST))
-        return {place: SourceLog(starts[place][0], stable[place][0], ends[place][0]) for place in places}
+    async def _source_logs(self, partitions: list[TopicPartition]) -> dict[TopicPartition, SourceLog]:
+        starts = await self._client.list_offsets(dict.fromkeys(partitions, EARLIEST))
+        stable = await self._client.list_offsets(dict.fromkeys(partitions, LATEST), COMMITTED)
+        ends = await self._client.list_offsets(dict.fromkeys(partitions, LATEST))
+        return {tp: SourceLog(starts[tp][0], stable[tp][0], ends[tp][0]) for tp in partitions}
 
     def _compare_offsets(
         self,
-        place: TopicPartition,
+        tp: TopicPartition,
         row: MirroredPartitionStatus,
         log: LocalLog | None,
         source: SourceLog,
@@ -100,39 +100,37 @@ class LogComparison:
     ) -> None:
         end = row["end"] or 0
         if end == source.stable_end < source.end == row["source_end"]:
-            found.add_partition("producers", "transactions are open at the source", place)
-        is_settled = log is None or (log.appended_end, log.leader_epoch) == (end, self._metadata.term(place))
+            found.add_partition("producers", "transactions are open at the source", tp)
+        is_settled = log is None or (log.appended_end, log.leader_epoch) == (end, self._metadata.term(tp))
         if end < source.end:
-            found.add_partition("lag", "behind the source", place)
+            found.add_partition("lag", "behind the source", tp)
         elif end > source.end or (row["lag_seconds"] or 0.0) > FRESH_S or not is_settled:
-            found.add_partition("checking", CHECKING, place)
+            found.add_partition("checking", CHECKING, tp)
         if log is not None and log.start > source.start:
             detail = f"offsets {source.start:,} to {log.start - 1:,}"
-            found.add_partition("starts", "the source has older records, which were deleted here", place, detail)
+            found.add_partition("starts", "the source has older records, which were deleted here", tp, detail)
         elif log is not None and log.start < source.start:
-            found.add_partition("lag", "behind the source", place)
+            found.add_partition("lag", "behind the source", tp)
 
     async def _compare_epochs(
         self, ends: Mapping[TopicPartition, Offset], logs: Mapping[TopicPartition, LocalLog], found: Comparison
     ) -> None:
         by_broker: dict[int, dict[TopicPartition, tuple[int, int]]] = {}
-        for place in ends:
-            if logs[place].last_epoch != NO_EPOCH:
-                epochs = self._metadata.term(place), logs[place].last_epoch
-                by_broker.setdefault(self._metadata.leader(place), {})[place] = epochs
+        for tp in ends:
+            if logs[tp].last_epoch != NO_EPOCH:
+                epochs = self._metadata.term(tp), logs[tp].last_epoch
+                by_broker.setdefault(self._metadata.leader(tp), {})[tp] = epochs
         count = 0
         for broker, wanted in by_broker.items():
-            for place, result in (await epoch_ends(self._client, broker, wanted)).items():
-                topic = self._cluster.topic(place.topic)
+            for tp, result in (await epoch_ends(self._client, broker, wanted)).items():
+                topic = self._cluster.topic(tp.topic)
                 try:
                     if isinstance(result, ClientError):
                         raise result
-                    check_epoch(
-                        wanted[place][1], ends[place], result, wanted[place][0], bool(topic and is_compacted(topic))
-                    )
+                    check_epoch(wanted[tp][1], ends[tp], result, wanted[tp][0], bool(topic and is_compacted(topic)))
                     count += result[0] != NO_EPOCH
                 except Diverged as diverged:
-                    found.add_partition("stopped", "diverged from the source", place, str(diverged))
+                    found.add_partition("stopped", "diverged from the source", tp, str(diverged))
                 except NebulaError as error:
-                    found.add_partition("checking", CHECKING, place, describe_error(error))
+                    found.add_partition("checking", CHECKING, tp, describe_error(error))
         found.compared.append(f"the leader epochs of {counted(count, 'partition')}")

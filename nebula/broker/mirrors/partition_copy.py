@@ -46,9 +46,9 @@ class PartitionCopy:
         self, replica: Replica, topic: Topic, cluster: ClusterView, clock: DatedClock, created_ms: int
     ) -> None:
         """:param created_ms: when the mirror was created."""
-        assert replica.place is not None
+        assert replica.tp is not None
         self.replica = replica
-        self.place = replica.place
+        self.tp = replica.tp
         self.topic = topic
         self._cluster = cluster
         self._clock = clock
@@ -89,7 +89,7 @@ class PartitionCopy:
     @property
     def is_current(self) -> bool:
         """Whether the replica still leads in the same term, and its topic still follows the same source."""
-        topic = self._cluster.topic(self.place.topic)
+        topic = self._cluster.topic(self.tp.topic)
         same = topic is not None and topic.own.get(MIRROR) == self.topic.own[MIRROR]
         return same and self.replica.leads and self.replica.term == self.term
 
@@ -277,7 +277,7 @@ class PartitionCopy:
 
     def _check_unchanged(self) -> None:
         if not self.is_current or self.replica.end.offset != self._end:
-            raise NotLeading(f"the leader or the config of {self.place} has changed")
+            raise NotLeading(f"the leader or the config of {self.tp} has changed")
 
     def _fill(self, end: Offset) -> None:
         if not 0 <= end - self._end <= MAX_FILLERS * WIDEST:

@@ -32,10 +32,10 @@ class RecordComparison:
     """Reads both logs once, and holds one response of each."""
 
     def __init__(self, client: SourceClient, replica: Replica, topic: Topic, pace: Pace) -> None:
-        assert replica.place is not None
+        assert replica.tp is not None
         self._client = client
         self._replica = replica
-        self._place = replica.place
+        self._tp = replica.tp
         self._compacted = is_compacted(topic)
         self._pace = pace
         self._end = replica.high_watermark
@@ -60,7 +60,7 @@ class RecordComparison:
         return self._count, ""
 
     async def _source_offset(self, when: int) -> Offset:
-        return (await self._client.list_offsets({self._place: when}, COMMITTED))[self._place][0]
+        return (await self._client.list_offsets({self._tp: when}, COMMITTED))[self._tp][0]
 
     async def _compare_logs(self) -> None:
         position = self._start = max(self._replica.log_start, await self._source_offset(EARLIEST))
@@ -77,7 +77,7 @@ class RecordComparison:
     async def _compare_from(self, position: Offset) -> Offset:
         """Compare the source's next batches, and return the offset after them."""
         try:
-            batches = await read_source(self._client, self._place, position)
+            batches = await read_source(self._client, self._tp, position)
         except OffsetOutOfRange:
             self._start = max(self._start, await self._source_offset(EARLIEST))
             if self._start <= position:

@@ -159,8 +159,8 @@ class Mirrors:
         """The partitions of a mirror that this node leads."""
         replicas = self._host.replicas
         topics = self._cluster.state.topics
-        for group, place in replicas.leading.items():
-            topic = topics.topics.get(place.topic) if group in topics.by_group else None
+        for group, tp in replicas.leading.items():
+            topic = topics.topics.get(tp.topic) if group in topics.by_group else None
             if topic is not None and MIRROR in topic.own and origin(topic.own)[0] == name and group in replicas.groups:
                 yield replicas.groups[group], topic
 
@@ -214,11 +214,11 @@ class Mirrors:
         found = Comparison(self._clock.seconds(), is_complete=False, compared=["nothing, because of --now"])
         state = self._cluster.state
         for group, losses in sorted(state.mirrors.losses.items()):
-            place = TopicPartition(*state.topics.by_group.get(group, ("", 0)))
-            if place.topic and origin(state.topics.topics[place.topic].own)[0] == name:
-                found.add_losses(place, losses)
+            tp = TopicPartition(*state.topics.by_group.get(group, ("", 0)))
+            if tp.topic and origin(state.topics.topics[tp.topic].own)[0] == name:
+                found.add_losses(tp, losses)
                 if losses.diverged:
-                    found.add_partition("stopped", "diverged from the source", place, losses.diverged)
+                    found.add_partition("stopped", "diverged from the source", tp, losses.diverged)
         recorded = RecordPromotion(name, report=tuple(found.report(ACCEPTABLE)))
         is_recorded = self._cluster.finalized(CHECKED_MIRRORS)
         result_or_raise(await self._cluster.submit(recorded if is_recorded else PromoteMirror(name)))
@@ -305,7 +305,7 @@ class Mirrors:
     def _served(self, group: GroupID) -> tuple[Replica, Topic]:
         """:raises NotLeading: this node does not serve that partition."""
         replica = self._host.replicas.groups.get(group)
-        topic = self._cluster.topic(replica.place.topic) if replica is not None and replica.place is not None else None
+        topic = self._cluster.topic(replica.tp.topic) if replica is not None and replica.tp is not None else None
         if replica is None or topic is None or not replica.serving:
             raise NotLeading("an election is in progress in this cluster")
         return replica, topic
@@ -339,12 +339,12 @@ class Mirrors:
 
     # ── status ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _row(self, place: TopicPartition, group: GroupID, reason: str) -> MirroredPartitionStatus:
+    def _row(self, tp: TopicPartition, group: GroupID, reason: str) -> MirroredPartitionStatus:
         """The status of a partition that no node copies."""
         losses = self._cluster.state.mirrors.losses.get(group) or MirrorLosses()
         return {
-            "topic": place.topic,
-            "partition": place.partition,
+            "topic": tp.topic,
+            "partition": tp.partition,
             "node": None,
             "state": "stopped" if losses.diverged else "failing",
             "end": None,
@@ -358,8 +358,8 @@ class Mirrors:
     def _rows_here(self, name: str) -> Iterator[tuple[Replica, MirroredPartitionStatus]]:
         running = self._running.get(name)
         for replica, _topic in self._led(name):
-            assert replica.place is not None
-            row = self._row(replica.place, replica.group, self._why_not_running(name))
+            assert replica.tp is not None
+            row = self._row(replica.tp, replica.group, self._why_not_running(name))
             row["node"] = self._me
             row["end"] = end = replica.high_watermark
             fetched = running.fetcher.partitions.get(replica.group) if running is not None else None
@@ -502,25 +502,25 @@ class Mirrors:
         problem: Callable[[str, str, str], HealthProblem],
         inspect: str,
     ) -> Iterator[HealthProblem]:
-        place = replica.name
+        tp = replica.name
         lag = row["lag_seconds"] or 0.0
         copy_again = f"To copy the topic again, back it up if you need its records, and run `nebula topic delete {row['topic']} --yes`."
         if row["state"] == "stopped":
-            yield problem(place, f"{place} is stopped and keeps its records: {row['reason']}", copy_again)
+            yield problem(tp, f"{tp} is stopped and keeps its records: {row['reason']}", copy_again)
         elif lag >= (FAILING_S if row["reason"] else LAGGING_S):
             yield problem(
-                place, f"{place} has been behind for {span(lag)}{': ' if row['reason'] else ''}{row['reason']}", inspect
+                tp, f"{tp} has been behind for {span(lag)}{': ' if row['reason'] else ''}{row['reason']}", inspect
             )
         losses = self._cluster.state.mirrors.losses.get(replica.group)
         if losses is None or self._clock.wall_ms() - losses.time_ms > LOSS_SHOWN_MS:
             return
         if losses.skipped:
-            text = f"{counted(losses.skipped, 'offset')} of {place} expired at the source before the mirror had them"
-            yield problem(place, text, "Raise the topic's retention at the source.")
+            text = f"{counted(losses.skipped, 'offset')} of {tp} expired at the source before the mirror had them"
+            yield problem(tp, text, "Raise the topic's retention at the source.")
         if losses.tombstones:
             yield problem(
-                place,
-                f"{place} was behind for longer than delete.retention.ms, so it may keep deleted keys",
+                tp,
+                f"{tp} was behind for longer than delete.retention.ms, so it may keep deleted keys",
                 copy_again,
             )
 

@@ -57,9 +57,9 @@ def source_batches(data: memoryview, aborted: Sequence[dict[str, int]] = ()) -> 
         at = end
 
 
-async def read_source(client: SourceClient, place: TopicPartition, offset: Offset) -> list[SourceBatch]:
+async def read_source(client: SourceClient, tp: TopicPartition, offset: Offset) -> list[SourceBatch]:
     """Some batches from `offset` on, which lies before the last stable offset. :raises NebulaError: they cannot be read."""
-    fetched = await client.call(partial(fetch_batches, client.cluster, place, offset, READ_BYTES))
+    fetched = await client.call(partial(fetch_batches, client.cluster, tp, offset, READ_BYTES))
     return [each for each in source_batches(fetched.data, fetched.aborted) if each[0].end_offset > offset]
 
 
@@ -83,18 +83,18 @@ async def source_ranges(
     rows: dict[TopicPartition, list[dict[str, Any]]] = {}
     for when in (EARLIEST, LATEST):
         wanted = (
-            (place, {"partition_index": place.partition, "current_leader_epoch": epoch, "timestamp": when})
-            for place, epoch in leader_epochs.items()
+            (tp, {"partition_index": tp.partition, "current_leader_epoch": epoch, "timestamp": when})
+            for tp, epoch in leader_epochs.items()
         )
         body = {"replica_id": -1, "isolation_level": 0, "topics": by_topic(wanted)}
         for topic in await _ask(client, broker, LIST_OFFSETS, body):
             for row in topic["partitions"]:
                 rows.setdefault(TopicPartition(topic["name"], row["partition_index"]), []).append(row)
     return {
-        place: client.refusal(place, code)
+        tp: client.refusal(tp, code)
         if (code := first["error_code"] or last["error_code"])
         else (first["offset"], last["offset"])
-        for place, (first, last) in rows.items()
+        for tp, (first, last) in rows.items()
     }
 
 
@@ -103,16 +103,16 @@ async def epoch_ends(
 ) -> dict[TopicPartition, EpochEnd | ClientError]:
     """Send OffsetForLeaderEpoch. `epochs` has the leader's epoch and the requested one. :raises ClientError: there is no response."""
     wanted = (
-        (place, {"partition": place.partition, "current_leader_epoch": current, "leader_epoch": epoch})
-        for place, (current, epoch) in epochs.items()
+        (tp, {"partition": tp.partition, "current_leader_epoch": current, "leader_epoch": epoch})
+        for tp, (current, epoch) in epochs.items()
     )
     body = {"replica_id": -1, "topics": by_topic(wanted, "topic")}
     found: dict[TopicPartition, EpochEnd | ClientError] = {}
     for topic in await _ask(client, broker, OFFSET_FOR_LEADER_EPOCH, body, HIGHEST_EPOCH_VERSION):
         for row in topic["partitions"]:
-            place = TopicPartition(topic["topic"], row["partition"])
+            tp = TopicPartition(topic["topic"], row["partition"])
             code = row["error_code"]
-            found[place] = client.refusal(place, code) if code else (row["leader_epoch"], row["end_offset"])
+            found[tp] = client.refusal(tp, code) if code else (row["leader_epoch"], row["end_offset"])
     return found
 
 

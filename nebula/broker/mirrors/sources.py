@@ -48,7 +48,7 @@ SYSTEM = "system"
 TIMEOUT_S = 10.0
 """The timeout of a call to a source, with its retries."""
 AFTER_BUG_S = 5.0
-AT_ONCE = 32
+MAX_CONCURRENT_REQUESTS = 32
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -189,7 +189,7 @@ def describe_error(error: BaseException) -> str:
     return brief(error) if isinstance(error, ClientError) else str(error) or type(error).__name__
 
 
-async def concurrently(jobs: Sequence[Callable[[], Any]], at_once: int = AT_ONCE) -> list[Any]:
+async def concurrently(jobs: Sequence[Callable[[], Any]], at_once: int = MAX_CONCURRENT_REQUESTS) -> list[Any]:
     """Run coroutines, `at_once` at a time. A NebulaError is returned in the place of its job's result."""
     results: list[Any] = [None] * len(jobs)
     waiting = iter(enumerate(jobs))
@@ -240,11 +240,11 @@ class SourceClient:
         """Send ListOffsets requests. :raises ClientError: they failed; for a deleted topic, without waiting for the timeout."""
         return self.call(lambda deadline: list_offsets(self.cluster, wanted, deadline, isolation, await_topics=False))
 
-    def refusal(self, place: TopicPartition, code: int) -> ClientError:
+    def refusal(self, tp: TopicPartition, code: int) -> ClientError:
         """The exception for a partition's error code."""
         if code == errors.UNKNOWN_LEADER_EPOCH:  # the client would never believe a lower epoch
-            self.cluster.metadata.topics.pop(place.topic, None)
-        return self.cluster.refusal(code, f"reading {place}", "READ", "TOPIC", place.topic)
+            self.cluster.metadata.topics.pop(tp.topic, None)
+        return self.cluster.refusal(code, f"reading {tp}", "READ", "TOPIC", tp.topic)
 
     def repeat(self, step: Callable[[], Awaitable[float | None]]) -> None:
         """Run `step` until it returns None or the client is closed. It returns the seconds until its next run."""

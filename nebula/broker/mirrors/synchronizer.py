@@ -153,8 +153,8 @@ class MirrorSynchronizer:
         self.left_out = self._topic_copy.left_out
         rows, logs = await self._peers.partitions(self._name)
         if mirror.groups:
-            ends = {place: row["end"] or 0 if row["state"] == "copying" else NOT_COPYING for place, row in rows.items()}
-            ends |= {place: NOT_COPYING for place in rows if place.topic not in sources}
+            ends = {tp: row["end"] or 0 if row["state"] == "copying" else NOT_COPYING for tp, row in rows.items()}
+            ends |= {tp: NOT_COPYING for tp in rows if tp.topic not in sources}
             own_id = self._peers.cluster_id
             taken_over = {name for name, each in self._topic_copy.configs.items() if each.promoted_from == own_id}
             await self._group_copy.copy(ends, taken_over, found)
@@ -170,9 +170,9 @@ class MirrorSynchronizer:
             self._group_copy.compare_ends(source_ends, found)
         except ClientError as failed:
             found.add("error", f"the source's ends are unknown: {describe_error(failed)}")
-        for place, group in self._raft_groups().items():
+        for tp, group in self._raft_groups().items():
             if group in self._cluster.state.mirrors.losses:
-                found.add_losses(place, self._cluster.state.mirrors.losses[group])
+                found.add_losses(tp, self._cluster.state.mirrors.losses[group])
 
     def _raft_groups(self) -> dict[TopicPartition, GroupID]:
         return {
@@ -223,10 +223,10 @@ class MirrorSynchronizer:
 
         groups = self._raft_groups()
         outcomes = await concurrently([partial(compare, group) for group in groups.values()], PARTITIONS_AT_ONCE)
-        for place, outcome in zip(groups, outcomes, strict=True):
+        for tp, outcome in zip(groups, outcomes, strict=True):
             if isinstance(outcome, Exception):
-                found.add_partition("error", "records could not be compared", place, describe_error(outcome))
+                found.add_partition("error", "records could not be compared", tp, describe_error(outcome))
             elif outcome[1]:
-                found.add_partition("records", "records differ", place, outcome[1])
+                found.add_partition("records", "records differ", tp, outcome[1])
         counts = [outcome[0] for outcome in outcomes if not isinstance(outcome, Exception)]
         found.compared.append(f"{counted(sum(counts), 'record')} of {counted(len(counts), 'partition')}")

@@ -155,18 +155,18 @@ async def check_adoptable(client: SourceClient, replica: Replica, topic: Topic) 
 
     :raises Diverged: it does not. :raises NebulaError: that cannot be found out now.
     """
-    place = replica.place
-    assert place is not None
+    tp = replica.tp
+    assert tp is not None
     if replica.producers.state.transactions.open:
-        raise MirrorRefused(f"a transaction is open in {place}")
+        raise MirrorRefused(f"a transaction is open in {tp}")
     tail = await TailComparison.of(replica, topic)
-    start = (await client.list_offsets({place: EARLIEST}))[place][0]
-    end = (await client.list_offsets({place: LATEST}))[place][0]
+    start = (await client.list_offsets({tp: EARLIEST}))[tp][0]
+    end = (await client.list_offsets({tp: LATEST}))[tp][0]
     if end < tail.end:
         raise Diverged(f"it ends at offset {tail.end} here, and at {end} at the source")
     position = max(start, tail.first) if tail.has_records else start
     while position < tail.end:
-        batches = await read_source(client, place, position)
+        batches = await read_source(client, tp, position)
         for header, batch in batches:
             if header.base_offset < tail.end:
                 tail.add(header, batch)

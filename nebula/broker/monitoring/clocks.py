@@ -46,43 +46,43 @@ class ClusterClock(NodeClock):
     def __init__(self, me: NodeName, reactor: Clock, monotonic: Callable[[], float], wall: Callable[[], float]) -> None:
         super().__init__(reactor, monotonic, wall)
         self._machine = machine_of(me)
-        self._steady = uptime if monotonic is time.monotonic else monotonic
+        self._uptime_s = uptime if monotonic is time.monotonic else monotonic
         self._zeros: dict[NodeName, float | None] = {}
-        """For each node that has responded, its wall time when the steady clock was 0. None if it does not report its time."""
+        """For each node that has responded, its wall time when the uptime clock was 0. None if it does not report its time."""
         self._votes: list[float] = []
         """The same for each other machine, sorted."""
         self._low, self._high = -math.inf, math.inf
         """Bounds on the clocks' zero points: a majority of machines has one of at least `_low`, and a majority one of at most `_high`."""
         self._alone = False
         self._due: dict[NodeName, float] = {}
-        self._own_zero = wall() - self._steady()
+        self._own_zero = wall() - self._uptime_s()
         self._eager_until = -math.inf
 
     def wall_ms(self) -> int:
-        own, steady = self.wall_s(), self._steady()
-        if own - steady > self._high + MAX_SKEW_S:
-            own = steady + self._high
-        elif own - steady < self._low - MAX_SKEW_S:
-            own = steady + self._low
+        own, uptime_s = self.wall_s(), self._uptime_s()
+        if own - uptime_s > self._high + MAX_SKEW_S:
+            own = uptime_s + self._high
+        elif own - uptime_s < self._low - MAX_SKEW_S:
+            own = uptime_s + self._low
         return int(own * 1000)
 
     def doubt_ms(self) -> int:
         if not self._zeros:
             return 0 if self._alone else UNKNOWN_MS
-        zero = self.wall_ms() / 1000 - self._steady()
+        zero = self.wall_ms() / 1000 - self._uptime_s()
         apart = sorted([0.0, *(abs(vote - zero) for vote in self._votes)])
         majority = apart[len(apart) // 2]
         return int(majority * 1000) if majority > MAX_SKEW_S else 0
 
     def ahead_s(self) -> dict[NodeName, float]:
         """How far each machine's clock is ahead of the time that this node uses, starting with its own machine."""
-        now, steady = self.wall_ms() / 1000, self._steady()
-        others = {machine: steady + zero - now for machine, zero in self._by_machine().items()}
+        now, uptime_s = self.wall_ms() / 1000, self._uptime_s()
+        others = {machine: uptime_s + zero - now for machine, zero in self._by_machine().items()}
         return {self._machine: self.wall_s() - now, **others}
 
     def tick(self, links: Links, nodes: Collection[NodeName]) -> None:
         """Request the time from those of `nodes` that are due."""
-        now, zero = self.seconds(), self.wall_s() - self._steady()
+        now, zero = self.seconds(), self.wall_s() - self._uptime_s()
         if abs(zero - self._own_zero) > MAX_SKEW_S:  # the others may be set about now, too
             self._eager_until = now + EVERY_S
         self._own_zero = zero
@@ -98,7 +98,7 @@ class ClusterClock(NodeClock):
 
     async def _measure(self, links: Links, name: NodeName) -> None:
         """Read a node's own clock. Releases without the peer call "time" include it in their report for the console."""
-        level, asked = level_of(links.hellos().get(name, {})), self._steady()
+        level, asked = level_of(links.hellos().get(name, {})), self._uptime_s()
         peer_time: float | None = None
         try:
             if level >= FOURTH:
@@ -109,7 +109,7 @@ class ClusterClock(NodeClock):
                 peer_time = account["now"]["at"] + account["age"]
         except NebulaError:
             asked = -math.inf
-        answered = self._steady()
+        answered = self._uptime_s()
         if answered - asked > RESPONSE_TIMEOUT_S:
             self._due[name] = self.seconds()
         else:

@@ -59,9 +59,11 @@ class ClusterAssessment:
                 return NodeSeen(name, "silent", since, is_older=hello is not None and level_of(hello) == FIRST)
             ended = self._links.ended(name)  # what another node said of it a moment ago may be older
             cut_from = self._snapshot.me if not ended and self._snapshot.reached(name) else None
-            places = [health.place for health in self._snapshot.health.values() if name in health.place.hosts]
+            partitions = [health.expected for health in self._snapshot.health.values() if name in health.expected.hosts]
             # A node without replicas may still vote for the controller. When it is removed, another node has to take that vote.
-            empty = not places or (len(self._snapshot.heard) > 2 and all(place.topic is None for place in places))
+            empty = not partitions or (
+                len(self._snapshot.heard) > 2 and all(expected.topic is None for expected in partitions)
+            )
             return NodeSeen(name, "away", since, ended=ended, empty=empty, cut_from=cut_from)
         now = news.now
         return NodeSeen(name, "up", news.about["started"], _used(now), now["disk_full"])
@@ -97,7 +99,7 @@ class ClusterAssessment:
                 for name in snapshot.heard
                 if group in snapshot.news[name].replicas
             }
-            found.append(lost_partition(health.place, rows, unregistered))
+            found.append(lost_partition(health.expected, rows, unregistered))
         return [each for each in found if each is not None]
 
     def verdict(

@@ -98,11 +98,11 @@ class ClusterSnapshot:
         if known != (heard, self._beyond, self._failures):
             again = set(self.state.topics.by_group) | {CONTROLLER}
         for group in again:
-            place, before = self.place(group), self.health.pop(group, None)
+            expected, before = self.expected(group), self.health.pop(group, None)
             if before is not None:
                 self.totals.count(before, -1)
-            if place is not None:
-                health = self.health[group] = self._assess(place)
+            if expected is not None:
+                health = self.health[group] = self._assess(expected)
                 self.totals.count(health, 1)
             if pace.spend(UNITS):
                 await pace.rest()
@@ -122,7 +122,7 @@ class ClusterSnapshot:
             self._topics = dict(topics)
         return found
 
-    def place(self, group: GroupID) -> ExpectedPartition | None:
+    def expected(self, group: GroupID) -> ExpectedPartition | None:
         """Where a group belongs; None if it is no more."""
         if group == CONTROLLER:
             rows = (news.replicas.get(group) for news in self.news.values())
@@ -135,16 +135,16 @@ class ClusterSnapshot:
         info = self.state.topics.topics[name].partitions[index]
         return ExpectedPartition(f"{name}-{index}", name, index, group, info.hosts, info.settled)
 
-    def _assess(self, place: ExpectedPartition) -> PartitionHealth:
+    def _assess(self, expected: ExpectedPartition) -> PartitionHealth:
         rows, before = {}, {}
         for name in self.heard:
             news = self.news[name]
-            row = news.replicas.get(place.group)
+            row = news.replicas.get(expected.group)
             if row is not None:
                 rows[name] = row
-                if place.group in news.commits:
-                    before[name] = news.commits[place.group]
-        return assess_health(place, self.heard, rows, before, self._beyond, self._failures)
+                if expected.group in news.commits:
+                    before[name] = news.commits[expected.group]
+        return assess_health(expected, self.heard, rows, before, self._beyond, self._failures)
 
     # ── what is asked ───────────────────────────────────────────────────────────────────────────────────────────────
 

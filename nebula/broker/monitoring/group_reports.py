@@ -100,8 +100,8 @@ class GroupReports:
     def _parts(self, group: AnyGroup) -> list[PartitionLag]:
         """The group's lag by partition in the latest round, allowing for offsets committed since then."""
         if isinstance(group, ShareGroup):
-            places = group.places
-            return [part for part in self._by_group.get(group.name, ()) if (part.topic, part.partition) in places]
+            partitions = group.partitions
+            return [part for part in self._by_group.get(group.name, ()) if (part.topic, part.partition) in partitions]
         found = []
         for part in self._by_group.get(group.name, ()):
             committed = group.offsets.get((part.topic, part.partition))
@@ -111,7 +111,7 @@ class GroupReports:
 
     def _numbers(self, group: AnyGroup, parts: list[PartitionLag]) -> GroupNumbers:
         """The figures for the lag `parts`. Problems come from the latest round, which alone knows the stalls."""
-        read = Counter(topic for topic, _ in (group.places if isinstance(group, ShareGroup) else group.offsets))
+        read = Counter(topic for topic, _ in (group.partitions if isinstance(group, ShareGroup) else group.offsets))
         by_topic: dict[str, list[PartitionLag]] = {topic: [] for topic in sorted({*read, *(group.subscribed() or ())})}
         for part in parts:
             by_topic[part.topic].append(part)
@@ -238,16 +238,16 @@ def _held_up(parts: Iterable[PartitionLag], measured_ms: int) -> str | None:
     if not stuck:
         return None
     worst = max(stuck, key=lambda part: (part.stalled_s, part.seconds))
-    place = f"{worst.topic}-{worst.partition}"
+    label = f"{worst.topic}-{worst.partition}"
     more = f"; the same holds for {counted(len(stuck) - 1, 'other partition')}" if stuck[1:] else ""
     if worst.lock_limit:
         return (
-            f"{place} delivers no new jobs: with {counted(worst.delayed, 'delayed job')}, it has reached "
+            f"{label} delivers no new jobs: with {counted(worst.delayed, 'delayed job')}, it has reached "
             f"share.partition.max.record.locks ({worst.lock_limit}){more}"
         )
     since = datetime.fromtimestamp(measured_ms / 1000 - worst.stalled_s, UTC)
     return (
-        f"the committed offset of {place} has not moved for {span(worst.stalled_s)}, since {since:%Y-%m-%d %H:%M:%S} UTC, "
+        f"the committed offset of {label} has not moved for {span(worst.stalled_s)}, since {since:%Y-%m-%d %H:%M:%S} UTC, "
         f"and the next record is at offset {max(worst.committed, worst.start)}{more}"
     )
 
@@ -283,10 +283,10 @@ def _member(
 
 
 def _partition(
-    place: tuple[str, int], committed: int | None, lag: PartitionLag | None, member: str | None, end: int | None = None
+    tp: tuple[str, int], committed: int | None, lag: PartitionLag | None, member: str | None, end: int | None = None
 ) -> GroupPartition:
     return {
-        "topic": place[0], "partition": place[1], "committed": committed, "end": lag.end if lag is not None else end,
+        "topic": tp[0], "partition": tp[1], "committed": committed, "end": lag.end if lag is not None else end,
         "lag": lag.records if lag is not None else None, "seconds": round(lag.seconds, 1) if lag is not None else None,
         "member": member,
     }  # fmt: skip

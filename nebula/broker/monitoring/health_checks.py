@@ -68,7 +68,7 @@ DAMAGE = {
 class HeldPartition(NamedTuple):
     """A partition in which a transaction is open."""
 
-    place: TopicPartition
+    tp: TopicPartition
     producer_id: int
     first: Offset
 
@@ -156,8 +156,8 @@ class HealthChecks:
     async def note_open(self) -> None:
         """Go through the partitions for transactions that are open."""
         now_ms, found = self._clock.wall_ms(), list[HeldPartition]()
-        async for place, replica in Pace(Turns(self._clock)).through(self._replicas.by_name.items(), 4):
-            found += [HeldPartition(place, *each) for each in replica.producers.state.transactions.open.items()]
+        async for tp, replica in Pace(Turns(self._clock)).through(self._replicas.by_name.items(), 4):
+            found += [HeldPartition(tp, *each) for each in replica.producers.state.transactions.open.items()]
         self._open = {each: self._open.get(each, now_ms) for each in found}
 
     def held(self) -> list[tuple[HeldPartition, float]]:
@@ -166,7 +166,7 @@ class HealthChecks:
         return [
             (each, (now_ms - since) / 1000)
             for each, since in self._open.items()
-            if (replica := replicas.get(each.place)) is not None
+            if (replica := replicas.get(each.tp)) is not None
             and replica.serving
             and replica.producers.state.transactions.open.get(each.producer_id) == each.first
         ]
@@ -206,7 +206,7 @@ class HealthChecks:
         """The reasons why a listener rejects all clients, for /readyz."""
         now = self._now()
         return [
-            f"the certificate in {own.place} has expired, so clients reject it"
+            f"the certificate in {own.location} has expired, so clients reject it"
             for own in self._certificates()
             if all(end < now for end in own.ends.values())
         ]
@@ -231,7 +231,7 @@ class HealthChecks:
                         else f"expires in {left}, at {day}"
                     )
                     text = f"The certificate of {self._me} for {name_of(certificate)} {how}."
-                    todo = f"Replace {own.place} on {self._me}. No restart is needed."
+                    todo = f"Replace {own.location} on {self._me}. No restart is needed."
                     yield _problem("certificate", self._me, text, todo, bad=end < now)
 
     def _clocks(self) -> Iterator[HealthProblem]:
@@ -261,13 +261,13 @@ class HealthChecks:
                 )
 
     def _hanging(self) -> Iterator[HealthProblem]:
-        for (place, producer_id, first), seconds in self.held():
+        for (tp, producer_id, first), seconds in self.held():
             if seconds >= HANGS_S:
                 text = (
                     f"A transaction of producer {producer_id} has been hanging for {span(seconds)}: read_committed consumers are blocked "
-                    f"in {place} at offset {first}."
+                    f"in {tp} at offset {first}."
                 )
-                yield _problem("transaction", str(place), text, ABORT_TRANSACTION)
+                yield _problem("transaction", str(tp), text, ABORT_TRANSACTION)
 
     def _dead_letters(self) -> Iterator[HealthProblem]:
         for led in self._shares.blocked_dead_letters():

@@ -59,7 +59,7 @@ class Observer(ReplicaListener):
             to=leader.node if leader is not None else None, term=term, offset=replica.end.offset,
             cause=self._silent(old.node) if old is not None and leader is None else None,
         )  # fmt: skip
-        if replica.leads and replica.place is not None:
+        if replica.leads and replica.tp is not None:
             replica.watch(FirstPublish(replica, self.events))
 
     def _silent(self, name: NodeName) -> str | None:

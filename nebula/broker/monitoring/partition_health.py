@@ -44,7 +44,7 @@ NO_FAILURES = PartialFailures()
 
 
 class PartitionHealth(NamedTuple):
-    place: ExpectedPartition
+    expected: ExpectedPartition
     state: PartitionState
     leader: NodeName | None
     term: Term | None
@@ -73,7 +73,7 @@ class PartitionHealth(NamedTuple):
     @property
     def internal(self) -> bool:
         """Whether the partition is internal to the cluster."""
-        return self.place.topic is None or self.place.topic in INTERNAL
+        return self.expected.topic is None or self.expected.topic in INTERNAL
 
     @property
     def spare(self) -> int:
@@ -104,7 +104,7 @@ class Totals:
 
     def count(self, health: PartitionHealth, times: int) -> None:
         """Add a partition's health (1), or take the one that it had before out again (-1)."""
-        group = health.place.group
+        group = health.expected.group
         counts = 0 if health.internal else times
         self.states[health.state] += counts
         for listed in (self.dead, self.tight, self.few):
@@ -123,7 +123,7 @@ class Totals:
 
 
 def assess_health(
-    place: ExpectedPartition,
+    expected: ExpectedPartition,
     heard: Collection[NodeName],
     rows: Mapping[NodeName, ReplicaRow],
     before: Mapping[NodeName, Offset],
@@ -139,21 +139,21 @@ def assess_health(
         sorted(((name, row.term) for name, row in rows.items() if row.role == "leader"), key=lambda c: -c[1])
     )
     if not claims:
-        indirect = _from_followers(place, rows, before, beyond)
+        indirect = _from_followers(expected, rows, before, beyond)
         if indirect is not None:
             return indirect
-        voters = max((row.voters for row in rows.values()), key=len, default=place.hosts)
+        voters = max((row.voters for row in rows.values()), key=len, default=expected.hosts)
         state: PartitionState = "leaderless" if rows else "silent"
-        return PartitionHealth(place, state, None, None, (), None, None, None, frozenset(), len(voters))
+        return PartitionHealth(expected, state, None, None, (), None, None, None, frozenset(), len(voters))
     leader, term = claims[0]
     row = rows[leader]
     had = before.get(leader, row.commit)
     matches = {leader: row.end, **dict(row.matches)}
     in_sync = (name for name in row.voters if name in rows and rows[name].sound and matches.get(name, -1) >= had)
     isr = failures.reached_by(leader, in_sync)
-    state = _state(place, heard, isr, len(claims))
+    state = _state(expected, heard, isr, len(claims))
     return PartitionHealth(
-        place,
+        expected,
         state,
         leader,
         term,
@@ -169,7 +169,7 @@ def assess_health(
 
 
 def _from_followers(
-    place: ExpectedPartition,
+    expected: ExpectedPartition,
     rows: Mapping[NodeName, ReplicaRow],
     before: Mapping[NodeName, Offset],
     beyond: Collection[NodeName],
@@ -183,20 +183,20 @@ def _from_followers(
     follow = {name for name, row in rows.items() if row.follows == leader and row.sound and row.end >= had}
     isr = frozenset({leader, *follow}.intersection(newest.voters))
     return PartitionHealth(
-        place, "silent", leader, newest.term, (), newest.commit, newest.start, newest.nbytes, isr, len(newest.voters), newest.newest_ms,
+        expected, "silent", leader, newest.term, (), newest.commit, newest.start, newest.nbytes, isr, len(newest.voters), newest.newest_ms,
     )  # fmt: skip
 
 
 def _state(
-    place: ExpectedPartition, heard: Collection[NodeName], isr: frozenset[NodeName], claims: int
+    expected: ExpectedPartition, heard: Collection[NodeName], isr: frozenset[NodeName], claims: int
 ) -> PartitionState:
     if claims > 1:
         return "disputed"
-    if not place.settled:
+    if not expected.settled:
         return "moving"
-    if any(name not in heard for name in place.hosts):
+    if any(name not in heard for name in expected.hosts):
         return "silent"
-    return "ok" if isr.issuperset(place.hosts) else "behind"
+    return "ok" if isr.issuperset(expected.hosts) else "behind"
 
 
 # Partition words: how many partitions, in words. Those of the cluster's own topics are counted apart, for lists do not show them.

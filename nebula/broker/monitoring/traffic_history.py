@@ -45,7 +45,7 @@ class TrafficHistory:
 
         def count(lot: list[Replica]) -> None:
             for replica in lot:
-                if replica.place is not None and replica.place.topic not in INTERNAL:
+                if replica.tp is not None and replica.tp.topic not in INTERNAL:
                     sums[0] += replica.produced.records
                     sums[1] += replica.fetched.records
 

@@ -39,25 +39,27 @@ class NodeSeen(NamedTuple):
 
 
 def lost_partition(
-    place: ExpectedPartition, rows: Mapping[NodeName, ReplicaRow], unregistered: Collection[NodeName] = ()
+    expected: ExpectedPartition, rows: Mapping[NodeName, ReplicaRow], unregistered: Collection[NodeName] = ()
 ) -> LostPartition | None:
     """Decide whether a leaderless partition has lost too many disks to hold an election.
 
     :param rows: the replicas on the nodes that are heard.
     :param unregistered: nodes with a new disk that the controller could not register.
     """
-    voters = max((row.voters for row in rows.values()), key=len, default=()) or place.hosts
+    voters = max((row.voters for row in rows.values()), key=len, default=()) or expected.hosts
     blank = {name for name, row in rows.items() if row.sound and not row.voters and not row.end}
     learners = {name for name, row in rows.items() if row.role == "learner"}  # a voter's name, but not its disk
     new_disks = sorted({*blank, *learners, *unregistered}.intersection(voters))
     left = len(voters) - len(new_disks)
-    goes_on_alone = len(voters) == 2 and left == 1 and place.settled and place.topic is not None  # see `LoneReplicas`
+    goes_on_alone = (
+        len(voters) == 2 and left == 1 and expected.settled and expected.topic is not None
+    )  # see `LoneReplicas`
     if not new_disks or left > len(voters) // 2 or goes_on_alone:
         return None
     return {
-        "name": place.name,
+        "name": expected.name,
         "new_disks": new_disks,
-        "empty": place.topic is not None and blank.issuperset(place.hosts),
+        "empty": expected.topic is not None and blank.issuperset(expected.hosts),
     }
 
 
@@ -116,7 +118,7 @@ def verdict(
         text = f"Everything works. {listed([node.name for node in missing])} {'are' if len(missing) > 1 else 'is'} drained and stopped."
         return _verdict("warn", text, start)
     if missing:
-        what = "writes" if any(each.place.topic for each in tight) else "the controller"
+        what = "writes" if any(each.expected.topic for each in tight) else "the controller"
         harm = f"would stop {what}" if tight else _stops(few) or "would be tolerated"
         text = f"Everything works. One more failure {harm}: {gone}."
         return _verdict("warn", text, f"{start} Do not stop another node." if tight else start)
@@ -146,7 +148,7 @@ def _stops(few: Sequence[PartitionHealth]) -> str:
     """Describe how one node's failure would affect topics with few replicas; empty if there are none."""
     replicas: dict[str, int] = {}
     for each in few:
-        name = each.place.topic or "the controller"
+        name = each.expected.topic or "the controller"
         replicas[name] = min(each.voters, replicas.get(name, each.voters))
     if not replicas:
         return ""
@@ -204,7 +206,7 @@ def clock(moment: float) -> str:
 
 def some(health: Sequence[PartitionHealth]) -> str:
     """The names of a few partitions, and how many there are more."""
-    names = ["the controller" if each.place.topic is None else each.place.name for each in health[:SHOWN]]
+    names = ["the controller" if each.expected.topic is None else each.expected.name for each in health[:SHOWN]]
     more = len(health) - SHOWN
     return ", ".join(names) + (f" and {more:,} more" if more > 0 else "")
 
@@ -220,7 +222,7 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
     if not stopped:
         text = "Yes: every partition keeps its quorum."
         return {"nodes": sorted(names), "ok": True, "text": text, "first": None, "partitions": []}
-    text = f"No: {partitions_in_words([each.place.name for each in stopped])} would lose quorum."
+    text = f"No: {partitions_in_words([each.expected.name for each in stopped])} would lose quorum."
     missing = [node for node in nodes if node.state != "up"]
     if missing:
         first = remedy(missing)
@@ -230,5 +232,5 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
         first = "Wait until all replicas have caught up."
     else:
         first = "Stop one node at a time."
-    shown = [each.place.name for each in stopped[:100]]
+    shown = [each.expected.name for each in stopped[:100]]
     return {"nodes": sorted(names), "ok": False, "text": text, "first": first, "partitions": shown}

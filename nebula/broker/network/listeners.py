@@ -315,7 +315,7 @@ class Listeners:
                     "the advertised host {host} does not match the certificate in {files}, so clients will reject this node. "
                     "Set the correct host with --advertise"
                 )
-                self.log.warn(text, host=host, files=listener.tls.place)
+                self.log.warn(text, host=host, files=listener.tls.location)
 
 
 def stop_listening(listener: Listener) -> list[Any]:

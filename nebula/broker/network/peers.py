@@ -252,7 +252,7 @@ class Peers:
             return SecurityStage.OPEN
         return SecurityStage(min(link.remote.get("secured", SecurityStage.CLOSED), SecurityStage.CLOSED))
 
-    def steady(self, name: NodeName, seconds: float) -> bool:
+    def is_stable(self, name: NodeName, seconds: float) -> bool:
         """Whether the control link to `name` has been up continuously for `seconds`."""
         return self.up(name) and self.reactor.seconds() - self._links[name][0].up_at >= seconds
 
@@ -393,7 +393,7 @@ UNACKNOWLEDGED_MS = 10_000
 """The TCP user timeout of peer links. Heartbeats flow constantly, so this detects a vanished host."""
 MAX_HELLO = 256 << 10
 """The maximum frame size up to and including the hello: enough for the names of a thousand nodes."""
-AT_ONCE = 16 << 20
+MAX_PREALLOCATED_BYTES = 16 << 20
 """Bytes that may be allocated for a peer's frame before it arrives: enough for one burst of appends to many partitions,
 without copying.
 """
@@ -517,7 +517,7 @@ class PeerProtocol(FramedProtocol):
         self.level = level_of(hello)
         self._sender = Voter(hello["node"], hello["incarnation"])
         self._over(self._deadline)
-        self._frames.max, self._frames.max_buffer_bytes = MAX_FRAME, AT_ONCE
+        self._frames.max, self._frames.max_buffer_bytes = MAX_FRAME, MAX_PREALLOCATED_BYTES
         if self.link is None:
             self.send_json(b"H", self.peers.hello())
         else:

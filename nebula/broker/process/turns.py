@@ -24,7 +24,7 @@ from nebula.broker.process.clock import Clock
 T = TypeVar("T")
 MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
-AT_ONCE = 64
+REQUESTS_PER_TURN = 64
 """Waiting requests completed per reactor turn, at about 0.25 ms each. One record may wake thousands."""
 
 
@@ -130,7 +130,7 @@ class Turns:
             at_turn_end(self.clock, self._some)
 
     def _some(self) -> None:
-        calls = [self._soon.popleft() for _ in range(min(len(self._soon), AT_ONCE))]
+        calls = [self._soon.popleft() for _ in range(min(len(self._soon), REQUESTS_PER_TURN))]
         if self._soon:
             self.clock.callLater(0, at_turn_end, self.clock, self._some)
         for call in calls:

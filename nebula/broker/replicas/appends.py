@@ -74,10 +74,10 @@ class CommitWaiters:
             _, done, value = row.popleft()
             done(value, None)
 
-    def drop(self, place: Position, make_error: Callable[[], Exception]) -> None:
-        """Fail the callbacks whose position is at or before `place`, in log order."""
+    def drop(self, position: Position, make_error: Callable[[], Exception]) -> None:
+        """Fail the callbacks whose position is at or before `position`, in log order."""
         row = self.row
-        while row and row[0][0] <= place:
+        while row and row[0][0] <= position:
             _, done, value = row.popleft()
             done(value, make_error())
 
@@ -252,8 +252,8 @@ class ReplicaProducers:
         """Compute the state at the log's end: from the newest snapshot, or the start record, and every batch header after it."""
         log = self._log
         self.end = log.end()
-        place, state = self._saved() or (log.start(), ProducerState.decode(log.start_producers()))
-        for header, ended in log.producers_from(place.offset) if place < self.end else ():
+        position, state = self._saved() or (log.start(), ProducerState.decode(log.start_producers()))
+        for header, ended in log.producers_from(position.offset) if position < self.end else ():
             state.append(header, Position(header.leader_epoch, header.end_offset), ended)
         state.transactions.aborted.forget(log.compacted)
         self.state = state
@@ -262,7 +262,7 @@ class ReplicaProducers:
 
     def _saved(self) -> tuple[Position, ProducerState] | None:
         log, start = self._log, self._log.start()
-        found = log.snapshots.newest(lambda place: place >= start and log.contains(place))
+        found = log.snapshots.newest(lambda position: position >= start and log.contains(position))
         if found is None:
             return None
         try:

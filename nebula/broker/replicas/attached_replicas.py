@@ -350,7 +350,7 @@ class AttachedReplicas:
     def _batch_limits(self, replica: Replica, lead: Leader) -> BatchLimits | None:
         """The limits on the batches that a leader accepts from clients on the fast path; None if it must not be attached."""
         raft = replica.raft
-        topic = self.topic(replica.place.topic) if replica.place is not None else FastPathTopic()
+        topic = self.topic(replica.tp.topic) if replica.tp is not None else FastPathTopic()
         if topic.configs is None or replica.is_strict:
             return None
         if (

@@ -284,15 +284,15 @@ class Dormancy:
         replica = self._replicas.groups.get(group)
         if replica is None or not self._presence.lives(leader):
             return False
-        raft, place = replica.raft, Position(*end)
-        news = raft.leader is None or raft.commit < place
+        raft, position = replica.raft, Position(*end)
+        news = raft.leader is None or raft.commit < position
         if term > raft.term or (term == raft.term and raft.leader in (None, leader) and news):
             replica.touch()  # this replica was down, and only now learns the leader or the commit
-            raft.follow(leader, term, place, start)
+            raft.follow(leader, term, position, start)
         same = (
             raft.leader == leader
             and raft.term == term
-            and raft.end() == raft.commit == raft.persisted_end == place
+            and raft.end() == raft.commit == raft.persisted_end == position
             and raft.start_goal == start
         )
         if not same or replica.busy or raft.has_ready():

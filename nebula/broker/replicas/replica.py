@@ -95,12 +95,12 @@ class Replica(ReplicaState):
         log: NebulaLog,
         drain: Drain,
         listener: ReplicaListener | None = None,
-        place: TopicPartition | None = None,
+        tp: TopicPartition | None = None,
     ) -> None:
         super().__init__(raft, log, drain.level)
         self.group = group
         self.name = name
-        self.place = place
+        self.tp = tp
         """The replica's topic and partition; None for the controller."""
         self._drain = drain
         self._listener = listener or ReplicaListener()
@@ -233,9 +233,9 @@ class Replica(ReplicaState):
     def admit(self, configs: Mapping[str, str]) -> Admission:
         """Parse the topic's admission rules from its configs, and cache them in `admission` until they change."""
         self.admission = Admission.of(configs)
-        if self.place is not None and self.place.topic in INTERNAL:  # the general path rejects it
+        if self.tp is not None and self.tp.topic in INTERNAL:  # the general path rejects it
             self.admission = self.admission._replace(plain=False)
-        if self.place is not None and target_of(self.place.topic):
+        if self.tp is not None and target_of(self.tp.topic):
             self.admission = self.admission._replace(schedules=True)
         return self.admission
 
@@ -250,9 +250,9 @@ class Replica(ReplicaState):
         """The position up to which the state machine has applied the log."""
         return self.raft.applied_end
 
-    def applied_to(self, place: Position) -> None:
-        """Record that the state machine has applied everything before `place`."""
-        self.raft.applied(place)
+    def applied_to(self, position: Position) -> None:
+        """Record that the state machine has applied everything before `position`."""
+        self.raft.applied(position)
 
     # ── the log's upkeep ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -378,18 +378,18 @@ class Replica(ReplicaState):
         self.raft.ballot_persisted(ballot)
         self.recheck()
 
-    def begin_at(self, place: Position, visible: Offset, producers: bytes, snapshot: bytes) -> None:
-        """Let the log begin at `place`, and for consumers at `visible`. This is durable when the call returns.
+    def begin_at(self, position: Position, visible: Offset, producers: bytes, snapshot: bytes) -> None:
+        """Let the log begin at `position`, and for consumers at `visible`. This is durable when the call returns.
 
-        :param place: committed and applied. :param snapshot: the state machine's state there.
+        :param position: committed and applied. :param snapshot: the state machine's state there.
         """
-        start = replace(self.log.record_at(place, visible, producers), snapshot=snapshot)
+        start = replace(self.log.record_at(position, visible, producers), snapshot=snapshot)
         self._drain.retry_if_disk_full(self.log.delete_before, start)
-        self.began(place)
+        self.began(position)
 
-    def began(self, place: Position) -> None:
-        """Report that the log durably begins at `place`."""
-        self.raft.log_starts(place)
+    def began(self, position: Position) -> None:
+        """Report that the log durably begins at `position`."""
+        self.raft.log_starts(position)
         if self.raft.lead is not None:
             self.wake()
         self._drain.mark(self)

@@ -17,7 +17,7 @@ from nebula.storage.creation import is_half_made, log_exists, remove_log
 from nebula.storage.journal import NodeJournal
 from nebula.storage.layout import NodeLayout, is_cut, name_file
 
-AT_ONCE = 50
+REMOVALS_PER_TURN = 50
 """Directories removed per reactor turn. Each takes about a millisecond, or ten on a busy disk."""
 FREE_AFTER_S, MAX_FREED_AT_ONCE = 30.0, 100
 """Seconds after which nothing that a closed replica had begun is in progress any more, and how many are freed in one tick."""
@@ -75,7 +75,7 @@ class FileRemoval:
 
     def tick(self) -> None:
         """Delete the next files. To be called until there are none."""
-        self._remove(list(islice(self._waiting, AT_ONCE)))
+        self._remove(list(islice(self._waiting, REMOVALS_PER_TURN)))
         self._forget()
 
     def _forget(self) -> None:
@@ -118,9 +118,9 @@ class ReplicaFiles:
 
     def here(self) -> Iterator[tuple[GroupID, TopicPartition]]:
         """The partitions that have a directory here, some of them maybe half made. The controller's replica is not among them."""
-        for _path, group, place in self._layout.replicas(self._disk):
-            if place.topic:
-                yield group, place
+        for _path, group, tp in self._layout.replicas(self._disk):
+            if tp.topic:
+                yield group, tp
 
     def groups(self) -> set[GroupID]:
         """Groups that have any files here, also of half a creation or deletion."""

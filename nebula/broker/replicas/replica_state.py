@@ -133,8 +133,10 @@ class ReplicaState:
         """The end offset of the last record that consumers may read. Membership changes may follow it, but they are not lag."""
         end = self.high_watermark
         outline = self.log.outline
-        for place, _voters, _learners in reversed(outline.configs[1:]):
-            end -= place.offset == end and place not in outline.terms.rows  # a change in a term marker takes no offset
+        for position, _voters, _learners in reversed(outline.configs[1:]):
+            end -= (
+                position.offset == end and position not in outline.terms.rows
+            )  # a change in a term marker takes no offset
         return end
 
     @property

@@ -259,10 +259,10 @@ class Replicas(ReplicaListener):
         its replicas go when that is applied, open or not.
         """
         self.opening = True
-        for group, place in self._files.here():
+        for group, tp in self._files.here():
             if group not in self.groups and group not in self._removal:
                 with suppress(IncompleteLog):
-                    self.try_open(group, str(place), None, place, SEGMENT_BYTES)
+                    self.try_open(group, str(tp), None, tp, SEGMENT_BYTES)
             yield group
         self.opening = False
 
@@ -446,8 +446,8 @@ class Replicas(ReplicaListener):
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
         self._stirred()
         self.leading.pop(replica.group, None)
-        if replica.leads and replica.place is not None:
-            self.leading[replica.group] = replica.place
+        if replica.leads and replica.tp is not None:
+            self.leading[replica.group] = replica.tp
         for listener in self._listeners:
             listener.leader_changed(replica, before)
 
@@ -585,11 +585,11 @@ class Replicas(ReplicaListener):
             repairs.begin(group, replica.name, *self._files.to_repair(group, replica.name))
 
     def _unname(self, replica: Replica) -> None:
-        place = replica.place
+        tp = replica.tp
         self.leading.pop(replica.group, None)
         self.activity.forget(replica)
-        if place is not None and self.by_name.get(place) is replica:  # else another topic has the name by now
-            del self.by_name[place]
+        if tp is not None and self.by_name.get(tp) is replica:  # else another topic has the name by now
+            del self.by_name[tp]
 
     def close(self) -> None:
         """Write the checkpoints that are worth it, durable by one sync for all of them, and close the replicas."""

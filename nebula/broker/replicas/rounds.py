@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from nebula.broker.replicas.replica import Replica
 from nebula.model import GroupID
 
-AT_ONCE = 500
+REPLICAS_PER_PASS = 500
 """The maximum number of replicas per pass, which takes a few milliseconds."""
 
 
@@ -22,7 +22,7 @@ class Rounds:
     def some(self) -> Iterator[Replica]:
         """The next replicas, or all if they are few. If the caller stops early, the next call continues from there."""
         rows = list(self._groups.values())
-        for _ in range(min(len(rows), AT_ONCE)):
+        for _ in range(min(len(rows), REPLICAS_PER_PASS)):
             replica = rows[self._next % len(rows)]
             self._next = (self._next + 1) % len(rows)
             yield replica

@@ -49,9 +49,9 @@ class ReplicaSamples(ReplicaListener):
 
     def _traffic(self) -> Iterator[Sample]:
         by_name = dict(self._replicas.by_name)
-        for topic, places in groupby(sorted(by_name), key=itemgetter(0)):
+        for topic, partitions in groupby(sorted(by_name), key=itemgetter(0)):
             row = [0] * 6
-            for replica in map(by_name.__getitem__, places):
+            for replica in map(by_name.__getitem__, partitions):
                 for at, traffic in ((0, replica.produced), (3, replica.fetched)):
                     row[at] += traffic.requests
                     row[at + 1] += traffic.records

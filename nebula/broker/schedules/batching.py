@@ -58,10 +58,10 @@ class DeliveryPlan:
             raise InvalidBatch(f"{self.target.name} has no partition {schedule.partition}")
         return schedule.partition
 
-    def _accepted(self, place: TopicPartition, rows: list[DueRecord]) -> Iterator[list[DueRecord]]:
+    def _accepted(self, tp: TopicPartition, rows: list[DueRecord]) -> Iterator[list[DueRecord]]:
         """Split the records into groups that the partition accepts, and refuse the others."""
         try:
-            self._check(self.target, place, build_batch(self._rows(rows)))
+            self._check(self.target, tp, build_batch(self._rows(rows)))
         except InvalidBatch as refused:
             named = refused.record_errors if isinstance(refused, RecordsRefused) else []
             problems = {row["batch_index"]: row["batch_index_error_message"] or str(refused) for row in named}
@@ -72,7 +72,7 @@ class DeliveryPlan:
             rest = [due for number, due in enumerate(rows) if number not in problems]
             for part in [rest] if problems else [rest[: len(rest) // 2], rest[len(rest) // 2 :]]:
                 if part:
-                    yield from self._accepted(place, part)
+                    yield from self._accepted(tp, part)
         else:
             yield rows
 

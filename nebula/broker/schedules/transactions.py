@@ -47,11 +47,11 @@ class TransactionCalls:
         )
         calls.serve(APPEND_CALL, lambda *asked: Deferred.fromCoroutine(self._append_sent(*asked)), (str, int, str, str))
 
-    async def call_leader(self, group: GroupID, place: str, method: str, params: list[Any]) -> Any:
+    async def call_leader(self, group: GroupID, label: str, method: str, params: list[Any]) -> Any:
         """Call the leader of a partition, which may be this node. :raises NebulaError: there is none, or the call failed."""
         leader = self._cluster.live_leader(group)[0]
         if leader is None:
-            raise NotLeading(f"{place} has no leader")
+            raise NotLeading(f"{label} has no leader")
         is_here = leader == self._cluster.me.node
         call = self._calls.answer(method, params) if is_here else self._broker.peers.call(leader, method, params)
         outcome: Deferred[Any] = Deferred()
@@ -59,17 +59,17 @@ class TransactionCalls:
         try:
             return await within(self.clock, CALL_S, outcome)
         except TimeoutError:
-            raise NotLeading(f"the leader of {place} did not respond within {CALL_S:g} s") from None
+            raise NotLeading(f"the leader of {label} did not respond within {CALL_S:g} s") from None
 
     async def call_coordinator(self, name: str, action: str, producer: ProducerEpoch) -> tuple[int, ProducerEpoch]:
         """Ask once to "begin", "commit" or "abort". Return Kafka's error code, and the producer that may write next."""
         if self._cluster.topic(TOPIC) is None:
             await self._broker.topics.ensure(TOPIC)
-        place = self._broker.transactions.place_of(name)
-        if place is None:
+        location = self._broker.transactions.locate(name)
+        if location is None:
             return errors.COORDINATOR_NOT_AVAILABLE, producer
         try:
-            code, *after = await self.call_leader(place[1], TOPIC, COORDINATOR_CALL, [name, action, *producer])
+            code, *after = await self.call_leader(location[1], TOPIC, COORDINATOR_CALL, [name, action, *producer])
         except NebulaError:
             return errors.COORDINATOR_NOT_AVAILABLE, producer
         return code, ProducerEpoch(*after)
@@ -85,29 +85,29 @@ class TransactionCalls:
             return [refused.kafka_code, producer_id, epoch]
         return [0, *row.producer]
 
-    def admitted(self, topic: Topic, place: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
+    def admitted(self, topic: Topic, tp: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
         """A batch as the topic would store it. :raises NebulaError: the topic refuses it."""
         admission, records = Admission.of(topic.configs), memoryview(batch)
-        header = checked(admission, str(place), records, transactional_id=topic.name)
+        header = checked(admission, str(tp), records, transactional_id=topic.name)
         if admission.schema_parts:
             self._broker.schemas.check(topic.name, admission.schema_parts, records)
-        return admission.take(str(place), records, header, self._broker.wall_ms())
+        return admission.take(str(tp), records, header, self._broker.wall_ms())
 
     async def _append_sent(self, topic_id: str, partition: int, name: str, batch: str) -> Offset:
         topic = self._cluster.state.topics.by_id.get(topic_id)
-        place = TopicPartition(topic.name if topic is not None else topic_id, partition)
-        replica = self._broker.replicas.by_name.get(place)
+        tp = TopicPartition(topic.name if topic is not None else topic_id, partition)
+        replica = self._broker.replicas.by_name.get(tp)
         if topic is None or replica is None or not replica.leads or replica.group != topic.partitions[partition].group:
-            raise NotLeading(f"{place} is not led by {self._cluster.me.node}")
-        return await self.append(replica, place, name, *self.admitted(topic, place, bytearray(base64.b64decode(batch))))
+            raise NotLeading(f"{tp} is not led by {self._cluster.me.node}")
+        return await self.append(replica, tp, name, *self.admitted(topic, tp, bytearray(base64.b64decode(batch))))
 
     async def append(
-        self, replica: Replica, place: TopicPartition, name: str, batch: memoryview, header: Header
+        self, replica: Replica, tp: TopicPartition, name: str, batch: memoryview, header: Header
     ) -> Offset:
         """Append a batch of the transaction `name` to a partition that this node leads. Return its base offset once it is committed."""
         producer = ProducerEpoch(header.producer_id, header.producer_epoch)
         if not replica.producers.state.in_transaction(*producer):
-            await self._broker.transactions.admit(replica, place, name, producer, add=True)
+            await self._broker.transactions.admit(replica, tp, name, producer, add=True)
         return await replica.append(batch, header)
 
 
@@ -149,8 +149,8 @@ class DeliveryProducer:
 
     async def append_here(self, replica: Replica, batch: bytearray) -> Offset:
         """Append a batch to the schedule topic, and return its base offset."""
-        place = TopicPartition(self._topic, 0)
-        return await self._calls.append(replica, place, self._name, memoryview(batch), read_header(batch))
+        tp = TopicPartition(self._topic, 0)
+        return await self._calls.append(replica, tp, self._name, memoryview(batch), read_header(batch))
 
     async def send(
         self, topic: Topic, partition: int, batches: Sequence[bytearray], patient: bool
@@ -159,13 +159,13 @@ class DeliveryProducer:
 
         :param patient: repeat a call that fails, in case the leader is changing. Sequence numbers make that safe.
         """
-        group, place = topic.partitions[partition].group, f"{topic.name}-{partition}"
+        group, tp = topic.partitions[partition].group, f"{topic.name}-{partition}"
         offsets: list[Offset] = []
         until = self._clock.seconds() + (FAILOVER_S if patient else 0)
         while len(offsets) < len(batches):
             params = [topic.topic_id, partition, self._name, base64.b64encode(batches[len(offsets)]).decode()]
             try:
-                offsets.append(await self._calls.call_leader(group, place, APPEND_CALL, params))
+                offsets.append(await self._calls.call_leader(group, tp, APPEND_CALL, params))
             except NebulaError:
                 if self._clock.seconds() >= until:
                     raise

@@ -154,10 +154,12 @@ class TierHealth:
             yield TierProblem(name, text, "Check the disk, and run `nebula log verify`.")
 
     def _of_objects(self, partition: TieredPartition) -> Iterator[TierProblem]:
-        name, place = partition.replica.name, partition.replica.place
-        assert place is not None
+        name, tp = partition.replica.name, partition.replica.tp
+        assert tp is not None
         folder = f"{self.url}/{partition.prefix}"
-        skip = f"If that is impossible, give up only these records with `nebula tier skip {place.topic} {place.partition} {{}}`."
+        skip = (
+            f"If that is impossible, give up only these records with `nebula tier skip {tp.topic} {tp.partition} {{}}`."
+        )
         if foreign := partition.foreign:
             later = f", and neither are the {len(foreign) - 1:,} objects after it" if foreign[1:] else ""
             text = f"{folder}/{foreign[0]} is not from the log of {name}{later}, so the partition uploads nothing."

@@ -152,11 +152,11 @@ class StoreMarker:
 
     async def _has_cold_records(self) -> bool:
         """Whether the store has most of a sample of the records that were uploaded below level 6, if there are any."""
-        cold = [(place, each.log_start) for place, each in self._replicas.by_name.items() if each.has_cold_records]
+        cold = [(tp, each.log_start) for tp, each in self._replicas.by_name.items() if each.has_cold_records]
         found = []
-        for place, start in sorted(cold)[:: max(1, len(cold) // SAMPLED)][:SAMPLED]:
-            if (topic := self._view.topic(place.topic)) is not None:
-                prefix = partition_prefix(self._identity.cluster, topic.topic_id, place.partition)
+        for tp, start in sorted(cold)[:: max(1, len(cold) // SAMPLED)][:SAMPLED]:
+            if (topic := self._view.topic(tp.topic)) is not None:
+                prefix = partition_prefix(self._identity.cluster, topic.topic_id, tp.partition)
                 found.append(await self._store.request("list", partial(has_offset, prefix, start)))
         return not found or 2 * sum(found) > len(found)
 

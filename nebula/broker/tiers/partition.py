@@ -164,11 +164,11 @@ class TieredPartition(ColdReader):
 
     def status(self) -> PartitionTierStatus:
         replica, uploaded = self.replica, self.uploaded
-        assert replica.place is not None
+        assert replica.tp is not None
         known = uploaded if uploaded is not None else max(replica.local_start, replica.local_goal)
         return {
-            "topic": replica.place.topic,
-            "partition": replica.place.partition,
+            "topic": replica.tp.topic,
+            "partition": replica.tp.partition,
             "local_start": replica.local_start,
             "uploaded": uploaded if uploaded is not None else -1,
             "stored_bytes": self.objects.size if self.objects is not None else 0,

@@ -144,7 +144,7 @@ class Tiers(ReplicaListener):
         for group in list(islice(self._led, CHECKED_PER_TICK)):
             if group in self._led:
                 self._led[group] = partition = self._led.pop(group)
-                if self._tiered_place(partition.replica) is not None:
+                if self._tiered_partition(partition.replica) is not None:
                     partition.tick()
                 else:
                     self.closing(partition.replica)
@@ -181,18 +181,18 @@ class Tiers(ReplicaListener):
         if partition is not None:
             partition.close()
 
-    def _tiered_place(self, replica: Replica) -> tuple[str, int] | None:
+    def _tiered_partition(self, replica: Replica) -> tuple[str, int] | None:
         """The topic id and the partition number of a replica whose objects are in use."""
         state = self._view.state
-        place = state.topics.by_group.get(replica.group)
-        topic_id = state.topics.topics[place[0]].topic_id if place is not None else ""
+        tp = state.topics.by_group.get(replica.group)
+        topic_id = state.topics.topics[tp[0]].topic_id if tp is not None else ""
         is_used = topic_id in state.tiered and topic_id not in state.tier_purges
-        return (topic_id, place[1]) if place is not None and is_used else None
+        return (topic_id, tp[1]) if tp is not None and is_used else None
 
     def _lead(self, replica: Replica) -> None:
-        if self._context is not None and (place := self._tiered_place(replica)) is not None:
+        if self._context is not None and (tp := self._tiered_partition(replica)) is not None:
             self._others.remove(replica)
-            partition = TieredPartition(replica, self._identity.cluster, *place, self._context)
+            partition = TieredPartition(replica, self._identity.cluster, *tp, self._context)
             replica.tier = self._led[replica.group] = partition
         else:
             self._others.add(replica)
@@ -312,12 +312,12 @@ class Tiers(ReplicaListener):
 
     def status(self, topic: str = "") -> TierStatus:
         """The bucket and the tiered partitions that this node leads: those of `topic`, or all."""
-        led = (each for each in self._led.values() if each.replica.place and topic in ("", each.replica.place.topic))
+        led = (each for each in self._led.values() if each.replica.tp and topic in ("", each.replica.tp.topic))
         return {"url": self.health.url, "partitions": [partition.status() for partition in led]}
 
     def topic_report(self, topic: str) -> list[dict[str, Any]]:
         """The status and the holes of a topic's partitions that this node leads."""
-        led = (each for each in self._led.values() if each.replica.place and each.replica.place.topic == topic)
+        led = (each for each in self._led.values() if each.replica.tp and each.replica.tp.topic == topic)
         return [{**partition.status(), "holes": partition.holes()} for partition in led]
 
     async def check_report(self) -> dict[str, Any]:

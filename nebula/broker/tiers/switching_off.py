@@ -23,10 +23,10 @@ def _cold_end(replica: Replica) -> Offset:
 
 def must_discard(replica: Replica, state: ClusterState) -> bool:
     """Whether a leader has records that are only in the bucket, and its topic has given those up."""
-    place = state.topics.by_group.get(replica.group)
-    if place is None or not replica.serving or _cold_end(replica) <= replica.log_start:
+    tp = state.topics.by_group.get(replica.group)
+    if tp is None or not replica.serving or _cold_end(replica) <= replica.log_start:
         return False
-    topic = state.topics.topics[place[0]]
+    topic = state.topics.topics[tp[0]]
     has_objects = topic.topic_id in state.tiered and topic.topic_id not in state.tier_purges
     return TierConfig.of(topic.configs).discards or not (has_objects or is_tiered(topic.configs))
 

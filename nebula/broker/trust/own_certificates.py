@@ -84,14 +84,14 @@ class OwnCertificates:
     def __init__(self, files: CertificateFiles, seconds: Callable[[], float] = monotonic, now: Now = utc_now) -> None:
         """:raises OSError: a file cannot be read. :raises UnusableFile: they hold no certificate with its key."""
         self.files = files
-        self.place = files.directory or " and ".join(dict.fromkeys(files.paths))
+        self.location = files.directory or " and ".join(dict.fromkeys(files.paths))
         """A description of the files, for messages."""
         self._now = now
         self._shown: dict[str, _Shown] = {}
         """The certificates in use, by host name; "" is the default one."""
         self._retry_at: datetime | None = None
         """When to read files again that were refused for their dates."""
-        self._watched = WatchedFiles(self.place, files.all, self._read, seconds)
+        self._watched = WatchedFiles(self.location, files.all, self._read, seconds)
 
     def tick(self) -> None:
         """Take the files' new contents, if they have changed."""
@@ -125,7 +125,7 @@ class OwnCertificates:
         """The effective expiry of each certificate, which may be that of an earlier-expiring one in its chain."""
         self.end = min(self.ends.values())
         for text in (*problems, *filter(None, (_untimely(each, now) for each in self.certificates))):
-            self.log.warn("certificates of {files}: {text}", files=self.place, text=text)
+            self.log.warn("certificates of {files}: {text}", files=self.location, text=text)
 
     def _refuse_invalid_replacement(self, shown: dict[str, _Shown], now: datetime) -> None:
         """:raises UnusableFile: a valid certificate would be replaced by one that has expired or is not valid yet."""
@@ -154,7 +154,7 @@ class OwnCertificates:
                     every.certificates.extend(contents.certificates)
                     every.keys.extend(contents.keys)
         found = [_Shown(each, key, _chain(each, every.certificates)) for key, each in _pairs(every)]
-        return found, problems if found or problems else [_why_no_pair(every, self.place)]
+        return found, problems if found or problems else [_why_no_pair(every, self.location)]
 
     def _options_of(self, shown: _Shown) -> CertificateOptions:
         more: dict[str, Any] = {"method": getattr(SSL, self.files.method)} if self.files.method else {}
@@ -212,12 +212,12 @@ def _fingerprint(public_key: Any) -> bytes:
     return public_key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
-def _why_no_pair(contents: Contents, place: str) -> str:
+def _why_no_pair(contents: Contents, location: str) -> str:
     if not contents.keys:
-        return f"{place}: there is no private key"
+        return f"{location}: there is no private key"
     if not contents.certificates:
-        return f"{place}: there is no certificate"
-    return f"{place}: the private key matches none of the certificates"
+        return f"{location}: there is no certificate"
+    return f"{location}: the private key matches none of the certificates"
 
 
 def _chain(certificate: x509.Certificate, others: list[x509.Certificate]) -> list[x509.Certificate]:

@@ -22,16 +22,16 @@ class WatchedFiles:
 
     def __init__(
         self,
-        place: str,
+        location: str,
         paths: Callable[[], Iterable[str]],
         read: Callable[[], None],
         seconds: Callable[[], float] = monotonic,
     ) -> None:
-        """:param place: a description of the files, for messages.
+        """:param location: a description of the files, for messages.
 
         :param read: loads their content. It is called at once, and its errors are raised.
         """
-        self._place = place
+        self._location = location
         self._paths = paths
         self._read = read
         self._seconds = seconds
@@ -50,16 +50,16 @@ class WatchedFiles:
         if stamps == self._stamps:
             if self._error:
                 text = "{files} cannot be used: {error}. The previously loaded contents stay in use"
-                self.log.error(text, files=self._place, error=self._error)
+                self.log.error(text, files=self._location, error=self._error)
                 self._error = ""
             return
         self._stamps, self._error = stamps, ""
         try:
             self._read()
         except (OSError, ValueError, SSL.Error, StartRefused) as error:
-            self._error = str(error).removeprefix(f"{self._place}: ")
+            self._error = str(error).removeprefix(f"{self._location}: ")
         else:
-            self.log.info("reloaded {files} after a change", files=self._place)
+            self.log.info("reloaded {files} after a change", files=self._location)
 
     def forget(self) -> None:
         """Read the files again at the next check, even if they have not changed."""

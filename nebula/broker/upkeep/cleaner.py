@@ -55,12 +55,12 @@ class Cleaner(ReplicaListener):
         if self.is_busy(replica):
             return
         goal = max(log.log_start, min(replica.start_goal, replica.commit.offset))
-        place = log.base_below(max(goal, replica.local_goal), replica.commit)
-        if place == log.start():  # no file is deleted, so no headers need to be read
+        position = log.base_below(max(goal, replica.local_goal), replica.commit)
+        if position == log.start():  # no file is deleted, so no headers need to be read
             if goal > log.log_start:
-                self._begin_at(replica, place, goal, log.start_producers())
+                self._begin_at(replica, position, goal, log.start_producers())
             return
-        self.work(replica, fold_producers(replica, place), lambda s: self._begin_at(replica, place, goal, s))
+        self.work(replica, fold_producers(replica, position), lambda s: self._begin_at(replica, position, goal, s))
 
     def is_busy(self, replica: Replica) -> bool:
         """Whether a job is running for this replica, or its log start is being moved."""
@@ -82,11 +82,11 @@ class Cleaner(ReplicaListener):
 
         self._busy[replica.group] = self.jobs.run(job, done)
 
-    def _begin_at(self, replica: Replica, place: Position, visible: Offset, producers: bytes) -> None:
+    def _begin_at(self, replica: Replica, position: Position, visible: Offset, producers: bytes) -> None:
         """Write the start record, then continue. If the log is truncated before that, the next tick starts over."""
-        start = replace(replica.log.record_at(place, visible, producers), tiered=visible < place.offset)
+        start = replace(replica.log.record_at(position, visible, producers), tiered=visible < position.offset)
         if start.tiered and replica.producers.level.now >= TIER_METADATA:
-            start = replace(start, cold_newest_ms=_newest_ms_before(replica, place))
+            start = replace(start, cold_newest_ms=_newest_ms_before(replica, position))
 
         def written(error: BaseException | None) -> None:
             self.call_replica(replica, self._written, replica, start, error)
@@ -104,12 +104,12 @@ class Cleaner(ReplicaListener):
             self.move(replica)
 
 
-def _newest_ms_before(replica: Replica, place: Position) -> int | None:
-    """The largest timestamp of a tiered log's records before `place`; None if it is unknown."""
+def _newest_ms_before(replica: Replica, position: Position) -> int | None:
+    """The largest timestamp of a tiered log's records before `position`; None if it is unknown."""
     earlier = replica.log.outline.start.cold_newest_ms if replica.has_cold_records else -1
     if earlier is None:
         return None
-    return max([earlier, *(row.newest_ms for row in replica.log.rows() if row.base < place)])
+    return max([earlier, *(row.newest_ms for row in replica.log.rows() if row.base < position)])
 
 
 def _failed(replica: Replica, error: BaseException) -> None:
@@ -121,13 +121,13 @@ def _failed(replica: Replica, error: BaseException) -> None:
         raise error
 
 
-def fold_producers(replica: Replica, place: Position) -> Job[bytes]:
-    """Compute the producers' state at `place` from their state at the log's start and the batches in between.
+def fold_producers(replica: Replica, position: Position) -> Job[bytes]:
+    """Compute the producers' state at `position` from their state at the log's start and the batches in between.
 
-    Expired producers are left out, and so are transactions that were aborted before `place`.
+    Expired producers are left out, and so are transactions that were aborted before `position`.
     """
     before, known = replica.log.start_producers(), replica.producers.state.numbers()
-    batches, level = replica.log.beginning.producers_before(place), replica.producers.level.now
+    batches, level = replica.log.beginning.producers_before(position), replica.producers.level.now
 
     def job() -> Job[bytes]:
         state = ProducerState.decode(before)
@@ -136,7 +136,7 @@ def fold_producers(replica: Replica, place: Position) -> Job[bytes]:
             if count % HEADERS == 0:
                 yield
         state.keep(known)
-        state.transactions.aborted.forget(place.offset)
+        state.transactions.aborted.forget(position.offset)
         return state.encode(level)
 
     return job()

@@ -47,7 +47,7 @@ def ended_transactions(replica: Replica, settled: Offset) -> EndedTransactions |
     log, transactions = replica.log, replica.producers.state.transactions
     if not transactions:
         return None
-    saved, at_start = log.snapshots.oldest_place(), ProducerState.decode(log.start_producers()).transactions
+    saved, at_start = log.snapshots.oldest_offset(), ProducerState.decode(log.start_producers()).transactions
     settled = min(settled, log.compacted, settled if saved is None else saved)
     return EndedTransactions(transactions.aborted, at_start.open, settled)
 
@@ -183,12 +183,14 @@ class CompactionRounds:
             return
         topics = self._state().topics.topics
         compacted = [name for name, topic in topics.items() if "compact" in topic.configs.get("cleanup.policy", "")]
-        places = [TopicPartition(name, index) for name in compacted for index in range(len(topics[name].partitions))]
+        partitions = [
+            TopicPartition(name, index) for name in compacted for index in range(len(topics[name].partitions))
+        ]
         self._looking = True
         try:
-            async for place in Pace(Turns(self._clock)).through(places, UNITS):
-                if found := self._gain(place, now_ms):
-                    due.append((found[1].overdue, found[1].dirty, place))
+            async for tp in Pace(Turns(self._clock)).through(partitions, UNITS):
+                if found := self._gain(tp, now_ms):
+                    due.append((found[1].overdue, found[1].dirty, tp))
         finally:
             self._looking = False
         # Assess the log again, because it may have changed while the others were assessed.
@@ -200,9 +202,9 @@ class CompactionRounds:
                 self._current, CompactionPass, self._cleaner, self._current, gain.segments, now_ms, policy
             )
 
-    def _gain(self, place: TopicPartition, now_ms: int) -> tuple[Replica, CompactionGain, CompactionConfig] | None:
+    def _gain(self, tp: TopicPartition, now_ms: int) -> tuple[Replica, CompactionGain, CompactionConfig] | None:
         """The replica, estimated benefit and policy for compacting a partition; None if no pass is due on this node."""
-        replica, topic = self._replicas.by_name.get(place), self._state().topics.topics.get(place.topic)
+        replica, topic = self._replicas.by_name.get(tp), self._state().topics.topics.get(tp.topic)
         if replica is None or topic is None or self._cleaner.is_busy(replica):
             return None
         policy = CompactionConfig.of(topic.configs)

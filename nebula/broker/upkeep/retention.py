@@ -32,7 +32,7 @@ GroupNeedsQuery = list[tuple[int, list[str]]]
 class GroupNeeds(Protocol):
     """The offsets that consumer groups have read in the requested topics."""
 
-    def needs(self, idle_ms: int, place: TopicPartition) -> NeededOffsets: ...
+    def needs(self, idle_ms: int, tp: TopicPartition) -> NeededOffsets: ...
 
 
 class RetentionRounds:
@@ -84,17 +84,17 @@ class RetentionRounds:
             if MIRROR in topic.own and name in policies:  # its log start follows the source's
                 policies[name] = policies[name]._replace(delete=False)
         consumed = await self._consumed(self._question(policies))
-        for number, (place, replica) in enumerate(list(self._replicas.by_name.items())):
-            policy = policies.get(place.topic)
+        for number, (tp, replica) in enumerate(list(self._replicas.by_name.items())):
+            policy = policies.get(tp.topic)
             if policy is not None and self._replicas.has(replica):
-                needs = consumed.needs(policy.idle_ms, place)
-                self._cleaner.call_replica(replica, self._one, replica, policy, local.get(place.topic), needs)
+                needs = consumed.needs(policy.idle_ms, tp)
+                self._cleaner.call_replica(replica, self._one, replica, policy, local.get(tp.topic), needs)
             if number % SLICE == SLICE - 1:
                 await pause(self._clock)
 
     def _question(self, policies: dict[str, RetentionConfig]) -> GroupNeedsQuery:
         """The topics with partitions led by this node whose retention depends on consumer groups."""
-        led = {place.topic for place in self._replicas.leading.values()}
+        led = {tp.topic for tp in self._replicas.leading.values()}
         by_idle: dict[int, list[str]] = {}
         for name, policy in policies.items():
             if name in led and policy.asks_groups:

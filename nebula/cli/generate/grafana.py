@@ -250,15 +250,15 @@ def _panels() -> Iterator[dict[str, Any]]:
         panels: list[dict[str, Any]] = []
         for panel in row.panels:
             across, down = len(panels) % (COLUMNS // row.width), len(panels) // (COLUMNS // row.width)
-            place = {"x": across * row.width, "y": y + down * row.height, "w": row.width, "h": row.height}
+            grid_position = {"x": across * row.width, "y": y + down * row.height, "w": row.width, "h": row.height}
             number += 1
-            panels.append(_panel(number, panel, place))
+            panels.append(_panel(number, panel, grid_position))
         y += -(-len(panels) * row.width // COLUMNS) * row.height if row.open else 0
         yield {**heading, "panels": [] if row.open else panels}
         yield from panels if row.open else ()
 
 
-def _panel(number: int, panel: Panel, place: dict[str, int]) -> dict[str, Any]:
+def _panel(number: int, panel: Panel, grid_position: dict[str, int]) -> dict[str, Any]:
     targets = [
         {"refId": chr(ord("A") + at), "datasource": SOURCE, "expr": expression, "legendFormat": legend}
         for at, (expression, legend) in enumerate(panel.queries)
@@ -271,5 +271,5 @@ def _panel(number: int, panel: Panel, place: dict[str, int]) -> dict[str, Any]:
         look = {"type": "stat", "options": {"colorMode": "background", "graphMode": "none"}}
     return {
         "id": number, "title": panel.title, "description": panel.description, **look, "datasource": SOURCE,
-        "gridPos": place, "fieldConfig": {"defaults": defaults, "overrides": []}, "targets": targets,
+        "gridPos": grid_position, "fieldConfig": {"defaults": defaults, "overrides": []}, "targets": targets,
     }  # fmt: skip

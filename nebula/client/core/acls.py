@@ -20,7 +20,7 @@ KINDS = {"any": 1, "topic": 2, "group": 3, "cluster": 4, "transactional-id": 5, 
 """ACL resource types, with Kafka's codes."""
 PATTERNS = {"any": 1, "match": 2, "literal": 3, "prefix": 4}
 PERMISSIONS = {None: 1, False: 2, True: 3}
-AT_ONCE = 1000
+ACLS_PER_REQUEST = 1000
 """Rules in one request: nodes take no more."""
 THE_CLUSTER = "kafka-cluster"
 """The name of the one resource of the kind "cluster"."""
@@ -87,9 +87,11 @@ class AclCalls:
         """Add rules. One that is there already is no error."""
         creations = [acl_fields(acl) for acl in acls]
         errors: list[ClientError] = []
-        for first in range(0, len(creations), AT_ONCE):
+        for first in range(0, len(creations), ACLS_PER_REQUEST):
             try:
-                await self._ask(CREATE_ACLS, {"creations": creations[first : first + AT_ONCE]}, "adding ACLs", deadline)
+                await self._ask(
+                    CREATE_ACLS, {"creations": creations[first : first + ACLS_PER_REQUEST]}, "adding ACLs", deadline
+                )
             except ClientError as refused:
                 if refused.kafka_code is None:
                     raise

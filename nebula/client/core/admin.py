@@ -120,35 +120,35 @@ class TopicCalls:
         return await self._described(known, deadline, offsets)
 
     async def _described(self, known: Mapping[str, KnownTopic], deadline: float, offsets: bool) -> list[TopicInfo]:
-        places = {
+        partitions = {
             name: [TopicPartition(name, index) for index in range(len(topic.leaders))] for name, topic in known.items()
         }
-        led = [place for name, topic in known.items() for place in places[name] if topic.leaders[place.partition] >= 0]
+        led = [tp for name, topic in known.items() for tp in partitions[name] if topic.leaders[tp.partition] >= 0]
         low, high = (await self.ends(led, deadline)) if offsets and led else ({}, {})
         return [
             TopicInfo(name, topic.id, topic.internal, [
                 PartitionInfo(
-                    place.partition, topic.leaders[place.partition], topic.terms[place.partition],
-                    topic.replicas[place.partition], topic.isr[place.partition], low.get(place, -1), high.get(place, -1),
+                    tp.partition, topic.leaders[tp.partition], topic.terms[tp.partition],
+                    topic.replicas[tp.partition], topic.isr[tp.partition], low.get(tp, -1), high.get(tp, -1),
                 )
-                for place in places[name]
+                for tp in partitions[name]
             ])
             for name, topic in known.items()
         ]  # fmt: skip
 
     async def ends(
-        self, places: list[TopicPartition], deadline: float
+        self, partitions: list[TopicPartition], deadline: float
     ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
         """The start and end offsets of the partitions whose leaders respond in time."""
         found: list[dict[TopicPartition, tuple[int, int]]] = [{}, {}]
         deadline = min(deadline, self._cluster.loop.now + ENDS_S)
         try:
             for offsets, end in zip(found, (EARLIEST, LATEST), strict=True):
-                await list_offsets(self._cluster, dict.fromkeys(places, end), deadline, 0, offsets)
+                await list_offsets(self._cluster, dict.fromkeys(partitions, end), deadline, 0, offsets)
         except ClientError as failed:
             if not failed.retriable:
                 raise
-        low, high = ({place: offset for place, (offset, _time) in offsets.items()} for offsets in found)
+        low, high = ({tp: offset for tp, (offset, _time) in offsets.items()} for offsets in found)
         return low, high
 
     async def create(
@@ -184,20 +184,20 @@ class TopicCalls:
         await self.change(apis.CREATE_PARTITIONS, body, f"adding partitions to {name!r}", deadline, so_many)
         await self._cluster.refresh([name])
 
-    async def delete_records(self, place: TopicPartition, before: int, deadline: float) -> int:
+    async def delete_records(self, tp: TopicPartition, before: int, deadline: float) -> int:
         """Delete the records below an offset (-1: all). Returns the offset at which the partition now begins."""
-        part = {"partition_index": place.partition, "offset": before}
-        body = {"topics": [{"name": place.topic, "partitions": [part]}], "timeout_ms": self._patience(deadline)}
+        part = {"partition_index": tp.partition, "offset": before}
+        body = {"topics": [{"name": tp.topic, "partitions": [part]}], "timeout_ms": self._patience(deadline)}
 
         async def ask(connection: Any) -> int:
             response = (await connection.call(apis.DELETE_RECORDS, body, self._cluster.timeout(deadline))).body
             row = response["topics"][0]["partitions"][0]
             if row["error_code"]:
                 why = ": its topic is compacted, or is a mirror" if row["error_code"] == errors.POLICY_VIOLATION else ""
-                raise from_kafka(row["error_code"], f"deleting records of {place}{why}")
+                raise from_kafka(row["error_code"], f"deleting records of {tp}{why}")
             return int(row["low_watermark"])
 
-        return await self._cluster.leader_call(place, ask, deadline)
+        return await self._cluster.leader_call(tp, ask, deadline)
 
     async def configs(self, name: str, deadline: float, kind: int = TOPIC) -> dict[str, Config]:
         """The configs of a topic (or of another `kind`), by their names. :raises NoSuchTopic: there is none of this name."""
@@ -419,7 +419,7 @@ def _check(row: Mapping[str, Any], what: str) -> None:
 
 CONTROLLER = TopicPartition("__cluster_metadata", 0)
 """The group that holds nodes, topics and configs, under Kafka's name for it."""
-AT_ONCE = 500
+PARTITIONS_PER_REQUEST = 500
 """The maximum number of partitions per request, so that the node does not stall while it responds."""
 
 
@@ -443,17 +443,21 @@ class Quorum(NamedTuple):
         return len(self.voters) // 2 + 1
 
 
-async def quorums(cluster: Cluster, places: Iterable[TopicPartition], deadline: float) -> dict[TopicPartition, Quorum]:
+async def quorums(
+    cluster: Cluster, partitions: Iterable[TopicPartition], deadline: float
+) -> dict[TopicPartition, Quorum]:
     """Query each leader for its partitions. Partitions without a leader, or whose leader does not respond, are omitted."""
     by_leader: dict[int, list[TopicPartition]] = {}
-    for place in places:
-        by_leader.setdefault(cluster.metadata.leader(place) if place != CONTROLLER else -1, []).append(place)
+    for tp in partitions:
+        by_leader.setdefault(cluster.metadata.leader(tp) if tp != CONTROLLER else -1, []).append(tp)
     found: dict[TopicPartition, Quorum] = {}
     for leader, led in by_leader.items():
-        for first in range(0, len(led), AT_ONCE):
+        for first in range(0, len(led), PARTITIONS_PER_REQUEST):
             try:
                 if leader >= 0:
-                    found |= await _ask(cluster, cluster.node(leader), led[first : first + AT_ONCE], deadline)
+                    found |= await _ask(
+                        cluster, cluster.node(leader), led[first : first + PARTITIONS_PER_REQUEST], deadline
+                    )
                 elif CONTROLLER in led:
                     found |= await _ask(cluster, None, [CONTROLLER], deadline)
             except ClientError:
@@ -462,10 +466,10 @@ async def quorums(cluster: Cluster, places: Iterable[TopicPartition], deadline: 
 
 
 async def _ask(
-    cluster: Cluster, connection: Connection | None, places: list[TopicPartition], deadline: float
+    cluster: Cluster, connection: Connection | None, partitions: list[TopicPartition], deadline: float
 ) -> dict[TopicPartition, Quorum]:
     """Send one request; without a connection, to any node."""
-    body = {"topics": apis.by_topic(((place, {"partition_index": place.partition}) for place in places), "topic_name")}
+    body = {"topics": apis.by_topic(((tp, {"partition_index": tp.partition}) for tp in partitions), "topic_name")}
     if connection is None:
         response = await cluster.any_node(apis.DESCRIBE_QUORUM, body, deadline)
     else:

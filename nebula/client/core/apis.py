@@ -61,11 +61,11 @@ def by_topic(
 ) -> list[dict[str, Any]]:
     """Group per-partition rows by topic, as requests do. `name` and `partitions` are the request's names for these fields."""
     topics: dict[str, list[Any]] = {}
-    for place, row in rows:
-        topics.setdefault(place.topic, []).append(row)
+    for tp, row in rows:
+        topics.setdefault(tp.topic, []).append(row)
     return [{name: topic, partitions: each} for topic, each in topics.items()]
 
 
-def numbers_by_topic(places: Iterable[TopicPartition], partitions: str) -> list[dict[str, Any]]:
+def numbers_by_topic(tps: Iterable[TopicPartition], partitions: str) -> list[dict[str, Any]]:
     """The same where a partition is only its number."""
-    return by_topic(((place, place.partition) for place in places), partitions=partitions)
+    return by_topic(((tp, tp.partition) for tp in tps), partitions=partitions)

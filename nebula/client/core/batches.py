@@ -198,16 +198,16 @@ class PartitionQueue:
         "identity",
         "node",
         "pause_until",
-        "place",
         "sent",
         "sequence",
         "serial",
+        "tp",
         "used",
         "waiting",
     )  # fmt: skip
 
-    def __init__(self, place: TopicPartition) -> None:
-        self.place = place
+    def __init__(self, tp: TopicPartition) -> None:
+        self.tp = tp
         self.waiting: list[OutgoingBatch] = []
         """Batches that were never sent. The last one may still get records."""
         self.sent: list[OutgoingBatch] = []

@@ -221,7 +221,7 @@ def build(
     return repacked(batch, codec)
 
 
-def read(data: memoryview, low: int, place: TopicPartition, aborted: Sequence[dict[str, int]] = ()) -> list[Message]:
+def read(data: memoryview, low: int, tp: TopicPartition, aborted: Sequence[dict[str, int]] = ()) -> list[Message]:
     """The records in whole batches, from offset `low` on, without control batches and records of aborted transactions.
 
     :raises nebula.model.InvalidBatch: a batch is corrupt.
@@ -234,7 +234,7 @@ def read(data: memoryview, low: int, place: TopicPartition, aborted: Sequence[di
         if header.attributes & CONTROL or header.end_offset <= low:
             continue
         reader = _compiled_reader() if header.count >= FAST_FROM and not header.codec else None
-        found = _read_compiled(reader, data[at : at + header.size], place) if reader else _read_own(data, at, place)
+        found = _read_compiled(reader, data[at : at + header.size], tp) if reader else _read_own(data, at, tp)
         if header.base_offset < low:
             found = [record for record in found if record.offset >= low]
         records += found
@@ -261,14 +261,14 @@ class AbortedBatches:
         return True
 
 
-def _read_compiled(reader: Callable[..., Any], batch: memoryview, place: TopicPartition) -> list[Message]:
-    new, (topic, partition) = tuple.__new__, place
+def _read_compiled(reader: Callable[..., Any], batch: memoryview, tp: TopicPartition) -> list[Message]:
+    new, (topic, partition) = tuple.__new__, tp
     return [
         new(Message, (topic, partition, r.offset, r.timestamp, r.key, r.value, tuple(r.headers) if r.headers else ()))
         for r in reader(bytes(batch))
     ]
 
 
-def _read_own(data: memoryview, at: int, place: TopicPartition) -> list[Message]:
+def _read_own(data: memoryview, at: int, tp: TopicPartition) -> list[Message]:
     new = tuple.__new__
-    return [new(Message, place + record) for record in read_records(data, at)]
+    return [new(Message, tp + record) for record in read_records(data, at)]

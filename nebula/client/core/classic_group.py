@@ -108,15 +108,15 @@ class ClassicGroupConsumer(GroupConsumer):
         self._count_at = self._loop.now + RECOUNT_MISSING
         self._beat_at = self._loop.now
         mine = set(joined.assignment)
-        fresh = [place for place in joined.assignment if place not in self.positions]
+        fresh = [tp for tp in joined.assignment if tp not in self.positions]
         starts = await self._with_heartbeats(self._starts(fresh)) if fresh else {}
-        lost = [each for place, each in self.positions.items() if place not in mine]
+        lost = [each for tp, each in self.positions.items() if tp not in mine]
         if lost:
             await self._with_heartbeats(self._hand_over(lost), finish=True)
         self._take_over(joined.assignment, starts)
         # Partitions that a cooperative member gave up are assigned in one more rebalance.
         self._stable = eager or not lost
-        self._notify_listener(fresh, [place for place in owned if place not in mine])
+        self._notify_listener(fresh, [tp for tp in owned if tp not in mine])
 
     async def _with_heartbeats(self, step: Coroutine[Any, None, T], finish: bool = False) -> T:
         """Run a step of a rebalance that may take longer than a session, such as waiting for the program or for a transaction.
@@ -236,7 +236,7 @@ class GroupMembership:
     async def _sync(
         self, assignor: str, counts: dict[str, int] | None, parts: Mapping[str, AssignedPartitions]
     ) -> GroupAssignment:
-        rows = [{"member_id": name, "assignment": encode_assignment(places)} for name, places in parts.items()]
+        rows = [{"member_id": name, "assignment": encode_assignment(partitions)} for name, partitions in parts.items()]
         body = {**self._identity(), "protocol_type": KIND, "protocol_name": assignor, "assignments": rows}
         response = await self._call(SYNC_GROUP, body, self._cluster.settings.rebalance_timeout + SPARE)
         return GroupAssignment(self.generation, assignor, decode_assignment(response["assignment"]), counts)

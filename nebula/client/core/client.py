@@ -239,9 +239,9 @@ class Core:
 
     def reader_of(self, record: Message) -> tuple[Consumer | None, ReadPosition | None]:
         """The consumer that has just returned this record and, if an iterator did, its position. May be called in any thread."""
-        place = TopicPartition(record.topic, record.partition)
+        tp = TopicPartition(record.topic, record.partition)
         for consumer in self._open:
-            if (position := consumer.positions.get(place)) is not None and position.given is record:
+            if (position := consumer.positions.get(tp)) is not None and position.given is record:
                 return consumer, position
         return next((each for each in self._open if any(polled is record for polled in each.batch)), None), None
 
@@ -269,7 +269,7 @@ class Core:
                 )
             assignor = None if given.assignors == DEFAULT_ASSIGNORS else given.assignors[0]
             return CoordinatedGroupConsumer(self.cluster, name, given.group, topics, assignor=assignor, **more)
-        places: dict[TopicPartition, Start] = {}
+        partitions: dict[TopicPartition, Start] = {}
         ends: dict[TopicPartition, Start] = {}
         for topic in topics:
             notice = self.loop.at(self.loop.now + NOTICE_S, self._tell_missing, topic)
@@ -281,11 +281,11 @@ class Core:
             for number in wanted:
                 if not 0 <= number < len(known.leaders):
                     raise NoSuchTopic(f"{topic}-{number}: the topic has {len(known.leaders)} partitions")
-            places |= starts_by_partition(given.start, topic, len(known.leaders), wanted, "earliest")
+            partitions |= starts_by_partition(given.start, topic, len(known.leaders), wanted, "earliest")
             if given.end is not None:
                 ends |= starts_by_partition(given.end, topic, len(known.leaders), wanted, "latest")
         made = Consumer(self.cluster, name)
-        made.assign(places, given.reset)
+        made.assign(partitions, given.reset)
         if given.end is not None:
             await made.end_at(ends, deadline)
         return made

@@ -376,41 +376,41 @@ class Cluster:
         """The cluster's addresses, for messages."""
         return ", ".join(map(str, self.seeds[:3])) or "no address"
 
-    async def leader(self, place: TopicPartition, deadline: float) -> int:
+    async def leader(self, tp: TopicPartition, deadline: float) -> int:
         """Node id of a partition's leader. :raises NotLeader: it has no leader before the deadline."""
 
         async def ask() -> int:
-            topic = await self.topic(place.topic, deadline, partition=place.partition)
-            if place.partition >= len(topic.leaders) or place.partition < 0:
-                raise NotRetried(from_kafka(3, f"{place}: the topic has {len(topic.leaders)} partitions"))
-            leader = self.metadata.leader(place)
+            topic = await self.topic(tp.topic, deadline, partition=tp.partition)
+            if tp.partition >= len(topic.leaders) or tp.partition < 0:
+                raise NotRetried(from_kafka(3, f"{tp}: the topic has {len(topic.leaders)} partitions"))
+            leader = self.metadata.leader(tp)
             if leader < 0:
-                await self.refresh([place.topic])
-                leader = self.metadata.leader(place)
+                await self.refresh([tp.topic])
+                leader = self.metadata.leader(tp)
             if leader < 0:
-                raise from_kafka(5, f"{place} has no leader right now")
+                raise from_kafka(5, f"{tp} has no leader right now")
             return leader
 
         try:
-            return await self.retried(f"finding the leader of {place}", ask, deadline)
+            return await self.retried(f"finding the leader of {tp}", ask, deadline)
         except NotRetried as gone:
             raise gone.error from None
 
     async def leader_call(
-        self, place: TopicPartition, attempt: Callable[[Connection], Awaitable[T]], deadline: float
+        self, tp: TopicPartition, attempt: Callable[[Connection], Awaitable[T]], deadline: float
     ) -> T:
         """Call `attempt` with a connection to the partition's leader, with retries. After a failure the leader is looked up again."""
 
         async def once() -> T:
-            leader = await self.leader(place, deadline)
+            leader = await self.leader(tp, deadline)
             try:
                 return await attempt(self.node(leader))
             except ClientError as failed:
                 if failed.retriable:
-                    self.metadata.lost(place)
+                    self.metadata.lost(tp)
                 raise
 
-        return await self.retried(f"sending a request to the leader of {place}", once, deadline)
+        return await self.retried(f"sending a request to the leader of {tp}", once, deadline)
 
     def close(self) -> None:
         """Close every connection; requests that wait fail with `ClientClosed`."""
@@ -514,36 +514,36 @@ class Metadata:
         known = self.topics.get(topic)
         return len(known.leaders) if known is not None and not known.error else 0
 
-    def leader(self, place: TopicPartition) -> int:
+    def leader(self, tp: TopicPartition) -> int:
         """Node id of the leader; -1 if it is not known or there is none."""
-        known = self.topics.get(place.topic)
-        if known is None or place.partition >= len(known.leaders):
+        known = self.topics.get(tp.topic)
+        if known is None or tp.partition >= len(known.leaders):
             return -1
-        leader = known.leaders[place.partition]
+        leader = known.leaders[tp.partition]
         return leader if leader in self.nodes else -1
 
-    def term(self, place: TopicPartition) -> int:
+    def term(self, tp: TopicPartition) -> int:
         """The leader's term; -1 if it is not known."""
-        known = self.topics.get(place.topic)
-        return known.terms[place.partition] if known is not None and place.partition < len(known.terms) else -1
+        known = self.topics.get(tp.topic)
+        return known.terms[tp.partition] if known is not None and tp.partition < len(known.terms) else -1
 
-    def hint(self, place: TopicPartition, row: dict[str, Any]) -> bool:
+    def hint(self, tp: TopicPartition, row: dict[str, Any]) -> bool:
         """Learn the new leader from a refusal that names it (KIP-951). Was it new to us?"""
         named = row.get("current_leader") or {}
-        known = self.topics.get(place.topic)
+        known = self.topics.get(tp.topic)
         leader, term = named.get("leader_id", -1), named.get("leader_epoch", -1)
-        if known is None or leader not in self.nodes or place.partition >= len(known.leaders):
+        if known is None or leader not in self.nodes or tp.partition >= len(known.leaders):
             return False
-        if term <= known.terms[place.partition]:
+        if term <= known.terms[tp.partition]:
             return False
-        known.leaders[place.partition], known.terms[place.partition] = leader, term
+        known.leaders[tp.partition], known.terms[tp.partition] = leader, term
         return True
 
-    def lost(self, place: TopicPartition) -> None:
+    def lost(self, tp: TopicPartition) -> None:
         """Forget a partition's leader, which did not respond or no longer leads. The next refresh finds the new one."""
-        known = self.topics.get(place.topic)
-        if known is not None and place.partition < len(known.leaders):
-            known.leaders[place.partition] = -1
+        known = self.topics.get(tp.topic)
+        if known is not None and tp.partition < len(known.leaders):
+            known.leaders[tp.partition] = -1
 
 
 # Pauses between retries: doubled each time, with jitter, so that clients that failed together do not retry together.

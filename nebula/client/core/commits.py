@@ -99,21 +99,21 @@ class NonMemberCoordinator(Coordinator):
 
 
 async def fetch_committed(
-    coordinator: Coordinator, places: Iterable[TopicPartition] | None, deadline: float, stable: bool = True
+    coordinator: Coordinator, partitions: Iterable[TopicPartition] | None, deadline: float, stable: bool = True
 ) -> dict[TopicPartition, CommittedOffset]:
     """The committed offsets of these partitions, or of all. :raises ClientError: they could not be read before the deadline.
 
     :param stable: wait for transactions that are about to commit others (KIP-447): a consumer needs that, and monitoring does not.
     """
-    rows = await fetch_offset_rows(coordinator, places, deadline, stable)
-    return {place: CommittedOffset(row["committed_offset"], row["metadata"] or "") for place, row in rows.items()}
+    rows = await fetch_offset_rows(coordinator, partitions, deadline, stable)
+    return {tp: CommittedOffset(row["committed_offset"], row["metadata"] or "") for tp, row in rows.items()}
 
 
 async def fetch_offset_rows(
-    coordinator: Coordinator, places: Iterable[TopicPartition] | None, deadline: float, stable: bool
+    coordinator: Coordinator, partitions: Iterable[TopicPartition] | None, deadline: float, stable: bool
 ) -> dict[TopicPartition, dict[str, Any]]:
     """Like `fetch_committed`, with each partition's whole row of the response."""
-    rows = None if places is None else apis.numbers_by_topic(places, "partition_indexes")
+    rows = None if partitions is None else apis.numbers_by_topic(partitions, "partition_indexes")
     body = {"group_id": coordinator.group, "topics": rows, "require_stable": stable}
 
     async def ask() -> dict[TopicPartition, dict[str, Any]]:
@@ -121,10 +121,10 @@ async def fetch_offset_rows(
         found = {}
         for topic in response["topics"]:
             for row in topic["partitions"]:
-                place = TopicPartition(topic["name"], row["partition_index"])
+                tp = TopicPartition(topic["name"], row["partition_index"])
                 if row["error_code"]:
-                    coordinator.refused(row["error_code"], f", {place}")
-                found[place] = row
+                    coordinator.refused(row["error_code"], f", {tp}")
+                found[tp] = row
         return found
 
     return await coordinator.cluster.retried("reading committed offsets", ask, deadline)
@@ -148,11 +148,11 @@ async def commit(
     :param tags: Nebula's own fields for the rows of some partitions.
     """
     rows = {
-        place: {"partition_index": place.partition, "committed_offset": offset, "committed_metadata": metadata}
-        for place, (offset, metadata) in offsets.items()
+        tp: {"partition_index": tp.partition, "committed_offset": offset, "committed_metadata": metadata}
+        for tp, (offset, metadata) in offsets.items()
     }
-    for place, fields in (tags or {}).items():
-        rows[place].update(fields)
+    for tp, fields in (tags or {}).items():
+        rows[tp].update(fields)
     body = {
         **(producer or {}),
         "group_id": coordinator.group,

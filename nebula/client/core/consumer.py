@@ -39,11 +39,11 @@ def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message]:
     because it only sets numbers.
     """
     positions: Mapping[tuple[str, int], ReadPosition] = dict(consumer.positions)  # type: ignore[arg-type]  # they equal tuples
-    tokens = {place: each.token for place, each in positions.items()}
+    tokens = {tp: each.token for tp, each in positions.items()}
     for record in records:
-        place = record[0], record[1]
-        each = positions.get(place)
-        if each is None or each.token != tokens[place]:
+        tp = record[0], record[1]
+        each = positions.get(tp)
+        if each is None or each.token != tokens[tp]:
             continue
         offset = record.offset
         each.tries, again = 0, True
@@ -54,9 +54,9 @@ def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message]:
                 each.given, each.handed = record, offset + 1
             yield record
             consumer.came_back = True
-            again, each.again = each.again and each.token == tokens[place], False
+            again, each.again = each.again and each.token == tokens[tp], False
         else:
-            if each.token == tokens[place]:
+            if each.token == tokens[tp]:
                 each.done = offset + 1
         each.given = None
 
@@ -99,42 +99,38 @@ class Consumer:
     def assign(self, starts: Mapping[TopicPartition, Start], reset: Start | None = None) -> None:
         """Read exactly these partitions. Partitions that are already assigned keep their position."""
         self._fetcher.reset = reset
-        kept = {place: self.positions[place] for place in starts if place in self.positions}
-        for place, each in self.positions.items():
-            if place not in kept:
+        kept = {tp: self.positions[tp] for tp in starts if tp in self.positions}
+        for tp, each in self.positions.items():
+            if tp not in kept:
                 each.token += 1
-        fresh = {
-            place: ReadPosition(place, start, self._loop.new_lock())
-            for place, start in starts.items()
-            if place not in kept
-        }
+        fresh = {tp: ReadPosition(tp, start, self._loop.new_lock()) for tp, start in starts.items() if tp not in kept}
         self._fetcher.positions = {**kept, **fresh}
         self.outage.keep(self.positions)
         self._fetcher.pump_soon()
 
-    def position(self, place: TopicPartition) -> ReadPosition:
+    def position(self, tp: TopicPartition) -> ReadPosition:
         """The position in a partition. :raises NotAssigned: this consumer does not read it."""
-        found = self.positions.get(place)
+        found = self.positions.get(tp)
         if found is None:
-            raise NotAssigned(f"{place} is not assigned to this consumer")
+            raise NotAssigned(f"{tp} is not assigned to this consumer")
         return found
 
-    def seek(self, place: TopicPartition, start: Start) -> None:
+    def seek(self, tp: TopicPartition, start: Start) -> None:
         """Continue from another offset. :raises NotAssigned: this consumer does not read the partition."""
         if offsets := partition_offsets(start):
-            if place.partition not in offsets:
-                raise InvalidArgument(f"the position {start!r} has no offset for {place}")
-            start = offsets[place.partition]
-        self.position(place).seek(start)
+            if tp.partition not in offsets:
+                raise InvalidArgument(f"the position {start!r} has no offset for {tp}")
+            start = offsets[tp.partition]
+        self.position(tp).seek(start)
         self.loop_over = False
         self._fetcher.pump_soon()
 
-    def pause(self, places: Iterable[TopicPartition], paused: bool = True) -> None:
+    def pause(self, partitions: Iterable[TopicPartition], paused: bool = True) -> None:
         """Pause or resume these partitions or, if none are named, all. Fetched records are kept.
 
         :raises NotAssigned: this consumer does not read one of them.
         """
-        for each in [self.position(place) for place in places] or list(self.positions.values()):
+        for each in [self.position(tp) for tp in partitions] or list(self.positions.values()):
             each.paused = paused
         self._fetcher.pump_soon()
         self._wake()
@@ -236,12 +232,12 @@ class Consumer:
         last = {TopicPartition(record.topic, record.partition): record for record in records}
         for record in reversed(records):
             first[TopicPartition(record.topic, record.partition)] = record
-        for place, record in first.items():
-            each = self.positions.get(place)
+        for tp, record in first.items():
+            each = self.positions.get(tp)
             if each is None:
                 continue
             # The position may have moved past transaction markers that follow the last record.
-            if each.taken == last[place].offset + 1 or each.done <= record.offset < each.taken:
+            if each.taken == last[tp].offset + 1 or each.done <= record.offset < each.taken:
                 each.seek(record.offset)
         self._fetcher.pump_soon()
 
@@ -266,17 +262,17 @@ class Consumer:
         isolation = 1 if self._cluster.settings.isolation == "read_committed" else 0
         found = await offsets_at(self._cluster, ends, deadline, isolation)
         self._bounded = True
-        for place, offset in found.items():
-            self.positions[place].stop = offset
-        beyond = [place for place, stop in found.items() if self.positions[place].fetch_at > stop]
+        for tp, offset in found.items():
+            self.positions[tp].stop = offset
+        beyond = [tp for tp, stop in found.items() if self.positions[tp].fetch_at > stop]
         if not beyond or self._fetcher.reset is not None:
             return
         highs = await list_offsets(self._cluster, dict.fromkeys(beyond, LATEST), deadline)  # with open transactions
         lows = await list_offsets(self._cluster, dict.fromkeys(beyond, EARLIEST), deadline)
-        for place in beyond:
-            start, low, high = self.positions[place].fetch_at, lows[place][0], highs[place][0]
+        for tp in beyond:
+            start, low, high = self.positions[tp].fetch_at, lows[tp][0], highs[tp][0]
             if start > high:
-                text = f"{place} has the offsets {low} to {high}, which do not include {start}{time_hint(start)}"
+                text = f"{tp} has the offsets {low} to {high}, which do not include {start}{time_hint(start)}"
                 raise OffsetOutOfRange(text, low=low, high=high, kafka_code=OFFSET_OUT_OF_RANGE)
 
     @property
@@ -364,7 +360,7 @@ class Fetcher:
                 wake = min(wake, each.not_before)
             elif each.fetch_at < 0:
                 self._resolve_soon()
-            elif (node := self._source(each.place)) < 0:
+            elif (node := self._source(each.tp)) < 0:
                 unknown = True
             elif each.held < self._settings.partition_fetch_bytes and (room > 0 or not each.held):
                 by_node.setdefault(node, []).append(each)
@@ -374,10 +370,10 @@ class Fetcher:
             self._refresh_soon()
         self._alarm.at(wake)
 
-    def _source(self, place: TopicPartition) -> int:
+    def _source(self, tp: TopicPartition) -> int:
         """The node to read a partition from; negative if its leader is not known."""
-        nearby = self._nearby.serving(place)
-        return nearby if nearby != NOBODY else self._cluster.metadata.leader(place)
+        nearby = self._nearby.serving(tp)
+        return nearby if nearby != NOBODY else self._cluster.metadata.leader(tp)
 
     def _fetch(self, node: int, positions: list[ReadPosition]) -> None:
         purpose = next((purpose for purpose in self._purposes if (node, purpose) not in self._busy), None)
@@ -406,7 +402,7 @@ class Fetcher:
             self.pump_soon()
 
     def _ask(self, connection: Connection, positions: list[ReadPosition]) -> Any:
-        settings, wanted = self._settings, {each.place: each.fetch_at for each in positions}
+        settings, wanted = self._settings, {each.tp: each.fetch_at for each in positions}
         body = fetch_body(wanted, settings.partition_fetch_bytes, settings.fetch_max_bytes, self._isolation)
         body |= {"max_wait_ms": int(settings.fetch_max_wait * 1000), "rack_id": self._nearby.rack_for(wanted)}
         return connection.call(FETCH, body, settings.fetch_max_wait + settings.request_timeout)
@@ -414,7 +410,7 @@ class Fetcher:
     # Handling responses.
 
     def _take(self, response: NodeResponse, tokens: dict[ReadPosition, int]) -> None:
-        by_place = {each.place: each for each in tokens}
+        by_partition = {each.tp: each for each in tokens}
         if response.body.get("error_code"):
             error = from_kafka(response.body["error_code"], "fetching")
             for each in tokens:
@@ -422,31 +418,31 @@ class Fetcher:
             return
         for topic in response.body["responses"]:
             for row in topic["partitions"]:
-                found = by_place.get(TopicPartition(topic["topic"], row["partition_index"]))
+                found = by_partition.get(TopicPartition(topic["topic"], row["partition_index"]))
                 if found is not None and found.token == tokens[found]:
                     self._one_row(found, row)
         self._news()
 
     def _one_row(self, each: ReadPosition, row: dict[str, Any]) -> None:
         code = row["error_code"]
-        if code and self._nearby.failed(each.place):
+        if code and self._nearby.failed(each.tp):
             return
         if code == errors.NONE:
             nearby = row["preferred_read_replica"]
             if nearby != NOBODY:  # one that has just joined may not be known here yet: then the leader has to serve
-                self._nearby.named(each.place, nearby if nearby in self._cluster.metadata.nodes else NOBODY)
-            self._outage.answers(each.place)
+                self._nearby.named(each.tp, nearby if nearby in self._cluster.metadata.nodes else NOBODY)
+            self._outage.answers(each.tp)
             each.high, each.low, each.failures = row["high_watermark"], row.get("log_start_offset", -1), 0
             try:
                 each.fetched(row["records"] or memoryview(b""), row.get("aborted_transactions") or [])
             except InvalidBatch as bad:
-                self._fail(each, CorruptRecords(f"{each.place} at offset {each.fetch_at}: {bad}"))
+                self._fail(each, CorruptRecords(f"{each.tp} at offset {each.fetch_at}: {bad}"))
         elif code == errors.OFFSET_OUT_OF_RANGE:
             each.fetching = True  # until the partition's first and last offset are known
             self._loop.background(self._out_of_range(each, each.token))
         else:
-            error = self._cluster.refusal(code, f"fetching from {each.place}", "READ", "TOPIC", each.place.topic)
-            hinted = self._cluster.metadata.hint(each.place, row)
+            error = self._cluster.refusal(code, f"fetching from {each.tp}", "READ", "TOPIC", each.tp.topic)
+            hinted = self._cluster.metadata.hint(each.tp, row)
             if code == errors.CORRUPT_MESSAGE:
                 self._fail(each, error)
             elif not hinted:
@@ -461,23 +457,23 @@ class Fetcher:
 
         A broker's failure without a reason passes: Kafka's own consumer fetches again too.
         """
-        if self._nearby.failed(each.place):
+        if self._nearby.failed(each.tp):
             return
         if not error.retriable and not isinstance(error, ServerError):
             self._fail(each, error)
             return
-        self._cluster.metadata.lost(each.place)
+        self._cluster.metadata.lost(each.tp)
         each.not_before = self._loop.now + pause(self._settings, self._cluster.environment, each.failures)
         each.failures += 1
-        self._outage.failed(each.place, error)
+        self._outage.failed(each.tp, error)
 
     async def _out_of_range(self, each: ReadPosition, token: int) -> None:
         """Handle an offset that is out of range: continue at one end of the partition, or report its bounds."""
         low = high = -1
         deadline = self._loop.now + self._settings.request_timeout
         try:
-            low = (await list_offsets(self._cluster, {each.place: EARLIEST}, deadline))[each.place][0]
-            high = (await list_offsets(self._cluster, {each.place: LATEST}, deadline, self._isolation))[each.place][0]
+            low = (await list_offsets(self._cluster, {each.tp: EARLIEST}, deadline))[each.tp][0]
+            high = (await list_offsets(self._cluster, {each.tp: LATEST}, deadline, self._isolation))[each.tp][0]
         except ClientError:
             pass  # the ends stay unknown, but the position is wrong anyway
         finally:
@@ -486,7 +482,7 @@ class Fetcher:
             if self.reset is not None:
                 each.seek(self.reset)
             else:
-                text = f"{each.place} has the offsets {low} to {high}, which do not include {each.fetch_at}{time_hint(each.fetch_at)}"
+                text = f"{each.tp} has the offsets {low} to {high}, which do not include {each.fetch_at}{time_hint(each.fetch_at)}"
                 self._fail(each, OffsetOutOfRange(text, low=low, high=high, kafka_code=errors.OFFSET_OUT_OF_RANGE))
         self.pump_soon()
 
@@ -503,13 +499,13 @@ class Fetcher:
         found: dict[TopicPartition, int] = {}
         error: ClientError | None = None
         try:
-            await offsets_at(self._cluster, {each.place: each.start for each in todo}, deadline, self._isolation, found)
+            await offsets_at(self._cluster, {each.tp: each.start for each in todo}, deadline, self._isolation, found)
         except ClientError as failed:
             error = failed
         finally:
             for each, token in todo.items():
-                if each.token == token and each.place in found:
-                    each.resolved(found[each.place])
+                if each.token == token and each.tp in found:
+                    each.resolved(found[each.tp])
                 elif each.token == token and error is not None:
                     self._passed(each, error)
             self._resolving = False
@@ -529,12 +525,12 @@ class Fetcher:
                     break
                 error: ClientError | None = None
                 try:
-                    await self._cluster.refresh({place.topic for place in self._leaderless()})
+                    await self._cluster.refresh({tp.topic for tp in self._leaderless()})
                 except ClientError as failed:
                     error = failed
                 lost = self._leaderless()
-                for place in lost:
-                    self._outage.failed(place, error or self._why_leaderless(place))
+                for tp in lost:
+                    self._outage.failed(tp, error or self._why_leaderless(tp))
                 if lost:
                     await self._loop.sleep(pause(self._settings, self._cluster.environment, failures))
                     failures += 1
@@ -543,12 +539,12 @@ class Fetcher:
             self._refreshing = False
 
     def _leaderless(self) -> list[TopicPartition]:
-        return [place for place in self.positions if self._cluster.metadata.leader(place) < 0]
+        return [tp for tp in self.positions if self._cluster.metadata.leader(tp) < 0]
 
-    def _why_leaderless(self, place: TopicPartition) -> ClientError:
-        known = self._cluster.metadata.topics.get(place.topic)
+    def _why_leaderless(self, tp: TopicPartition) -> ClientError:
+        known = self._cluster.metadata.topics.get(tp.topic)
         code = known.error if known is not None and known.error else errors.LEADER_NOT_AVAILABLE
-        return self._cluster.refusal(code, f"{place} on {self._cluster.where()}", "READ", "TOPIC", place.topic)
+        return self._cluster.refusal(code, f"{tp} on {self._cluster.where()}", "READ", "TOPIC", tp.topic)
 
 
 AVOIDED_S = 30.0
@@ -568,24 +564,24 @@ class NearbyReplicas:
         self._serving: dict[TopicPartition, tuple[int, float]] = {}
         """Each partition's serving node and its expiry time. `NOBODY` means that the leader must serve it."""
 
-    def serving(self, place: TopicPartition) -> int:
+    def serving(self, tp: TopicPartition) -> int:
         """The node to read from; `NOBODY`: the leader."""
-        node, until = self._serving.get(place, (NOBODY, 0.0))
+        node, until = self._serving.get(tp, (NOBODY, 0.0))
         return node if self._loop.now < until else NOBODY
 
-    def rack_for(self, places: Iterable[TopicPartition]) -> str:
+    def rack_for(self, partitions: Iterable[TopicPartition]) -> str:
         """The rack to name in a fetch of these partitions. Without one a leader serves them itself."""
         now = self._loop.now
-        known = (self._serving.get(place, (NOBODY, 0.0)) for place in places) if self._rack else ()
+        known = (self._serving.get(tp, (NOBODY, 0.0)) for tp in partitions) if self._rack else ()
         return "" if any(node == NOBODY and now < until for node, until in known) else self._rack
 
-    def named(self, place: TopicPartition, node: int) -> None:
+    def named(self, tp: TopicPartition, node: int) -> None:
         """Record a leader's preferred read replica. `NOBODY` means that the replica is unusable, so the leader must serve the partition."""
-        self._serving[place] = node, self._loop.now + self._lasts_s
+        self._serving[tp] = node, self._loop.now + self._lasts_s
 
-    def failed(self, place: TopicPartition) -> bool:
+    def failed(self, tp: TopicPartition) -> bool:
         """Reading has failed. True: not at the leader, which will be read from now."""
-        if self.serving(place) == NOBODY:
+        if self.serving(tp) == NOBODY:
             return False
-        self._serving[place] = NOBODY, self._loop.now + AVOIDED_S
+        self._serving[tp] = NOBODY, self._loop.now + AVOIDED_S
         return True

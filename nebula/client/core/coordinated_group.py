@@ -157,9 +157,9 @@ def is_pattern(topic: str) -> bool:
     return topic.startswith("^")
 
 
-def _by_topic(places: Iterable[IdentifiedPartition]) -> list[dict[str, Any]]:
+def _by_topic(partitions: Iterable[IdentifiedPartition]) -> list[dict[str, Any]]:
     rows: dict[bytes, list[int]] = {}
-    for topic_id, number in sorted(places):
+    for topic_id, number in sorted(partitions):
         rows.setdefault(topic_id, []).append(number)
     return [{"topic_id": topic_id, "partitions": numbers} for topic_id, numbers in rows.items()]
 
@@ -311,21 +311,21 @@ class CoordinatedGroupConsumer(GroupConsumer):
 
     async def _give_up(self) -> None:
         """Revoke the partitions that are no longer assigned, and report that to the coordinator."""
-        leaving = sorted(self._reads[place] for place in self._reads.keys() - self._goal)
-        await self._hand_over([self.positions[place] for place in leaving if place in self.positions])
+        leaving = sorted(self._reads[tp] for tp in self._reads.keys() - self._goal)
+        await self._hand_over([self.positions[tp] for tp in leaving if tp in self.positions])
         gone = sorted(set(leaving) & set(self._reads.values()))  # if the goal has changed, `_move` takes another step
-        self._read({each: place for each, place in self._reads.items() if place not in gone}, {})
+        self._read({each: tp for each, tp in self._reads.items() if tp not in gone}, {})
         self._notify_listener([], gone)
         self._beat_soon()
 
     async def _take_new(self) -> bool:
         """Start reading newly assigned partitions whose topic names are known. Returns whether there were any."""
         goal = self._goal
-        names = await names_of(self._cluster, {place.topic_id for place in goal})
+        names = await names_of(self._cluster, {tp.topic_id for tp in goal})
         fresh = {
-            place: TopicPartition(names[place.topic_id], place.partition)
-            for place in sorted(goal - self._reads.keys())
-            if place.topic_id in names
+            tp: TopicPartition(names[tp.topic_id], tp.partition)
+            for tp in sorted(goal - self._reads.keys())
+            if tp.topic_id in names
         }
         starts = await self._starts(sorted(fresh.values())) if fresh else {}
         if goal is not self._goal:
@@ -335,9 +335,9 @@ class CoordinatedGroupConsumer(GroupConsumer):
         self._beat_soon()
         return bool(fresh)
 
-    def _read(self, places: dict[IdentifiedPartition, TopicPartition], starts: dict[TopicPartition, Any]) -> None:
-        self._reads = places
-        self._take_over(list(places.values()), starts)
+    def _read(self, partitions: dict[IdentifiedPartition, TopicPartition], starts: dict[TopicPartition, Any]) -> None:
+        self._reads = partitions
+        self._take_over(list(partitions.values()), starts)
 
     def _lose(self) -> None:
         self._goal, self._reads, self._confirmed = IdentifiedPartitions(), {}, None

@@ -29,7 +29,7 @@ HEADER = CLIENT_PREFIX
 MAX_ERROR_LENGTH = 2000
 """The maximum length of an error text, in characters. Some errors quote their whole input."""
 MAX_TRACEBACK_LENGTH = 6000
-AT_ONCE = 500
+MAX_RECORDS_IN_FLIGHT = 500
 """Dead letters that are sent back together."""
 
 
@@ -141,17 +141,17 @@ async def resend(core: Core, topic: str, seconds: float, dry: bool) -> Resent:
     committed = await core.groups.offsets(group, core.loop.now + seconds)
     reader = await core.consumer([topic], core.loop.now + seconds, Consume(end="latest", reset="earliest"))
     try:
-        for place, each in committed.items():
-            if place in reader.positions:
-                reader.seek(place, each.offset)
+        for tp, each in committed.items():
+            if tp in reader.positions:
+                reader.seek(tp, each.offset)
         while not reader.at_end:
-            letters = await reader.records(AT_ONCE, seconds)
+            letters = await reader.records(MAX_RECORDS_IN_FLIGHT, seconds)
             if not letters and not reader.at_end:
                 raise reader.outage.error or TimedOut(f"no record of {topic} arrived within {seconds:g} s")
             ways = [await _way_back(core, letter, seconds) for letter in letters]
             if not dry:
                 await _publish(core, [way for way in ways if way is not None], seconds)
-                done = {place: each.handed for place, each in reader.positions.items() if each.handed >= 0}
+                done = {tp: each.handed for tp, each in reader.positions.items() if each.handed >= 0}
                 await core.groups.set_offsets(group, done, core.loop.now + seconds)
             for way in ways:
                 if way is None:
@@ -174,14 +174,14 @@ async def _way_back(core: Core, letter: Message, seconds: float) -> tuple[str, t
     offset = origin.offset_to_read
     if offset is None or origin.partition is None:
         return origin.topic, (origin.key, letter.value, origin.headers, None, origin.partition)
-    place = TopicPartition(origin.topic, origin.partition)
+    tp = TopicPartition(origin.topic, origin.partition)
     try:
-        data = (await fetch_batches(core.cluster, place, offset, 1, core.loop.now + seconds)).data
+        data = (await fetch_batches(core.cluster, tp, offset, 1, core.loop.now + seconds)).data
     except (NoSuchTopic, OffsetOutOfRange):
         return None
-    for job in read(data[: whole(data)[0]], offset, place):
+    for job in read(data[: whole(data)[0]], offset, tp):
         if job.offset == offset and job.timestamp <= letter.timestamp + MAX_CLOCK_SKEW_MS:
-            return place.topic, (job.key, job.value, job.headers, None, place.partition)
+            return tp.topic, (job.key, job.value, job.headers, None, tp.partition)
     return None
 
 

@@ -231,14 +231,14 @@ class GroupFeed(Feed):
         positions = self.consumer.positions
         gone = {
             each
-            for place, each in self._progress.items()
-            if each.position is not positions.get(place) or each.token != each.position.token
+            for tp, each in self._progress.items()
+            if each.position is not positions.get(tp) or each.token != each.position.token
         }
         if gone:
             self.backlog.drop(lambda item: item.source in gone)
-            self._progress = {place: each for place, each in self._progress.items() if each not in gone}
-        for place in positions.keys() - self._progress.keys():
-            self._progress[place] = HandledOffsets(positions[place], self._starts.pop(place, None))
+            self._progress = {tp: each for tp, each in self._progress.items() if each not in gone}
+        for tp in positions.keys() - self._progress.keys():
+            self._progress[tp] = HandledOffsets(positions[tp], self._starts.pop(tp, None))
 
     def revoke(self, reads: Sequence[ReadPosition]) -> None:
         revoked = set(reads)
@@ -250,9 +250,9 @@ class GroupFeed(Feed):
     def uncommitted(self) -> dict[TopicPartition, CommittedOffset]:
         self._collect()
         self.follow_positions()
-        found = ((place, each, each.to_commit()) for place, each in self._progress.items())
-        return {place: commit for place, each, commit in found if commit is not None and commit != each.committed}
+        found = ((tp, each, each.to_commit()) for tp, each in self._progress.items())
+        return {tp: commit for tp, each, commit in found if commit is not None and commit != each.committed}
 
     def note_committed(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:
-        for place in commits.keys() & self._progress.keys():
-            self._progress[place].committed = commits[place]
+        for tp in commits.keys() & self._progress.keys():
+            self._progress[tp].committed = commits[tp]

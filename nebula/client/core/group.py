@@ -270,7 +270,7 @@ class GroupConsumer(Consumer):
         while self.closed is None and (busy := self._busy(reads)):
             if self._loop.now >= deadline:
                 self._cluster.environment.warn(
-                    f"{self._name} rebalances, and records of {busy[0].place} are still being handled after {patience:g} s. "
+                    f"{self._name} rebalances, and records of {busy[0].tp} are still being handled after {patience:g} s. "
                     "Another member may now handle them too. If handlers need that long, raise rebalance_timeout"
                 )
                 return
@@ -282,7 +282,7 @@ class GroupConsumer(Consumer):
             busy = self.worker.busy_positions()
         else:
             busy = set() if self.dropped or self._waiting else {each for each in reads if each.handed > each.done}
-        return [each for each in reads if each in busy and each is self.positions.get(each.place)]
+        return [each for each in reads if each in busy and each is self.positions.get(each.tp)]
 
     def _notify_listener(self, assigned: list[TopicPartition], revoked: list[TopicPartition]) -> None:
         if self._listener is not None and (assigned or revoked):
@@ -291,23 +291,23 @@ class GroupConsumer(Consumer):
             except Exception as bug:
                 self._loop.on_error(bug)
 
-    async def _starts(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
+    async def _starts(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
         deadline = self._loop.now + self._cluster.settings.timeout
         if self._end_earlier is not None:
             await self._end_earlier(deadline)
-        found = await fetch_committed(self.coordinator, places, deadline)
+        found = await fetch_committed(self.coordinator, partitions, deadline)
         if self.worker is not None:
             self.worker.note_starts(found)
-        known = {place: each.offset for place, each in found.items() if each.offset >= 0}
+        known = {tp: each.offset for tp, each in found.items() if each.offset >= 0}
         self._committed.update(known)
-        return {place: known.get(place, self._start) for place in places}
+        return {tp: known.get(tp, self._start) for tp in partitions}
 
-    def _take_over(self, places: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
+    def _take_over(self, partitions: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
         """Read exactly these partitions. Those that are already assigned keep their position; the others begin at `starts`."""
-        gone = [self.positions[place] for place in self.positions.keys() - set(places)]
+        gone = [self.positions[tp] for tp in self.positions.keys() - set(partitions)]
         self._taken_away = self._taken_away or self._has_uncommitted(gone)
-        self.assign({place: starts.get(place, self._start) for place in places}, self._reset)
-        self._committed = {place: offset for place, offset in self._committed.items() if place in self.positions}
+        self.assign({tp: starts.get(tp, self._start) for tp in partitions}, self._reset)
+        self._committed = {tp: offset for tp, offset in self._committed.items() if tp in self.positions}
         if self.worker is not None:
             self.worker.follow_positions()
 
@@ -325,10 +325,10 @@ class GroupConsumer(Consumer):
         if self.worker is not None:
             return self.worker.uncommitted()
         todo = {}
-        for place, each in self.positions.items():
+        for tp, each in self.positions.items():
             offset = each.done if done else each.handed
-            if offset >= 0 and self._committed.get(place, -1) != offset:
-                todo[place] = CommittedOffset(offset)
+            if offset >= 0 and self._committed.get(tp, -1) != offset:
+                todo[tp] = CommittedOffset(offset)
         return todo
 
     def wait(self) -> Promise[None]:
@@ -395,9 +395,9 @@ class GroupConsumer(Consumer):
         """The group has these offsets."""
         if self.worker is not None:
             self.worker.note_committed(offsets)
-        for place, each in offsets.items():
-            if place in self.positions:
-                self._committed[place] = self.positions[place].base = each.offset
+        for tp, each in offsets.items():
+            if tp in self.positions:
+                self._committed[tp] = self.positions[tp].base = each.offset
 
     async def commit(self, deadline: float, offsets: Mapping[TopicPartition, Any] | None = None) -> None:
         """Commit all records that the program has got, or these offsets. During a rebalance this is retried while the partitions are ours.
@@ -407,19 +407,15 @@ class GroupConsumer(Consumer):
         """
         if self.closed is not None:
             raise self.closed
-        for place in offsets or {}:
-            self.position(place)
-        todo = (
-            self._todo(done=False) if offsets is None else {place: committed(each) for place, each in offsets.items()}
-        )
-        reads = {place: (self.positions[place], self.positions[place].token) for place in todo}
-        for place, each in todo.items():
-            self.positions[place].done = each.offset  # otherwise auto-commit would undo this commit
+        for tp in offsets or {}:
+            self.position(tp)
+        todo = self._todo(done=False) if offsets is None else {tp: committed(each) for tp, each in offsets.items()}
+        reads = {tp: (self.positions[tp], self.positions[tp].token) for tp in todo}
+        for tp, each in todo.items():
+            self.positions[tp].done = each.offset  # otherwise auto-commit would undo this commit
 
         async def once() -> None:
-            if any(
-                self.positions.get(place) is not each or each.token != token for place, (each, token) in reads.items()
-            ):
+            if any(self.positions.get(tp) is not each or each.token != token for tp, (each, token) in reads.items()):
                 raise CommitFailed("a rebalance has revoked the partitions, or a seek has changed the position")
             if not todo:
                 return
@@ -473,9 +469,9 @@ class GroupConsumer(Consumer):
     def rewind(self) -> None:
         """The transaction was aborted: give its records to the program again."""
         self._taken_away = False
-        for place, each in self.positions.items():
+        for tp, each in self.positions.items():
             if each.handed > each.base >= 0:
-                self.seek(place, each.base)
+                self.seek(tp, each.base)
 
     def start_over(self) -> None:
         """Resume at the group's committed offsets, because it is unknown whether the last commit succeeded."""

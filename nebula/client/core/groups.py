@@ -234,9 +234,9 @@ class GroupCalls:
         else:
             # For a share group, Kafka responds with no offsets and no error.
             if found or not await self._is_shared(name, deadline):
-                return {place: each for place, each in found.items() if each.offset >= 0}
+                return {tp: each for tp, each in found.items() if each.offset >= 0}
         shared = await self.share_offsets(name, deadline)
-        return {place: CommittedOffset(first) for place, (first, _lag) in shared.items()}
+        return {tp: CommittedOffset(first) for tp, (first, _lag) in shared.items()}
 
     async def _is_shared(self, name: str, deadline: float) -> bool:
         """Whether a share group with this name exists."""
@@ -267,23 +267,21 @@ class GroupCalls:
         if info.protocol == "share":
             shared = await self.share_offsets(name, deadline)
             found = await list_ends(self._cluster, shared, deadline)
-            rows = [
-                Lag(*place, shared[place][0], end, shared[place][1], "", "") for place, end in sorted(found.items())
-            ]
+            rows = [Lag(*tp, shared[tp][0], end, shared[tp][1], "", "") for tp, end in sorted(found.items())]
             return await self._with_seconds(rows, deadline) if seconds else rows
-        readers = {place: member.id for member in info.members for place in member.assignment}
+        readers = {tp: member.id for member in info.members for tp in member.assignment}
         committed = await self.offsets(name, deadline)
         ends = await list_ends(self._cluster, {*committed, *readers}, deadline)
-        late = [place for place, end in ends.items() if 0 <= committed.get(place, CommittedOffset(-1)).offset < end]
+        late = [tp for tp, end in ends.items() if 0 <= committed.get(tp, CommittedOffset(-1)).offset < end]
         starts = await list_offsets(self._cluster, dict.fromkeys(late, EARLIEST), deadline) if late else {}
         rows = []
-        for place in sorted(ends):
-            offset, metadata = committed.get(place, CommittedOffset(-1))
-            end = ends[place]
+        for tp in sorted(ends):
+            offset, metadata = committed.get(tp, CommittedOffset(-1))
+            end = ends[tp]
             # Deleted records do not count as lag.
-            first = max(offset, starts[place][0]) if place in starts else offset
+            first = max(offset, starts[tp][0]) if tp in starts else offset
             lag = max(0, end - first) if offset >= 0 else -1
-            rows.append(Lag(place.topic, place.partition, offset, end, lag, metadata, readers.get(place, "")))
+            rows.append(Lag(tp.topic, tp.partition, offset, end, lag, metadata, readers.get(tp, "")))
         return await self._with_seconds(rows, deadline) if seconds else rows
 
     async def _with_seconds(self, rows: list[Lag], deadline: float) -> list[Lag]:
@@ -341,7 +339,7 @@ class GroupCalls:
                 raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'rejected'}")
             return
         coordinator = NonMemberCoordinator(self._cluster, name)
-        wanted = {place: CommittedOffset(offset) for place, offset in offsets.items()}
+        wanted = {tp: CommittedOffset(offset) for tp, offset in offsets.items()}
 
         async def once() -> None:
             try:
@@ -362,9 +360,9 @@ class GroupCalls:
             if not doubts:  # with doubts, an earlier attempt deleted it and its response was lost
                 raise
 
-    async def delete_offsets(self, name: str, places: Sequence[TopicPartition], deadline: float) -> None:
+    async def delete_offsets(self, name: str, partitions: Sequence[TopicPartition], deadline: float) -> None:
         """Delete committed offsets. :raises GroupNotEmpty: the group's members read the topic."""
-        rows = apis.by_topic((place, {"partition_index": place.partition}) for place in places)
+        rows = apis.by_topic((tp, {"partition_index": tp.partition}) for tp in partitions)
         response = await self._ask(name, apis.OFFSET_DELETE, {"group_id": name, "topics": rows}, None, deadline)
         for topic in response["topics"]:
             for row in topic["partitions"]:
@@ -457,10 +455,10 @@ def members_of(protocol: str, row: GroupFields) -> Iterator[MemberInfo]:
     """The members in a group's description."""
     sources = _sources(row) if protocol == "streams" else {}
     for each in row["members"]:
-        places, goal = each["assignment"], each.get("target_assignment")
+        partitions, goal = each["assignment"], each.get("target_assignment")
         yield MemberInfo(
             each["member_id"], each["client_id"], each["client_host"], each.get("instance_id"),
-            _places(places, sources), each["member_epoch"], _places(goal, sources) if goal is not None else None,
+            _partitions(partitions, sources), each["member_epoch"], _partitions(goal, sources) if goal is not None else None,
         )  # fmt: skip
 
 
@@ -476,7 +474,7 @@ def _sources(row: GroupFields) -> dict[str, list[str]]:
     }
 
 
-def _places(assignment: GroupFields, sources: Mapping[str, list[str]]) -> list[TopicPartition]:
+def _partitions(assignment: GroupFields, sources: Mapping[str, list[str]]) -> list[TopicPartition]:
     if "topic_partitions" in assignment:
         return sorted(
             TopicPartition(row["topic_name"], number)

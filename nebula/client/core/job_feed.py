@@ -44,8 +44,8 @@ FLUSH_POLL_S = 0.01
 class JobPosition(SharePosition):
     """The jobs of one partition that the worker has acquired."""
 
-    def __init__(self, place: TopicPartition, identity: IdentifiedPartition, lock: HostLock) -> None:
-        super().__init__(place, identity, lock)
+    def __init__(self, tp: TopicPartition, identity: IdentifiedPartition, lock: HostLock) -> None:
+        super().__init__(tp, identity, lock)
         self.leader = -1
         """The node that has locked the jobs."""
         self.locked: dict[Offset, float] = {}
@@ -201,7 +201,7 @@ class JobFetcher(ShareFetcher):
             each.give(data, rows)
             jobs = each.take(NO_LIMIT, mark=True)
         except (InvalidBatch, CorruptRecords) as bad:
-            each.error = bad if isinstance(bad, CorruptRecords) else CorruptRecords(f"{each.place}: {bad}")
+            each.error = bad if isinstance(bad, CorruptRecords) else CorruptRecords(f"{each.tp}: {bad}")
             return
         finally:
             each.out = []

@@ -46,22 +46,21 @@ async def list_offsets(
 
     async def once() -> None:
         by_leader: dict[int, list[TopicPartition]] = {}
-        for place in wanted:
-            if place not in known:
-                by_leader.setdefault(cluster.metadata.leader(place), []).append(place)
+        for tp in wanted:
+            if tp not in known:
+                by_leader.setdefault(cluster.metadata.leader(tp), []).append(tp)
         lost = by_leader.pop(-1, [])
         failed: ClientError | None = None
-        for leader, places in by_leader.items():
+        for leader, partitions in by_leader.items():
             failed = (
-                await _ask(cluster, leader, {place: wanted[place] for place in places}, deadline, isolation, known)
-                or failed
+                await _ask(cluster, leader, {tp: wanted[tp] for tp in partitions}, deadline, isolation, known) or failed
             )
         if failed is not None:
             raise failed
         if lost and not await_topics:
-            await _require_topics(cluster, {place.topic for place in lost})
-        for place in lost:  # last, so that the other partitions need not wait for these elections
-            await cluster.leader(place, deadline)
+            await _require_topics(cluster, {tp.topic for tp in lost})
+        for tp in lost:  # last, so that the other partitions need not wait for these elections
+            await cluster.leader(tp, deadline)
         if lost:
             await once()
 
@@ -112,20 +111,20 @@ class ClusterLookup:
         try:
             await list_offsets(self._cluster, wanted, self._deadline, self._isolation, listed)
         finally:
-            found.update((place, offset) for place, (offset, _time) in listed.items())
+            found.update((tp, offset) for tp, (offset, _time) in listed.items())
 
-    async def fetch(self, place: TopicPartition, offset: Offset) -> Fetched | None:
+    async def fetch(self, tp: TopicPartition, offset: Offset) -> Fetched | None:
         cluster = self._cluster
         size = cluster.settings.partition_fetch_bytes
-        body = fetch_body({place: offset}, size, size, self._isolation)
+        body = fetch_body({tp: offset}, size, size, self._isolation)
         try:
-            return await _fetched(cluster, place, body, cluster.loop.now + self._fetch_timeout_s)
+            return await _fetched(cluster, tp, body, cluster.loop.now + self._fetch_timeout_s)
         except OffsetOutOfRange:
             return None
 
-    async def earliest(self, place: TopicPartition) -> Offset:
+    async def earliest(self, tp: TopicPartition) -> Offset:
         deadline = self._cluster.loop.now + self._fetch_timeout_s
-        return (await list_offsets(self._cluster, {place: EARLIEST}, deadline))[place][0]
+        return (await list_offsets(self._cluster, {tp: EARLIEST}, deadline))[tp][0]
 
     async def compute(self, function: Callable[[], T]) -> T:
         return function()
@@ -144,19 +143,19 @@ def fetch_body(wanted: Mapping[TopicPartition, int], part: int, max_bytes: int, 
     }  # fmt: skip
 
 
-async def ends(cluster: Cluster, places: Iterable[TopicPartition], deadline: float) -> dict[TopicPartition, int]:
+async def ends(cluster: Cluster, partitions: Iterable[TopicPartition], deadline: float) -> dict[TopicPartition, int]:
     """The ends of those partitions that still exist: a group may have offsets for topics that were deleted.
 
     :raises ClientError: a partition exists, and its leader is not found before the deadline.
     """
-    wanted, found = sorted(set(places)), dict[TopicPartition, OffsetAndTime]()
+    wanted, found = sorted(set(partitions)), dict[TopicPartition, OffsetAndTime]()
     while True:
         if wanted:
             await cluster.retried("listing topics", lambda: cluster.refresh({p.topic for p in wanted}), deadline)
-        there = {place: LATEST for place in wanted if place.partition < cluster.metadata.partitions(place.topic)}
+        there = {tp: LATEST for tp in wanted if tp.partition < cluster.metadata.partitions(tp.topic)}
         try:
             await list_offsets(cluster, there, min(deadline, cluster.loop.now + EXISTENCE_CHECK_S), 0, found)
-            return {place: found[place][0] for place in there}
+            return {tp: found[tp][0] for tp in there}
         except ClientError as failed:  # one may have been deleted just now: then it is not asked about again
             if not failed.retriable or cluster.loop.now >= deadline:
                 raise
@@ -171,27 +170,27 @@ async def _ask(
     found: dict[TopicPartition, OffsetAndTime],
 ) -> ClientError | None:
     """Send one request. Returns an error that a retry may cure; raises any other."""
-    rows = ((place, {"partition_index": place.partition, "timestamp": when}) for place, when in wanted.items())
+    rows = ((tp, {"partition_index": tp.partition, "timestamp": when}) for tp, when in wanted.items())
     body = {"replica_id": -1, "isolation_level": isolation, "topics": by_topic(rows)}
     try:
         response: dict[str, Any] = (await cluster.node(leader).call(LIST_OFFSETS, body, cluster.timeout(deadline))).body
     except ClientError as failed:
-        for place in wanted:
-            cluster.metadata.lost(place)
+        for tp in wanted:
+            cluster.metadata.lost(tp)
         if not failed.retriable:
             raise
         return failed
     passing: ClientError | None = None
     for topic in response["topics"]:
         for row in topic["partitions"]:
-            place = TopicPartition(topic["name"], row["partition_index"])
+            tp = TopicPartition(topic["name"], row["partition_index"])
             if not row["error_code"]:
-                found[place] = row["offset"], row["timestamp"]
+                found[tp] = row["offset"], row["timestamp"]
                 continue
-            error = from_kafka(row["error_code"], f"listing the offsets of {place}")
+            error = from_kafka(row["error_code"], f"listing the offsets of {tp}")
             if not error.retriable:
                 raise error
-            cluster.metadata.lost(place)
+            cluster.metadata.lost(tp)
             passing = error
     return passing
 
@@ -212,10 +211,10 @@ async def timestamps(
     The partitions that come first in `wanted` are fetched first.
     """
     by_leader: dict[int, dict[TopicPartition, int]] = {}
-    for place, offset in wanted.items():
-        leader = cluster.metadata.leader(place)
+    for tp, offset in wanted.items():
+        leader = cluster.metadata.leader(tp)
         if leader >= 0:
-            by_leader.setdefault(leader, {})[place] = offset
+            by_leader.setdefault(leader, {})[tp] = offset
     found: dict[TopicPartition, int] = {}
     for leader, left in by_leader.items():
         budget = BUDGET
@@ -229,8 +228,8 @@ async def timestamps(
             times, size = _times(response, left)
             if not times:
                 break
-            found.update((place, when) for place, when in times.items() if when >= 0)
-            left = {place: offset for place, offset in left.items() if place not in times}
+            found.update((tp, when) for tp, when in times.items() if when >= 0)
+            left = {tp: offset for tp, offset in left.items() if tp not in times}
             budget -= size
     return found
 
@@ -240,19 +239,19 @@ def _times(response: dict[str, Any], wanted: Mapping[TopicPartition, int]) -> tu
     times, size = {}, 0
     for topic in response["responses"]:
         for row in topic["partitions"]:
-            place, data = TopicPartition(topic["topic"], row["partition_index"]), row["records"] or memoryview(b"")
+            tp, data = TopicPartition(topic["topic"], row["partition_index"]), row["records"] or memoryview(b"")
             size += len(data)
             if row["error_code"]:
-                times[place] = -1
+                times[tp] = -1
             elif whole(data)[0]:
-                times[place] = _first(data, wanted[place], place)
+                times[tp] = _first(data, wanted[tp], tp)
     return times, size
 
 
-def _first(data: memoryview, offset: int, place: TopicPartition) -> int:
+def _first(data: memoryview, offset: int, tp: TopicPartition) -> int:
     header = read_header(data)
     try:
-        records = read(data[: header.size], offset, place)
+        records = read(data[: header.size], offset, tp)
     except InvalidBatch:
         return -1
     return records[0].timestamp if records else header.max_timestamp  # a transaction's marker
@@ -271,27 +270,27 @@ class Fetched(NamedTuple):
     aborted: Sequence[dict[str, int]]
 
 
-async def fetch_batches(cluster: Cluster, place: TopicPartition, offset: Offset, size: int, deadline: float) -> Fetched:
+async def fetch_batches(cluster: Cluster, tp: TopicPartition, offset: Offset, size: int, deadline: float) -> Fetched:
     """Batches from the one with `offset` on, which lies before the partition's end: `size` bytes, unless the first is larger.
 
     :raises OffsetOutOfRange: the partition does not hold the offset. :raises ClientError: no batch came before the deadline.
     """
-    body = fetch_body({place: offset}, size, size, COMMITTED) | {"max_wait_ms": 500}
-    while not (found := await _fetched(cluster, place, body, deadline)).data:  # a new leader, or a quota
+    body = fetch_body({tp: offset}, size, size, COMMITTED) | {"max_wait_ms": 500}
+    while not (found := await _fetched(cluster, tp, body, deadline)).data:  # a new leader, or a quota
         if cluster.loop.now >= deadline:
-            raise TimedOut(f"{place} returned no records from offset {offset}")
+            raise TimedOut(f"{tp} returned no records from offset {offset}")
     return found
 
 
-async def _fetched(cluster: Cluster, place: TopicPartition, body: dict[str, Any], deadline: float) -> Fetched:
+async def _fetched(cluster: Cluster, tp: TopicPartition, body: dict[str, Any], deadline: float) -> Fetched:
     async def ask(connection: Connection) -> Fetched:
         response = (await connection.call(FETCH, body, cluster.settings.request_timeout)).body
         for topic in response["responses"]:
             row = topic["partitions"][0]
             if row["error_code"]:
-                raise cluster.refusal(row["error_code"], f"reading {place}", "READ", "TOPIC", place.topic)
+                raise cluster.refusal(row["error_code"], f"reading {tp}", "READ", "TOPIC", tp.topic)
             if row["records"]:
                 return Fetched(row["records"], row.get("aborted_transactions") or [])
         return Fetched(memoryview(b""), [])
 
-    return await cluster.leader_call(place, ask, deadline)
+    return await cluster.leader_call(tp, ask, deadline)

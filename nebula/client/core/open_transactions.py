@@ -23,7 +23,7 @@ OPEN = "Ongoing", "PrepareCommit", "PrepareAbort"
 HANGING = "Hanging"
 QUIET_MS = 60_000
 """A transaction counts as hanging only after this long without a record, because its coordinator may just have moved."""
-AT_ONCE = 500
+PARTITIONS_PER_REQUEST = 500
 """The maximum number of partitions per request, so that the node does not stall while it responds."""
 
 
@@ -52,7 +52,7 @@ class OpenTransaction(NamedTuple):
 class Beginning(NamedTuple):
     """A transaction as one partition knows it."""
 
-    place: TopicPartition
+    tp: TopicPartition
     first: int
     epoch: int
     last_ms: int
@@ -77,7 +77,7 @@ async def open_transactions(cluster: Cluster, deadline: float, topic: str | None
             found = [
                 each
                 for each in found
-                if each.producer_id in began or (unseen and any(place.topic == topic for place in each.partitions))
+                if each.producer_id in began or (unseen and any(tp.topic == topic for tp in each.partitions))
             ]
         return sorted(found, key=lambda each: each.since_ms)
 
@@ -102,8 +102,11 @@ def _led(cluster: Cluster, topics: Iterable[str]) -> dict[int, list[TopicPartiti
 async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadline: float) -> dict[int, list[Beginning]]:
     """The partitions that have an open transaction, by producer ID."""
     began: dict[int, list[Beginning]] = {}
-    for leader, places in led.items():
-        groups = [places[first : first + AT_ONCE] for first in range(0, len(places), AT_ONCE)]
+    for leader, partitions in led.items():
+        groups = [
+            partitions[first : first + PARTITIONS_PER_REQUEST]
+            for first in range(0, len(partitions), PARTITIONS_PER_REQUEST)
+        ]
         while groups:
             asked = groups.pop()
             rows = apis.numbers_by_topic(asked, "partition_indexes")
@@ -112,21 +115,21 @@ async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadlin
             )
             for topic in response.body["topics"]:
                 for row in topic["partitions"]:
-                    place = TopicPartition(topic["name"], row["partition_index"])
+                    tp = TopicPartition(topic["name"], row["partition_index"])
                     if row["error_code"] == errors.INVALID_REQUEST and len(asked) > 1:
-                        groups.append([place])  # a combined response would be too large
+                        groups.append([tp])  # a combined response would be too large
                     elif row["error_code"]:
-                        text = f"describing the producers of {place}: {row['error_message'] or ''}".removesuffix(": ")
+                        text = f"describing the producers of {tp}: {row['error_message'] or ''}".removesuffix(": ")
                         raise from_kafka(row["error_code"], text)
                     for each in row["active_producers"]:
                         if each["current_txn_start_offset"] >= 0:
-                            began.setdefault(each["producer_id"], []).append(_beginning(place, each))
+                            began.setdefault(each["producer_id"], []).append(_beginning(tp, each))
     return began
 
 
-def _beginning(place: TopicPartition, row: dict[str, Any]) -> Beginning:
+def _beginning(tp: TopicPartition, row: dict[str, Any]) -> Beginning:
     return Beginning(
-        place, row["current_txn_start_offset"], row["producer_epoch"], row["last_timestamp"], row["coordinator_epoch"]
+        tp, row["current_txn_start_offset"], row["producer_epoch"], row["last_timestamp"], row["coordinator_epoch"]
     )
 
 
@@ -145,12 +148,14 @@ async def _coordinated(
         for row in response.body["transaction_states"]:
             if row["error_code"] or row["transaction_state"] not in OPEN:
                 continue  # it is over by now
-            first = {each.place: each.first for each in began.get(row["producer_id"], ())}
-            places = [TopicPartition(topic["topic"], index) for topic in row["topics"] for index in topic["partitions"]]
+            first = {each.tp: each.first for each in began.get(row["producer_id"], ())}
+            partitions = [
+                TopicPartition(topic["topic"], index) for topic in row["topics"] for index in topic["partitions"]
+            ]
             found[row["producer_id"]] = OpenTransaction(
                 row["transactional_id"], row["transaction_state"], row["producer_id"], row["producer_epoch"],
                 row["transaction_start_time_ms"], row["transaction_timeout_ms"],
-                {place: first.get(place, -1) for place in places},
+                {tp: first.get(tp, -1) for tp in partitions},
             )  # fmt: skip
     return found
 
@@ -158,7 +163,7 @@ async def _coordinated(
 def _hanging(producer_id: int, rows: list[Beginning]) -> OpenTransaction:
     return OpenTransaction(
         "", HANGING, producer_id, max(each.epoch for each in rows), max(each.last_ms for each in rows), -1,
-        {each.place: each.first for each in rows}, max(0, *(each.coordinator_epoch for each in rows)),
+        {each.tp: each.first for each in rows}, max(0, *(each.coordinator_epoch for each in rows)),
     )  # fmt: skip
 
 
@@ -178,17 +183,17 @@ async def abort_transaction(cluster: Cluster, given: OpenTransaction, deadline: 
 
         await cluster.retried(f"aborting the transaction of {given.name!r}", take_over, deadline)
         return
-    for place in given.partitions:
+    for tp in given.partitions:
         marker = {
             "producer_id": given.producer_id, "producer_epoch": given.producer_epoch, "transaction_result": False,
-            "topics": [{"name": place.topic, "partition_indexes": [place.partition]}],
+            "topics": [{"name": tp.topic, "partition_indexes": [tp.partition]}],
             "coordinator_epoch": given.coordinator_epoch,
         }  # fmt: skip
 
-        async def end(connection: Any, place: TopicPartition = place, marker: dict[str, Any] = marker) -> None:
+        async def end(connection: Any, tp: TopicPartition = tp, marker: dict[str, Any] = marker) -> None:
             response = await connection.call(apis.WRITE_TXN_MARKERS, {"markers": [marker]}, cluster.timeout(deadline))
             code = response.body["markers"][0]["topics"][0]["partitions"][0]["error_code"]
             if code:
-                raise cluster.refusal(code, f"ending a transaction in {place}", "ALTER", "CLUSTER", "kafka-cluster")
+                raise cluster.refusal(code, f"ending a transaction in {tp}", "ALTER", "CLUSTER", "kafka-cluster")
 
-        await cluster.leader_call(place, end, deadline)
+        await cluster.leader_call(tp, end, deadline)

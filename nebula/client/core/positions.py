@@ -51,13 +51,35 @@ class ReadPosition:
     """The state of reading one partition. Its offsets only grow, except with `seek`, which begins a new token."""
 
     __slots__ = (
-        "_at", "_chunks", "_records", "again", "base", "done", "error", "failures", "fetch_at", "fetching", "given",
-        "handed", "held", "high", "limit", "lock", "low", "not_before", "paused", "place", "start", "stop", "taken",
-        "token", "tries",
+        "_at",
+        "_chunks",
+        "_records",
+        "again",
+        "base",
+        "done",
+        "error",
+        "failures",
+        "fetch_at",
+        "fetching",
+        "given",
+        "handed",
+        "held",
+        "high",
+        "limit",
+        "lock",
+        "low",
+        "not_before",
+        "paused",
+        "start",
+        "stop",
+        "taken",
+        "token",
+        "tp",
+        "tries",
     )  # fmt: skip
 
-    def __init__(self, place: TopicPartition, start: Start, lock: HostLock) -> None:
-        self.place = place
+    def __init__(self, tp: TopicPartition, start: Start, lock: HostLock) -> None:
+        self.tp = tp
         self.start: Start = start
         self.fetch_at = _known(start)
         """The next offset to fetch; -1 until the start is known as a number."""
@@ -173,9 +195,9 @@ class ReadPosition:
     def _decode(self, chunk: Chunk) -> None:
         self.held -= len(chunk.data)
         try:
-            self._records = read(chunk.data, self.taken, self.place, chunk.aborted)
+            self._records = read(chunk.data, self.taken, self.tp, chunk.aborted)
         except InvalidBatch as bad:
-            raise CorruptRecords(f"{self.place} before offset {chunk.end}: {bad}") from bad
+            raise CorruptRecords(f"{self.tp} before offset {chunk.end}: {bad}") from bad
         if self.stop is not None and chunk.end > self.stop:
             self._records = [record for record in self._records if record.offset < self.stop]
         self._at = 0

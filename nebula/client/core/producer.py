@@ -279,7 +279,7 @@ class Producer:
         """Remove the target's unsent records, and return their indices. Records that were already sent are not affected."""
         found: list[int] = []
         for queue in self._routes.queues:
-            if queue.place.topic == topic:
+            if queue.tp.topic == topic:
                 for batch in list(queue.waiting):
                     found += batch.remove(target)
                     if not batch.rows:
@@ -319,8 +319,8 @@ class Producer:
         """The cluster gives this client no producer id, and no retry helps. Batches that would need a new one have failed."""
         for queue in self._busy:
             if queue.identity is None or queue.broken:
-                topic = queue.place.topic
-                code, what = error.kafka_code, f"publishing to {queue.place}"
+                topic = queue.tp.topic
+                code, what = error.kafka_code, f"publishing to {queue.tp}"
                 refused = error if code is None else self._cluster.refusal(code, what, "WRITE", "TOPIC", topic)
                 for batches in (queue.again, queue.waiting):
                     for batch in [each for each in batches if each.producer[0] < 0]:
@@ -376,7 +376,7 @@ class Producer:
 
     def _too_late(self, queue: PartitionQueue, batch: OutgoingBatch) -> ClientError:
         error = batch.error or self._sender.last_error
-        text = f"{counted(len(batch.rows), 'record')} for {queue.place} waited {self._settings.delivery_timeout:g} s"
+        text = f"{counted(len(batch.rows), 'record')} for {queue.tp} waited {self._settings.delivery_timeout:g} s"
         if error is not None:
             text += f"; last error: {brief(error)}"
         return DeliveryUnknown(text) if batch.doubt else DeliveryTimeout(text)

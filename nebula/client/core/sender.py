@@ -156,7 +156,7 @@ class Sender:
         if not self._reachable(queue):
             self._find_leader_soon(queue)
             return None
-        connection = self._cluster.node(self._cluster.metadata.leader(queue.place), "produce")
+        connection = self._cluster.node(self._cluster.metadata.leader(queue.tp), "produce")
         if connection.usable:
             return connection
         if connection not in self._watched:
@@ -168,15 +168,15 @@ class Sender:
         """Handle a stalled node. If another node leads the partition now, close the connection, so that the batches go
         to the new leader.
         """
-        address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(queue.place))
+        address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(queue.tp))
         if address not in (None, queue.node.address):
             queue.node.close(
-                NodeSilent(f"{queue.node.address} did not respond, and {address} is now the leader of {queue.place}")
+                NodeSilent(f"{queue.node.address} did not respond, and {address} is now the leader of {queue.tp}")
             )
 
     def _reachable(self, queue: PartitionQueue) -> bool:
         """Whether the leader is known, is not hung, and has not just refused a connection."""
-        address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(queue.place))
+        address = self._cluster.metadata.nodes.get(self._cluster.metadata.leader(queue.tp))
         if address is None or self._cluster.hangs(address):
             return False
         return self._avoided.get(address, (0.0, 0))[0] <= self._loop.now
@@ -194,7 +194,7 @@ class Sender:
 
     def _find_leader_soon(self, queue: PartitionQueue) -> None:
         """Refresh the topic's metadata, with pauses, until the partition has a leader or its queue is empty."""
-        topic = queue.place.topic
+        topic = queue.tp.topic
         if topic not in self._looking:
             self._looking.add(topic)
             self._loop.background(self._find_leader(topic, queue))
@@ -209,8 +209,8 @@ class Sender:
                     self.last_error = failed
                 if self._reachable(queue):
                     break
-                if self._cluster.metadata.leader(queue.place) < 0:
-                    self.last_error = from_kafka(errors.LEADER_NOT_AVAILABLE, f"{queue.place} has no leader")
+                if self._cluster.metadata.leader(queue.tp) < 0:
+                    self.last_error = from_kafka(errors.LEADER_NOT_AVAILABLE, f"{queue.tp} has no leader")
                 await self._loop.sleep(pause(self._settings, self._cluster.environment, failures))
                 failures += 1
                 self._owner.pump_soon()  # so that overdue batches expire
@@ -230,9 +230,7 @@ class Sender:
                 records = self._take(queue, batch)
                 if records is not None:
                     queue.node = connection
-                    topics.setdefault(queue.place.topic, []).append(
-                        {"index": queue.place.partition, "records": records}
-                    )
+                    topics.setdefault(queue.tp.topic, []).append({"index": queue.tp.partition, "records": records})
                     going.append((queue, batch))
             if going:
                 self._request(connection, going, topics)
@@ -247,7 +245,7 @@ class Sender:
         try:
             return batch.bytes(self._codec, self._transactions is not None)
         except (TypeError, ValueError, OverflowError, struct.error, NebulaError) as bad:
-            self._give_up(queue, batch, InvalidRecord(f"a batch for {queue.place} cannot be built: {bad}"))
+            self._give_up(queue, batch, InvalidRecord(f"a batch for {queue.tp} cannot be built: {bad}"))
             return None
 
     def _request(self, connection: Connection, plan: Planned, topics: dict[str, list[dict[str, Any]]]) -> None:
@@ -273,7 +271,7 @@ class Sender:
             error = failed
         for queue, batch in plan:
             queue.sent.remove(batch)
-            self._owner.settle(batch, error, queue.place.partition)
+            self._owner.settle(batch, error, queue.tp.partition)
 
     def _answered(self, plan: Planned, promise: Promise[NodeResponse]) -> None:
         error = promise.error
@@ -294,7 +292,7 @@ class Sender:
                 for row in topic["partition_responses"]
             }
             for queue, batch in plan:
-                self._on_partition_response(queue, batch, rows.get(queue.place))
+                self._on_partition_response(queue, batch, rows.get(queue.tp))
         self._owner.pump_soon()
 
     def _on_partition_response(self, queue: PartitionQueue, batch: OutgoingBatch, row: dict[str, Any] | None) -> None:
@@ -302,10 +300,10 @@ class Sender:
         if row is not None and code in (errors.NONE, DUPLICATE_SEQUENCE):
             queue.sent.remove(batch)
             queue.pause_until = 0.0
-            self._owner.settle(batch, None, queue.place.partition, row["base_offset"] if not code else -1)
+            self._owner.settle(batch, None, queue.tp.partition, row["base_offset"] if not code else -1)
             return
         message = (row or {}).get("error_message")
-        error = from_kafka(code, f"publishing to {queue.place}" + (f": {message}" if message else ""))
+        error = from_kafka(code, f"publishing to {queue.tp}" + (f": {message}" if message else ""))
         if self._transactions is not None and code in OVER and self._transactions.lost():
             queue.sent.remove(batch)
             queue.put_back(batch)  # it fails when the reason is known
@@ -318,7 +316,7 @@ class Sender:
         elif error.retriable:
             # If the response has an offset, the batch was in the leader's log, and the next leader may have it.
             batch.doubt = batch.doubt or code in UNCLEAR or (row is not None and row.get("base_offset", -1) >= 0)
-            hinted = row is not None and self._cluster.metadata.hint(queue.place, row)
+            hinted = row is not None and self._cluster.metadata.hint(queue.tp, row)
             self._retry(queue, batch, error, hinted)
         else:
             self._give_up(queue, batch, error)
@@ -334,7 +332,7 @@ class Sender:
         else:
             queue.put_back(batch)
         if not at_once:
-            self._cluster.metadata.lost(queue.place)
+            self._cluster.metadata.lost(queue.tp)
             queue.pause_until = self._loop.now + pause(self._settings, self._cluster.environment, batch.attempts - 1)
 
     def _give_up(self, queue: PartitionQueue, batch: OutgoingBatch, error: ClientError) -> None:
@@ -342,7 +340,7 @@ class Sender:
         queue.break_chain()
         if batch.doubt:  # this attempt was refused, but an earlier one may have been stored
             error = DeliveryUnknown(
-                f"{counted(len(batch.rows), 'record')} for {queue.place}: one attempt had no definite response, and the next was "
+                f"{counted(len(batch.rows), 'record')} for {queue.tp}: one attempt had no definite response, and the next was "
                 f"rejected: {error}",
                 kafka_code=error.kafka_code,
             )
@@ -375,7 +373,7 @@ class Sender:
         self._free_numbers(queue, batch)
         for index in reversed(bad):
             target, which = batch.take_out(index)
-            text = f"publishing to {queue.place}: {named[index]}" if named[index] else error.text
+            text = f"publishing to {queue.tp}: {named[index]}" if named[index] else error.text
             target.failed(which, from_kafka(error.kafka_code or 0, text))
         if batch.targets:
             queue.put_back(batch)

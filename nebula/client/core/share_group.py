@@ -66,8 +66,8 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         except ClientError:
             return None
         lags = Counter[str]()
-        for place, (_start, lag) in found.items():
-            lags[place.topic] += max(0, lag)
+        for tp, (_start, lag) in found.items():
+            lags[tp.topic] += max(0, lag)
         return lags
 
     async def _log_backlog(self, topics: set[str]) -> None:
@@ -115,34 +115,34 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         if self._rested:
             self._shares.end_sessions()
 
-    async def _starts(self, places: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
-        if self._known_topics is not None and (new := {place.topic for place in places} - self._known_topics):
+    async def _starts(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
+        if self._known_topics is not None and (new := {tp.topic for tp in partitions} - self._known_topics):
             self._known_topics |= new
             await self._log_backlog(new)
         return {}  # the leaders know what is to be read
 
     async def _hand_over(self, reads: Sequence[ReadPosition]) -> None:
         """Let the program finish the records that it has or that are in flight. Other members continue, and do not get these records."""
-        places = {each.place for each in reads}
-        leaving = [each for place, each in self._shares.positions.items() if place in places]
+        partitions = {each.tp for each in reads}
+        leaving = [each for tp, each in self._shares.positions.items() if tp in partitions]
         for each in leaving:
             each.leaving = True
         while self.closed is None and any(
-            (each.fetching or not each.finished) and each is self.positions.get(each.place) for each in leaving
+            (each.fetching or not each.finished) and each is self.positions.get(each.tp) for each in leaving
         ):
             await self._loop.sleep(POLL_INTERVAL_S)
         await self._shares.answer()
 
-    def _take_over(self, places: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
-        before, wanted = self._shares.positions, set(places)
-        identities = {place: identity for identity, place in self._reads.items()}
-        for place, each in before.items():
-            if place not in wanted:
+    def _take_over(self, partitions: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
+        before, wanted = self._shares.positions, set(partitions)
+        identities = {tp: identity for identity, tp in self._reads.items()}
+        for tp, each in before.items():
+            if tp not in wanted:
                 self._shares.lost = self._shares.lost or each.has_unacknowledged
                 each.token += 1
         self._shares.positions = {
-            place: before.get(place) or self._shares.position_class(place, identities[place], self._loop.new_lock())
-            for place in places
+            tp: before.get(tp) or self._shares.position_class(tp, identities[tp], self._loop.new_lock())
+            for tp in partitions
         }
         for each in self._shares.positions.values():
             each.leaving = False
@@ -160,7 +160,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
                 each.handed = min(each.handed, record.offset)
                 each.take_back()
 
-    def seek(self, place: TopicPartition, start: Start) -> None:
+    def seek(self, tp: TopicPartition, start: Start) -> None:
         """:raises InvalidArgument: always, because the partition leaders decide which records a member gets."""
         raise refused("offset", start, "omitted in a share group; reset_group sets the group's position")
 
@@ -185,8 +185,8 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
     async def _answer(self, record: Message, kind: int, delay_ms: int) -> None:
         if self.closed is not None:
             raise self.closed
-        place = TopicPartition(record.topic, record.partition)
-        each, what = self._shares.positions.get(place), f"{place}, offset {record.offset}"
+        tp = TopicPartition(record.topic, record.partition)
+        each, what = self._shares.positions.get(tp), f"{tp}, offset {record.offset}"
         if each is None or not each.put_aside(record.offset):
             raise CommitFailed(
                 f"{what} is no longer acquired by this member: it was acknowledged, or its lock may have expired"

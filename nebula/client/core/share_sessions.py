@@ -44,8 +44,8 @@ Acknowledgements = dict[IdentifiedPartition, list[dict[str, Any]]]
 class SharePosition(ReadPosition):
     """The records of one partition that this member has acquired."""
 
-    def __init__(self, place: TopicPartition, identity: IdentifiedPartition, lock: HostLock) -> None:
-        super().__init__(place, 0, lock)
+    def __init__(self, tp: TopicPartition, identity: IdentifiedPartition, lock: HostLock) -> None:
+        super().__init__(tp, 0, lock)
         self.identity = identity
         self.out: list[tuple[Offset, Offset]] = []
         """The unacknowledged records, as ranges of offsets with exclusive ends."""
@@ -230,7 +230,7 @@ class ShareFetcher:
         """The partitions to fetch from each leader. Unknown leaders are looked up."""
         by_leader: dict[int, list[SharePosition]] = {}
         for each in (each for each in self.positions.values() if not each.leaving):
-            by_leader.setdefault(self._cluster.metadata.leader(each.place), []).append(each)
+            by_leader.setdefault(self._cluster.metadata.leader(each.tp), []).append(each)
         if by_leader.pop(-1, None) and not self._refreshing:
             self._refreshing = True
             self._loop.background(self._refresh())
@@ -238,7 +238,7 @@ class ShareFetcher:
 
     async def _refresh(self) -> None:
         try:
-            await self._cluster.refresh({place.topic for place in self.positions})
+            await self._cluster.refresh({tp.topic for tp in self.positions})
         except ClientError as failed:
             self._outage.failed(f"group {self._group}", failed)
         await self._loop.sleep(self._cluster.settings.retry_first * 5)
@@ -300,16 +300,16 @@ class ShareFetcher:
         for topic in response["responses"]:
             for row in topic["partitions"]:
                 each = here.get(IdentifiedPartition(bytes(topic["topic_id"]), row["partition_index"]))
-                if each is not None and each is self.positions.get(each.place):
+                if each is not None and each is self.positions.get(each.tp):
                     self._take(each, row)
         return response
 
     def _take(self, each: SharePosition, row: dict[str, Any]) -> None:
         if row["error_code"]:
-            what = f"reading {each.place} for group {self._group!r}"
-            self._passed(each, self._cluster.refusal(row["error_code"], what, "READ", "TOPIC", each.place.topic))
+            what = f"reading {each.tp} for group {self._group!r}"
+            self._passed(each, self._cluster.refusal(row["error_code"], what, "READ", "TOPIC", each.tp.topic))
             return
-        self._outage.answers(each.place)
+        self._outage.answers(each.tp)
         if row["acquired_records"]:
             self._acquired(each, row["records"] or memoryview(b""), row["acquired_records"])
 
@@ -321,8 +321,8 @@ class ShareFetcher:
 
     def _passed(self, each: SharePosition, error: ClientError) -> None:
         if error.retriable or isinstance(error, ServerError):
-            self._cluster.metadata.lost(each.place)
-            self._outage.failed(each.place, error)
+            self._cluster.metadata.lost(each.tp)
+            self._outage.failed(each.tp, error)
         else:
             each.error = error
 
@@ -348,7 +348,7 @@ class ShareFetcher:
             if connection is not None:
                 connection.close()  # that ends the session, so other members get its records at once
             for each in self.positions.values():
-                if self._cluster.metadata.leader(each.place) == leader:
+                if self._cluster.metadata.leader(each.tp) == leader:
                     self.lost = self.lost or each.has_unacknowledged
                     each.drop()
             raise
@@ -379,7 +379,7 @@ class ShareFetcher:
                 continue
             acknowledgements: Acknowledgements = {}
             for each in self.positions.values():
-                if self._cluster.metadata.leader(each.place) == leader and each.out:
+                if self._cluster.metadata.leader(each.tp) == leader and each.out:
                     batches = _batches(each.processed(), ACCEPT) + (_batches(each.out, RENEW) if renew else [])
                     acknowledgements |= {each.identity: batches} if batches else {}
             if acknowledgements:
@@ -396,7 +396,7 @@ class ShareFetcher:
             # Where each release counts as a delivery, repeated ones would have the records given up.
             if each.out and (self.delivery_limit or not each.redelivered) and (ranges := each.withdraw()):
                 batches = [{**batch, "not_started": True} for batch in _batches(ranges, RELEASE)]
-                by_leader.setdefault(self._cluster.metadata.leader(each.place), {})[each.identity] = batches
+                by_leader.setdefault(self._cluster.metadata.leader(each.tp), {})[each.identity] = batches
         if by_leader:
             self.max_records, self._pace, self._given = 0, 1.0, (0, 0.0)
         for leader, acknowledgements in by_leader.items():
@@ -406,10 +406,10 @@ class ShareFetcher:
 
     async def answer_one(self, each: SharePosition, offset: Offset, kind: int, delay_ms: int) -> list[ClientError]:
         """Acknowledge one record that was removed with `put_aside`. Returns the errors."""
-        leader = self._cluster.metadata.leader(each.place)
+        leader = self._cluster.metadata.leader(each.tp)
         session = self._sessions.get(leader)
         if session is None or not session.epoch:
-            return [from_kafka(errors.NOT_LEADER_OR_FOLLOWER, f"the leader of {each.place} has changed")]
+            return [from_kafka(errors.NOT_LEADER_OR_FOLLOWER, f"the leader of {each.tp} has changed")]
         (batch,) = _batches([(offset, offset + 1)], kind)
         return await self._send_acknowledgements(
             leader, session, {each.identity: [{**batch, "delay_ms": delay_ms}]}, False
@@ -437,7 +437,7 @@ class ShareFetcher:
             self._loop.background(self._renew())
 
     async def _renew(self) -> None:
-        leaders = {self._cluster.metadata.leader(each.place) for each in self.positions.values() if each.out} - {-1}
+        leaders = {self._cluster.metadata.leader(each.tp) for each in self.positions.values() if each.out} - {-1}
         connections = [self._cluster.node(leader, self._purpose) for leader in leaders]
         renews = all(each.usable and each.version(SHARE_ACKNOWLEDGE) >= WITH_RENEWALS for each in connections)
         await self.answer()  # by itself, for a group that forbids renewals refuses all that comes with one
@@ -456,5 +456,5 @@ def _rows(acknowledgements: Acknowledgements) -> list[dict[str, Any]]:
     return [{"topic_id": topic_id, "partitions": rows} for topic_id, rows in topics.items()]
 
 
-def _forgotten(places: Iterable[IdentifiedPartition]) -> list[dict[str, Any]]:
-    return [{"topic_id": topic_id, "partitions": [number]} for topic_id, number in places]
+def _forgotten(partitions: Iterable[IdentifiedPartition]) -> list[dict[str, Any]]:
+    return [{"topic_id": topic_id, "partitions": [number]} for topic_id, number in partitions]

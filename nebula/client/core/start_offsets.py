@@ -25,10 +25,10 @@ class OffsetLookup(Protocol):
     async def list_offsets(self, wanted: Mapping[TopicPartition, int], found: dict[TopicPartition, int]) -> None:
         """Put the ListOffsets result for each timestamp into `found`, also if the request fails for other partitions."""
 
-    async def fetch(self, place: TopicPartition, offset: Offset) -> tuple[memoryview, Sequence[dict[str, int]]] | None:
+    async def fetch(self, tp: TopicPartition, offset: Offset) -> tuple[memoryview, Sequence[dict[str, int]]] | None:
         """Record batches and aborted transactions from an offset on; None if the offset is out of range."""
 
-    async def earliest(self, place: TopicPartition) -> Offset:
+    async def earliest(self, tp: TopicPartition) -> Offset:
         """The partition's current log start offset."""
 
     async def compute(self, function: Callable[[], T]) -> T:
@@ -48,42 +48,42 @@ async def resolve_starts(
     """
     known: dict[TopicPartition, int] = {} if found is None else found
     ends: dict[TopicPartition, int] = {}
-    named = {place for place, start in wanted.items() if start in ("earliest", "latest")}
+    named = {tp for tp, start in wanted.items() if start in ("earliest", "latest")}
     try:
         await lookup.list_offsets(
-            {place: EARLIEST if start == "earliest" else LATEST for place, start in wanted.items()}, ends
+            {tp: EARLIEST if start == "earliest" else LATEST for tp, start in wanted.items()}, ends
         )
     finally:
-        known.update((place, at) for place, at in ends.items() if at >= 0 and place in named)
+        known.update((tp, at) for tp, at in ends.items() if at >= 0 and tp in named)
     _check_offsets(wanted.values(), max(ends.values(), default=0))
     # A time is looked up after the end. In the other order, a record that arrives between the two requests would be skipped.
-    more = {place: _timestamp(wanted[place]) for place in ends if place not in named}
+    more = {tp: _timestamp(wanted[tp]) for tp in ends if tp not in named}
     second: dict[TopicPartition, int] = {}
     to_count: list[tuple[TopicPartition, range, int]] = []
     try:
         if more:
             await lookup.list_offsets(more, second)
     finally:
-        for place, offset in second.items():
-            start = wanted[place]
-            end = ends[place]
+        for tp, offset in second.items():
+            start = wanted[tp]
+            end = ends[tp]
             if not isinstance(start, int):
-                known[place] = offset if offset >= 0 else end
+                known[tp] = offset if offset >= 0 else end
             elif start >= 0 or end + start <= offset:
-                known[place] = max(offset, min(end, start))
+                known[tp] = max(offset, min(end, start))
             else:
-                to_count.append((place, range(offset, end), -start))
+                to_count.append((tp, range(offset, end), -start))
 
     async def count() -> None:
         while to_count:
-            place, held, records = to_count.pop()
-            known[place] = await _before_the_last(lookup, place, held, records)
+            tp, held, records = to_count.pop()
+            known[tp] = await _before_the_last(lookup, tp, held, records)
 
     await lookup.gather([count] * min(len(to_count), MAX_CONCURRENT_COUNTS))
     return known
 
 
-async def _before_the_last(lookup: OffsetLookup, place: TopicPartition, held: range, count: int) -> int:
+async def _before_the_last(lookup: OffsetLookup, tp: TopicPartition, held: range, count: int) -> int:
     """The offset from which `count` records can be read. Markers and aborted or compacted records take offsets too, so this fetches."""
     end = held.stop
     step = count
@@ -92,11 +92,11 @@ async def _before_the_last(lookup: OffsetLookup, place: TopicPartition, held: ra
         at = begin
         found: list[int] = []
         while at < end:
-            fetched = await lookup.fetch(place, at)
+            fetched = await lookup.fetch(tp, at)
             if fetched is None:  # deleted meanwhile
-                return await lookup.earliest(place)
+                return await lookup.earliest(tp)
             try:
-                offsets, after = await lookup.compute(partial(_visible_offsets, place, range(at, end), *fetched))
+                offsets, after = await lookup.compute(partial(_visible_offsets, tp, range(at, end), *fetched))
             except InvalidBatch:  # the error is reported when the records are read
                 return begin
             found += offsets
@@ -110,11 +110,11 @@ async def _before_the_last(lookup: OffsetLookup, place: TopicPartition, held: ra
 
 
 def _visible_offsets(
-    place: TopicPartition, wanted: range, data: memoryview, aborted: Sequence[dict[str, int]]
+    tp: TopicPartition, wanted: range, data: memoryview, aborted: Sequence[dict[str, int]]
 ) -> tuple[list[int], int]:
     """The offsets of the wanted records that a consumer would get, and the offset after the batches."""
     length, after = whole(data)
-    records = read(data[:length], wanted.start, place, aborted)
+    records = read(data[:length], wanted.start, tp, aborted)
     return [record.offset for record in records if record.offset < wanted.stop], after
 
 

@@ -123,7 +123,7 @@ class ClientTransactions:
         """The coordinator may know of the open transaction."""
         self._error: ClientError | None = None
         """Why the open transaction cannot be committed."""
-        self._places: set[TopicPartition] = set()
+        self._partitions: set[TopicPartition] = set()
         """The partitions of the open transaction."""
         self._wanted: set[TopicPartition] = set()
         """The partitions that have records and still need to be added to the transaction."""
@@ -163,8 +163,8 @@ class ClientTransactions:
         """Give a batch its sequence number. False: its partition has to be added first; the producer is pumped when it is."""
         if self._kip_890:
             self._begun = True
-        elif queue.place not in self._places:
-            self._wanted.add(queue.place)
+        elif queue.tp not in self._partitions:
+            self._wanted.add(queue.tp)
             if not self._adding:
                 self._adding = True
                 self._loop.background(self._add())
@@ -179,11 +179,11 @@ class ClientTransactions:
     async def _add(self) -> None:
         """Add the pending partitions to the transaction. A response that arrives after it has ended does not affect the next one."""
         wanted, self._wanted = self._wanted, set()
-        places, rows = self._places, numbers_by_topic(sorted(wanted), "partitions")
+        partitions, rows = self._partitions, numbers_by_topic(sorted(wanted), "partitions")
         body = {f"v3_and_below_{key}": value for key, value in {**self._who(), "topics": rows}.items()}
 
         async def once() -> None:
-            if places is not self._places:
+            if partitions is not self._partitions:
                 return
             response = await self._call(ADD_PARTITIONS_TO_TXN, body, deadline)
             codes = {
@@ -197,9 +197,9 @@ class ClientTransactions:
         self._begun, deadline = True, self._loop.now + self._cluster.settings.delivery_timeout
         try:
             await self._cluster.retried("adding partitions to a transaction", once, deadline)
-            places |= wanted  # of that transaction, which may be over
+            partitions |= wanted  # of that transaction, which may be over
         except ClientError as failed:
-            if places is self._places and (failed.kafka_code not in OVER or not self.lost()):
+            if partitions is self._partitions and (failed.kafka_code not in OVER or not self.lost()):
                 self.fail(failed)
         finally:
             self._adding = False
@@ -282,7 +282,7 @@ class ClientTransactions:
             await self.abort(publisher, reader, self._loop.now + ABORT_S)
             raise
         self._begun, self.phase = False, TransactionPhase.NONE
-        self._places = set()
+        self._partitions = set()
         if reader is not None:
             reader.note_committed(offsets)
 
@@ -303,7 +303,7 @@ class ClientTransactions:
             if self._begun and self._identity == identity:  # rule 3, also if the wait for the batches has failed
                 self._renew_first = True
             self._begun, self.phase = False, TransactionPhase.NONE
-            self._places = set()
+            self._partitions = set()
             if reader is not None:
                 reader.rewind()
 
@@ -386,7 +386,7 @@ class ClientTransactions:
             )
             raise self.over from refused
         self._renew_first = self._begun = False
-        self._places = set()
+        self._partitions = set()
 
     async def _why_over(self) -> ClientError:
         """The reason why the cluster ended the transaction. If the next epoch is available, no other producer has the ID."""

@@ -196,7 +196,7 @@ def offsets(name: str, value: Any) -> dict[TopicPartition, int | tuple[int, str]
     """Offsets by partition, each alone or with a text."""
     if not isinstance(value, Mapping):
         raise refused(name, value, "a mapping, as in {('orders', 0): 1500}")
-    return {partition_name(name, place): _offset(name, each) for place, each in value.items()}
+    return {partition_name(name, tp): _offset(name, each) for tp, each in value.items()}
 
 
 def _offset(name: str, value: Any) -> int | tuple[int, str]:

@@ -184,7 +184,7 @@ def removed(outcome: Result) -> list[list[Rule]]:
 def describe_rule(rule: Rule) -> str:
     """A rule as a sentence."""
     name = rule.name + "…" * (rule.pattern is Pattern.PREFIXED)
-    place = "" if rule.host == ANYWHERE else f", from {rule.host}"
+    origin = "" if rule.host == ANYWHERE else f", from {rule.host}"
     what = _describe_action(rule.operation, rule.resource, name, rule.allow)
     if rule.principal != ANYBODY:
         who = user(rule.principal)
@@ -192,7 +192,7 @@ def describe_rule(rule: Rule) -> str:
         who = "everybody"
     else:
         who, what = "nobody", what.removeprefix("not ").replace("do nothing", "do anything", 1)
-    return f"{who} may {what}{place}"
+    return f"{who} may {what}{origin}"
 
 
 def _describe_action(operation: Operation, resource: Resource, name: str, allow: bool) -> str:
@@ -211,7 +211,7 @@ def explain_decision(who: str, operation: Operation, resource: Resource, name: s
     return f"{who} may {_describe_action(operation, resource, name, decision.allowed)}"
 
 
-RulePlace = tuple[Resource, Pattern, str]
+RuleKey = tuple[Resource, Pattern, str]
 K = TypeVar("K")
 L = TypeVar("L")
 
@@ -246,7 +246,7 @@ class Acls:
 
     def __init__(self) -> None:
         self.rules: set[Rule] = set()
-        self._places: dict[RulePlace, dict[str, set[Rule]]] = {}
+        self._by_pattern: dict[RuleKey, dict[str, set[Rule]]] = {}
         """The rules by resource pattern, and then by principal."""
         self._deeds: dict[str, dict[tuple[Resource, Operation, bool], set[Rule]]] = {}
         """The rules by principal, and then by the operation that they allow or deny."""
@@ -274,11 +274,11 @@ class Acls:
 
     def _add(self, rule: Rule) -> None:
         self.rules.add(rule)
-        place, describe_operation = (
+        key, describe_operation = (
             (rule.resource, rule.pattern, rule.name),
             (rule.resource, rule.operation, rule.allow),
         )
-        self._places.setdefault(place, {}).setdefault(rule.principal, set()).add(rule)
+        self._by_pattern.setdefault(key, {}).setdefault(rule.principal, set()).add(rule)
         self._deeds.setdefault(rule.principal, {}).setdefault(describe_operation, set()).add(rule)
         if rule.pattern is Pattern.PREFIXED:
             self._lengths.setdefault(rule.resource, Counter())[len(rule.name)] += 1
@@ -287,11 +287,11 @@ class Acls:
         gone = self.listed(wanted)
         for rule in gone:
             self.rules.remove(rule)
-            place, describe_operation = (
+            key, describe_operation = (
                 (rule.resource, rule.pattern, rule.name),
                 (rule.resource, rule.operation, rule.allow),
             )
-            _take_out(self._places, place, rule.principal, rule)
+            _take_out(self._by_pattern, key, rule.principal, rule)
             _take_out(self._deeds, rule.principal, describe_operation, rule)
             if rule.pattern is Pattern.PREFIXED:
                 lengths = self._lengths[rule.resource]
@@ -319,7 +319,7 @@ class Acls:
             found = chain.from_iterable(self._fitting(kind, wanted.name) for kind in kinds)
         else:
             patterns = Pattern.LITERAL, Pattern.PREFIXED
-            found = chain(self._places.get((kind, each, wanted.name), {}) for kind in kinds for each in patterns)
+            found = chain(self._by_pattern.get((kind, each, wanted.name), {}) for kind in kinds for each in patterns)
         return chain.from_iterable(chain.from_iterable(rules.values() for rules in found))
 
     def verdict(self, who: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
@@ -329,15 +329,15 @@ class Acls:
 
     def _fitting(self, resource: Resource, name: str) -> Iterator[dict[str, set[Rule]]]:
         """The rules whose name fits, by principal."""
-        places: list[RulePlace] = [(resource, Pattern.LITERAL, name)]
+        keys: list[RuleKey] = [(resource, Pattern.LITERAL, name)]
         if name != EVERY:
-            places.append((resource, Pattern.LITERAL, EVERY))
-        places += [
+            keys.append((resource, Pattern.LITERAL, EVERY))
+        keys += [
             (resource, Pattern.PREFIXED, name[:length])
             for length in self._lengths.get(resource, ())
             if length <= len(name)
         ]
-        return (self._places[place] for place in places if place in self._places)
+        return (self._by_pattern[key] for key in keys if key in self._by_pattern)
 
     def somewhere(self, who: Requester, operation: Operation, resource: Resource) -> bool:
         """Whether the requester may perform the operation on any resource of this type, existing or not."""

@@ -78,10 +78,10 @@ class ConsumerMember(AssignedMember[TopicIdPartition]):
         return len(self.pattern) + 60 * len(self.topics) + sum(map(len, self.topics)) + metadata
 
 
-def by_topic(places: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:
+def by_topic(partitions: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:
     """Partitions by the ids of their topics, in order."""
     found: dict[bytes, list[int]] = {}
-    for topic_id, number in sorted(places):
+    for topic_id, number in sorted(partitions):
         found.setdefault(topic_id, []).append(number)
     return found
 
@@ -233,13 +233,13 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         rows = ((names.get(topic_id, ""), numbers) for topic_id, numbers in by_topic(member.assigned).items())
         return {name: numbers for name, numbers in sorted(rows) if any(name in some for some in wanted)}
 
-    def place_of(self, topic: str, number: int) -> TopicIdPartition | None:
+    def partition_of(self, topic: str, number: int) -> TopicIdPartition | None:
         found = self._host.topic(topic)
         return TopicIdPartition(found.topic_id, number) if found is not None else None
 
-    def identified(self, places: Iterable[TopicPartition]) -> frozenset[TopicIdPartition]:
+    def identified(self, partitions: Iterable[TopicPartition]) -> frozenset[TopicIdPartition]:
         """Convert partitions to use topic IDs, omitting topics that do not exist."""
-        found = ((self._host.topic(place.topic), place.partition) for place in places)
+        found = ((self._host.topic(tp.topic), tp.partition) for tp in partitions)
         return frozenset(TopicIdPartition(topic.topic_id, number) for topic, number in found if topic is not None)
 
     def subscription(self, member: ConsumerMember) -> frozenset[str]:
@@ -288,7 +288,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         if goal:
             found = map(self._host.topic, self.subscription(member))
             known = {topic.topic_id for topic in found if topic is not None}
-            self._set_goal(member.member_id, Goal(place for place in goal if place.topic_id in known))
+            self._set_goal(member.member_id, Goal(tp for tp in goal if tp.topic_id in known))
 
     def remove(self, member: ConsumerMember) -> None:
         if member.classic is None:
@@ -385,7 +385,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         if kind == RecordKind.PATTERN:
             self.patterns[detail] = frozenset(body["topics"])
         elif kind == RecordKind.MEMBER_GOAL:
-            self.restore_goal(detail, frozenset(_places(body["places"])))
+            self.restore_goal(detail, frozenset(_partitions(body["places"])))
         elif kind in KINDS.of_member:
             self.restore_member(detail, _member_fields(body) if kind == RecordKind.MEMBER else _reached(body), now)
 
@@ -414,17 +414,17 @@ class ConsumerGroupHost(AssignedGroupHost, Protocol):
 # Partitions and members as records have them.
 
 
-def _grouped(places: Mapping[TopicIdPartition, int]) -> list[dict[str, Any]]:
+def _grouped(partitions: Mapping[TopicIdPartition, int]) -> list[dict[str, Any]]:
     """Partitions by topic. Their epochs, if they have any, are in the same order."""
     topics: dict[bytes, dict[str, Any]] = {}
-    for place in sorted(places):
-        row = topics.setdefault(place.topic_id, {"topic_id": place.topic_id, "partitions": [], "epochs": []})
-        row["partitions"].append(place.partition)
-        row["epochs"].append(places[place])
+    for tp in sorted(partitions):
+        row = topics.setdefault(tp.topic_id, {"topic_id": tp.topic_id, "partitions": [], "epochs": []})
+        row["partitions"].append(tp.partition)
+        row["epochs"].append(partitions[tp])
     return list(topics.values())
 
 
-def _places(rows: Iterable[Mapping[str, Any]], epoch: int = -1) -> dict[TopicIdPartition, int]:
+def _partitions(rows: Iterable[Mapping[str, Any]], epoch: int = -1) -> dict[TopicIdPartition, int]:
     """Partitions with their epochs; `epoch` for those that have none."""
     found = {}
     for row in rows:
@@ -447,8 +447,8 @@ def _reached(body: Mapping[str, Any]) -> dict[str, Any]:
     """A member's fields, by its record `CURRENT`."""
     epoch = body["epoch"]
     return {
-        **body, "state": ReconciliationState(body["state"]), "assigned": _places(body["assigned"], epoch),
-        "revoking": _places(body["revoking"], epoch),
+        **body, "state": ReconciliationState(body["state"]), "assigned": _partitions(body["assigned"], epoch),
+        "revoking": _partitions(body["revoking"], epoch),
     }  # fmt: skip
 
 
@@ -462,17 +462,17 @@ class ConsumerRoster(AssignedRoster[ConsumerMember, TopicIdPartition]):
         super().__init__()
         self._owners: dict[TopicIdPartition, str] = {}
 
-    def free(self, member: ConsumerMember, place: TopicIdPartition) -> bool:
+    def free(self, member: ConsumerMember, tp: TopicIdPartition) -> bool:
         """Whether no other member owns this partition."""
-        return self._owners.get(place, member.member_id) == member.member_id
+        return self._owners.get(tp, member.member_id) == member.member_id
 
-    def _take(self, member: ConsumerMember, places: Iterable[TopicIdPartition]) -> None:
-        self._owners |= dict.fromkeys(places, member.member_id)
+    def _take(self, member: ConsumerMember, partitions: Iterable[TopicIdPartition]) -> None:
+        self._owners |= dict.fromkeys(partitions, member.member_id)
 
-    def _release(self, member: ConsumerMember, places: Iterable[TopicIdPartition]) -> None:
-        for place in places:
-            if self._owners.get(place) == member.member_id:
-                del self._owners[place]
+    def _release(self, member: ConsumerMember, partitions: Iterable[TopicIdPartition]) -> None:
+        for tp in partitions:
+            if self._owners.get(tp) == member.member_id:
+                del self._owners[tp]
 
 
 # The target assignment is computed from a copy of the group, so that this can run outside the reactor thread.
@@ -505,18 +505,18 @@ class PartitionAssignment:
         names = {topic.topic_id: name for name, topic in self.topics.items()}
         subscriptions = {}
         for member_id, (instance_id, topics, goal) in self.members.items():
-            owned = [place for place in _by_name(goal, names) if place[0] in topics]
+            owned = [tp for tp in _by_name(goal, names) if tp[0] in topics]
             subscriptions[member_id] = TopicSubscription(topics, owned, instance=instance_id)
         partitions = {name: topic.partitions for name, topic in self.topics.items()}
         found = SERVER_ASSIGNORS[self.assignor](partitions, subscriptions)
         return {
-            member_id: frozenset(TopicIdPartition(self.topics[topic].topic_id, number) for topic, number in places)
-            for member_id, places in found.items()
+            member_id: frozenset(TopicIdPartition(self.topics[topic].topic_id, number) for topic, number in tps)
+            for member_id, tps in found.items()
         }
 
 
 def _by_name(goal: Goal, names: Mapping[bytes, str]) -> AssignedPartitions:
-    return sorted(TopicPartition(names[place.topic_id], place.partition) for place in goal if place.topic_id in names)
+    return sorted(TopicPartition(names[tp.topic_id], tp.partition) for tp in goal if tp.topic_id in names)
 
 
 def preferred(choices: Iterable[str | None]) -> str:

@@ -30,11 +30,11 @@ def upgraded_members(before: Group, group: ConsumerGroup, now: float) -> list[Co
         if before.protocol_type != CONSUMER or topics is None or reads is None:
             text = f"Group {before.name} has members that do not use the standard consumer assignors."
             raise GroupError(errors.GROUP_ID_NOT_FOUND, text)
-        places = group.identified([TopicPartition(topic, number) for topic in reads for number in reads[topic]])
+        partitions = group.identified([TopicPartition(topic, number) for topic in reads for number in reads[topic]])
         members.append(ConsumerMember(
             old.member_id, old.instance_id, None, old.client_id, old.client_host, old.rebalance_ms, topics=topics,
             classic=ClassicPart(old.session_ms, old.protocols), epoch=before.generation, previous_epoch=before.generation,
-            assigned=dict.fromkeys(places, before.generation), heard_at=now,
+            assigned=dict.fromkeys(partitions, before.generation), heard_at=now,
         ))  # fmt: skip
     return members
 
@@ -136,9 +136,9 @@ def sync_classic(
     member = _known(group, member_id, instance_id, generation)
     member.heard_at = now
     mine = group.reads(member)
-    places = [TopicPartition(topic, number) for topic, numbers in sorted(mine.items()) for number in numbers]
+    partitions = [TopicPartition(topic, number) for topic, numbers in sorted(mine.items()) for number in numbers]
     protocol = member.classic.protocols[0][0] if member.classic is not None else None
-    group.when_saved(answer_if_saved(reply, SyncResult(CONSUMER, protocol, encode_assignment(places))))
+    group.when_saved(answer_if_saved(reply, SyncResult(CONSUMER, protocol, encode_assignment(partitions))))
 
 
 def beat_classic(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int, now: float) -> None:
@@ -155,7 +155,7 @@ def _has_to_join(group: ConsumerGroup, member: ConsumerMember) -> bool:
     if member.epoch < group.goal_epoch or member.state is ReconciliationState.UNREVOKED:
         return True
     missing = group.goals.get(member.member_id, frozenset()) - member.assigned.keys()
-    return member.state is ReconciliationState.UNRELEASED and any(group.roster.free(member, place) for place in missing)
+    return member.state is ReconciliationState.UNRELEASED and any(group.roster.free(member, tp) for tp in missing)
 
 
 def leave_classic(group: ConsumerGroup, member_id: str, instance_id: str | None) -> None:

@@ -36,7 +36,7 @@ class WaitingOffsets:
 
     def __init__(self) -> None:
         self._rows: dict[PartitionKey, dict[int, Committed | None]] = {}
-        self._places: dict[int, set[PartitionKey]] = {}
+        self._partitions: dict[int, set[PartitionKey]] = {}
         """Where each producer has rows."""
         self.nbytes = 0
         """Memory use of all offsets that may still take effect, in bytes."""
@@ -44,46 +44,46 @@ class WaitingOffsets:
     def __bool__(self) -> bool:
         return bool(self._rows)
 
-    def __contains__(self, place: object) -> bool:
-        return place in self._rows
+    def __contains__(self, tp: object) -> bool:
+        return tp in self._rows
 
     def __iter__(self) -> Iterator[PartitionKey]:
         return iter(self._rows)
 
     def rows(self) -> Iterator[tuple[PartitionKey, Committed]]:
         """All offsets that may still take effect."""
-        return ((place, row) for place, waiting in self._rows.items() for row in waiting.values() if row is not None)
+        return ((tp, row) for tp, waiting in self._rows.items() for row in waiting.values() if row is not None)
 
-    def forget(self, place: PartitionKey) -> None:
+    def forget(self, tp: PartitionKey) -> None:
         """Discard the pending offsets of a partition whose offset was deleted after they were written."""
-        for producer_id, row in self._rows.pop(place, {}).items():
+        for producer_id, row in self._rows.pop(tp, {}).items():
             self.nbytes -= size_of(row)
-            self._places[producer_id].discard(place)
+            self._partitions[producer_id].discard(tp)
 
     def add(self, producer_id: int, rows: Mapping[PartitionKey, Committed | None]) -> None:
         """Offsets of an open transaction were committed to the log. None: a later offset has replaced it already."""
-        self._places.setdefault(producer_id, set()).update(rows)
-        for place, row in rows.items():
-            waiting = self._rows.setdefault(place, {})
+        self._partitions.setdefault(producer_id, set()).update(rows)
+        for tp, row in rows.items():
+            waiting = self._rows.setdefault(tp, {})
             self.nbytes += size_of(row) - size_of(waiting.pop(producer_id, None))
             waiting[producer_id] = row
 
-    def replaced(self, places: Iterable[PartitionKey]) -> None:
+    def replaced(self, partitions: Iterable[PartitionKey]) -> None:
         """Offsets outside of transactions were committed after these."""
-        for place in places:
-            waiting = self._rows.get(place)
+        for tp in partitions:
+            waiting = self._rows.get(tp)
             if waiting is not None:
                 self.nbytes -= sum(map(size_of, waiting.values()))
-                self._rows[place] = dict.fromkeys(waiting)
+                self._rows[tp] = dict.fromkeys(waiting)
 
     def end(self, producer_id: int, committed: bool) -> dict[PartitionKey, Committed]:
         """A producer's transaction has ended. Returns the offsets that count from now on."""
         found = {}
-        for place in sorted(self._places.pop(producer_id, ())):
-            waiting = self._rows[place]
+        for tp in sorted(self._partitions.pop(producer_id, ())):
+            waiting = self._rows[tp]
             row = waiting[producer_id]
             if committed and row is not None:
-                found[place] = row
+                found[tp] = row
                 for earlier in list(waiting):
                     if earlier == producer_id:
                         break
@@ -91,7 +91,7 @@ class WaitingOffsets:
                     waiting[earlier] = None
             self.nbytes -= size_of(waiting.pop(producer_id))
             if not waiting:
-                del self._rows[place]
+                del self._rows[tp]
         return found
 
 
@@ -122,7 +122,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
     def growth(self, rows: Mapping[PartitionKey, Committed]) -> int:
         """The number of bytes by which `rows` would grow the group."""
-        return sum(size_of(row) - size_of(self.get(place)) for place, row in rows.items())
+        return sum(size_of(row) - size_of(self.get(tp)) for tp, row in rows.items())
 
     def keep(self, rows: Mapping[PartitionKey, Committed]) -> None:
         """Keep offsets that were committed."""
@@ -147,22 +147,22 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         change()
         self._grown(self.waiting.nbytes - before)
 
-    def drop(self, places: Iterable[PartitionKey]) -> None:
+    def drop(self, partitions: Iterable[PartitionKey]) -> None:
         """Forget offsets that were deleted from the log."""
-        for place in places:
-            self._grown(-size_of(self.pop(place, None)))
-            if place in self.waiting:
-                self._change_waiting(partial(self.waiting.forget, place))
+        for tp in partitions:
+            self._grown(-size_of(self.pop(tp, None)))
+            if tp in self.waiting:
+                self._change_waiting(partial(self.waiting.forget, tp))
 
-    def in_use(self, place: PartitionKey) -> bool:
+    def in_use(self, tp: PartitionKey) -> bool:
         """Whether the offset is being committed or deleted, or an open transaction may replace it."""
-        return self.flying[place] > 0 or place in self.waiting
+        return self.flying[tp] > 0 or tp in self.waiting
 
-    def land(self, places: Collection[PartitionKey]) -> None:
+    def land(self, partitions: Collection[PartitionKey]) -> None:
         """Mark these offsets as no longer in flight: the log has them, or never will."""
-        for place in places:
-            if (left := self.flying.pop(place, 0) - 1) > 0:
-                self.flying[place] = left
+        for tp in partitions:
+            if (left := self.flying.pop(tp, 0) - 1) > 0:
+                self.flying[tp] = left
 
 
 class OffsetsOwner(ABC):
@@ -225,9 +225,9 @@ def expired(group: OffsetsOwner, before_ms: int) -> Iterator[PartitionKey]:
     """
     read = group.read_since(before_ms)
     if read is not None:
-        for place, row in group.offsets.items():
-            if row.time_ms <= before_ms and place[0] not in read and not group.offsets.in_use(place):
-                yield place
+        for tp, row in group.offsets.items():
+            if row.time_ms <= before_ms and tp[0] not in read and not group.offsets.in_use(tp):
+                yield tp
 
 
 # Floors: the offsets below which consumer groups have read everything. Retention needs them.
@@ -276,13 +276,13 @@ def floors(
     found = before if before is not None else {}
     for group in groups:
         live = group.live or any(row.time_ms >= since_ms for row in group.offsets.values())
-        for place, row in group.offsets.items():
-            if not meant(place[0], row):
+        for tp, row in group.offsets.items():
+            if not meant(tp[0], row):
                 continue
-            known = found.get(place)
+            known = found.get(tp)
             every = row.offset if known is None else min(known.every, row.offset)
             lowest = known.live if known is not None else None
             if live:
                 lowest = row.offset if lowest is None else min(lowest, row.offset)
-            found[place] = Floor(lowest, every)
+            found[tp] = Floor(lowest, every)
     return found

@@ -25,7 +25,7 @@ from nebula.cluster.groups.assigned.group import (
 from nebula.cluster.groups.assigned.member import (
     JOINS,
     LEAVES,
-    PLACE_BYTES,
+    PARTITION_BYTES,
     AssignedMember,
     AssignedRoster,
     MemberHeartbeat,
@@ -148,11 +148,11 @@ response 15 ShareBegunValue 0
 )
 
 
-def _grouped(places: Iterable[TopicIdPartition]) -> list[dict[str, Any]]:
-    return [{"topic_id": topic_id, "partitions": numbers} for topic_id, numbers in by_topic(places).items()]
+def _grouped(partitions: Iterable[TopicIdPartition]) -> list[dict[str, Any]]:
+    return [{"topic_id": topic_id, "partitions": numbers} for topic_id, numbers in by_topic(partitions).items()]
 
 
-def _places(rows: Iterable[Mapping[str, Any]]) -> list[TopicIdPartition]:
+def _partitions(rows: Iterable[Mapping[str, Any]]) -> list[TopicIdPartition]:
     return [TopicIdPartition(bytes(row["topic_id"]), number) for row in rows for number in row["partitions"]]
 
 
@@ -187,7 +187,7 @@ class NewState(NamedTuple):
     """A partition with which the group is to begin."""
 
     topic: str
-    place: TopicIdPartition
+    tp: TopicIdPartition
     start: Offset
     spans: Sequence[StoredSpan] = ()
     """The state of the records after `start`, if the group is restored."""
@@ -203,13 +203,13 @@ class ShareGroupHost(AssignedGroupHost, Protocol):
 class ShareRoster(AssignedRoster[ShareMember, TopicIdPartition]):
     """Any number of members may have a partition."""
 
-    def free(self, member: ShareMember, place: TopicIdPartition) -> bool:
+    def free(self, member: ShareMember, tp: TopicIdPartition) -> bool:
         return True
 
-    def _take(self, member: ShareMember, places: Iterable[TopicIdPartition]) -> None:
+    def _take(self, member: ShareMember, partitions: Iterable[TopicIdPartition]) -> None:
         """Others may have them, too."""
 
-    def _release(self, member: ShareMember, places: Iterable[TopicIdPartition]) -> None:
+    def _release(self, member: ShareMember, partitions: Iterable[TopicIdPartition]) -> None:
         """Do nothing: no member waits for these partitions."""
 
 
@@ -259,7 +259,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
                 found.setdefault(self.begun[topic_id].name, []).append(number)
         return found
 
-    def place_of(self, topic: str, number: int) -> TopicIdPartition | None:
+    def partition_of(self, topic: str, number: int) -> TopicIdPartition | None:
         """Share groups commit no offsets."""
         return None
 
@@ -309,23 +309,23 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             begun = self.begun.get(topic.topic_id)
             if begun is not None and len(begun.partitions) == topic.partitions:
                 continue
-            places = (TopicIdPartition(topic.topic_id, number) for number in range(topic.partitions))
+            partitions = (TopicIdPartition(topic.topic_id, number) for number in range(topic.partitions))
             start = 0 if begun is not None or from_start else UNKNOWN
             found += [
-                NewState(name, place, start)
-                for place in places
-                if place not in self._beginning and (begun is None or place.partition not in begun.partitions)
+                NewState(name, tp, start)
+                for tp in partitions
+                if tp not in self._beginning and (begun is None or tp.partition not in begun.partitions)
             ]
         return found
 
     def _begin(self, rows: Sequence[NewState]) -> None:
         if not rows:
             return
-        places = {row.place for row in rows}
-        self._beginning |= places
+        partitions = {row.tp for row in rows}
+        self._beginning |= partitions
 
         def done(codes: Sequence[int]) -> None:
-            self._beginning -= places
+            self._beginning -= partitions
             self._complete_at = -1  # some may have failed, or a waiting member's topics have changed
             self.set_begun([row for row, code in zip(rows, codes, strict=True) if not code])
             if self._beginning:
@@ -347,14 +347,14 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         for (name, topic_id), more in numbers.items():
             before = self.begun.get(topic_id, BegunTopic(name, frozenset()))
             self.begun[topic_id] = after = before._replace(partitions=before.partitions.union(more))
-            self._grown(PLACE_BYTES * (len(after.partitions) - len(before.partitions)))
+            self._grown(PARTITION_BYTES * (len(after.partitions) - len(before.partitions)))
             self._note_begun()
 
     @cached_property
-    def places(self) -> frozenset[tuple[str, int]]:
+    def partitions(self) -> frozenset[tuple[str, int]]:
         return frozenset((topic.name, number) for topic in self.begun.values() for number in topic.partitions)
 
-    def begun_places(self) -> list[TopicIdPartition]:
+    def begun_partitions(self) -> list[TopicIdPartition]:
         """All partitions that have a state for this group."""
         return [TopicIdPartition(topic_id, number) for topic_id, row in self.begun.items() for number in row.partitions]
 
@@ -364,11 +364,11 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             gone = self.begun.pop(topic_id, None)
             if gone is not None:
                 self._complete_at = -1
-                self._grown(-PLACE_BYTES * len(gone.partitions))
+                self._grown(-PARTITION_BYTES * len(gone.partitions))
                 self._note_begun()
 
     def _note_begun(self) -> None:
-        vars(self).pop("places", None)
+        vars(self).pop("partitions", None)
         self._changed = True
         self._journal.note(RecordName(ShareRecordKind.BEGUN))
 
@@ -402,14 +402,14 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         if kind == ShareRecordKind.BEGUN:
             for row in body["begun"]:
                 topic = self.begun[bytes(row["topic_id"])] = BegunTopic(row["name"], frozenset(row["partitions"]))
-                self._grown(PLACE_BYTES * len(topic.partitions))
-            vars(self).pop("places", None)
+                self._grown(PARTITION_BYTES * len(topic.partitions))
+            vars(self).pop("partitions", None)
         elif kind == ShareRecordKind.MEMBER_GOAL:
-            self.restore_goal(detail, frozenset(_places(body["places"])))
+            self.restore_goal(detail, frozenset(_partitions(body["places"])))
         elif kind == ShareRecordKind.MEMBER:
             self.restore_member(detail, {**body, "topics": frozenset(body["topics"])}, now)
         elif kind == ShareRecordKind.CURRENT:
-            assigned = dict.fromkeys(_places(body["assigned"]), body["epoch"])
+            assigned = dict.fromkeys(_partitions(body["assigned"]), body["epoch"])
             reached = {"epoch": body["epoch"], "previous_epoch": body["previous_epoch"], "assigned": assigned}
             self.restore_member(detail, reached, now)
 
@@ -442,14 +442,14 @@ class ShareAssignment:
         for member, topics in self.members.items():
             alike.setdefault(topics, []).append(member)
         together: dict[tuple[int, ...], list[TopicIdPartition]] = {}
-        for name, places in sorted(self.topics.items()):
-            together.setdefault(tuple(at for at, topics in enumerate(alike) if name in topics), []).extend(places)
+        for name, partitions in sorted(self.topics.items()):
+            together.setdefault(tuple(at for at, topics in enumerate(alike) if name in topics), []).extend(partitions)
         goals: dict[str, set[TopicIdPartition]] = {member: set() for member in self.members}
         circles = list(alike.values())
-        for kinds, places in together.items():
+        for kinds, partitions in together.items():
             who = sorted((member for at in kinds for member in circles[at]), key=lambda each: (len(goals[each]), each))
-            if who and places:  # start with the least loaded member
-                pairs = max(len(who), len(places) * min(len(who), max(1, PAIRS // len(places))))
+            if who and partitions:  # start with the least loaded member
+                pairs = max(len(who), len(partitions) * min(len(who), max(1, PAIRS // len(partitions))))
                 for number in range(pairs):
-                    goals[who[number % len(who)]].add(places[number * len(places) // pairs])
-        return {member: Goal(places) for member, places in goals.items()}
+                    goals[who[number % len(who)]].add(partitions[number * len(partitions) // pairs])
+        return {member: Goal(partitions) for member, partitions in goals.items()}

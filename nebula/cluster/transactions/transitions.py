@@ -166,7 +166,7 @@ def _check(row: Transaction | None, asker: ProducerEpoch) -> Transaction:
 
 
 def add(
-    row: Transaction | None, asker: ProducerEpoch, places: Iterable[TransactionPartition], now_ms: int
+    row: Transaction | None, asker: ProducerEpoch, partitions: Iterable[TransactionPartition], now_ms: int
 ) -> Transaction:
     """AddPartitionsToTxn, and whatever does the same: the transaction has records there. The first ones begin it.
 
@@ -174,7 +174,7 @@ def add(
     """
     if row is not None and row.status.ending and asker == row.producer:
         raise _busy()
-    row, wanted = _check(row, asker), frozenset(places)
+    row, wanted = _check(row, asker), frozenset(partitions)
     if row.status is ONGOING:
         if wanted <= row.partitions:
             return row
@@ -182,7 +182,7 @@ def add(
     return replace(row, status=ONGOING, partitions=wanted, started_ms=now_ms, changed_ms=now_ms)
 
 
-def verify(row: Transaction | None, asker: ProducerEpoch, places: Iterable[TransactionPartition]) -> None:
+def verify(row: Transaction | None, asker: ProducerEpoch, partitions: Iterable[TransactionPartition]) -> None:
     """Check that a transaction is open and has these partitions, before one of them takes its first batch.
 
     :raises TransactionRefused: it has not: the batch is late, or its client forgot to add the partition.
@@ -190,7 +190,7 @@ def verify(row: Transaction | None, asker: ProducerEpoch, places: Iterable[Trans
     if row is not None and row.status.ending and asker == row.producer:
         raise _busy()
     row = _check(row, asker)
-    if row.status is not ONGOING or not row.partitions.issuperset(places):
+    if row.status is not ONGOING or not row.partitions.issuperset(partitions):
         raise TransactionRefused(errors.TRANSACTION_ABORTABLE, "the partition was not added to the transaction")
 
 

@@ -16,27 +16,27 @@ from nebula.testing.history.evidence import KnownRecord, Name, PartitionHistory,
 def lost(case: Case) -> Iterator[Found]:
     """An acknowledged record is still there, unless its deletion was asked for or a newer one has its key."""
     for record in case.acknowledged():
-        if record.name not in case.places and not case.replaceable(record):
+        if record.name not in case.offsets and not case.replaceable(record):
             yield Found(record.offset, f"{_acknowledged_text(record)} and is not there")
 
 
 def renumbered(case: Case) -> Iterator[Found]:
     """A record has the offset that was acknowledged."""
     for record in case.history.acknowledged:
-        places = case.places.get(record.name)
-        if places and record.offset not in places and not case.replaceable(record):
-            yield Found(record.offset, f"{_acknowledged_text(record)} and lies at {places}")
+        offsets = case.offsets.get(record.name)
+        if offsets and record.offset not in offsets and not case.replaceable(record):
+            yield Found(record.offset, f"{_acknowledged_text(record)} and lies at {offsets}")
 
 
 def doubled(case: Case) -> Iterator[Found]:
     """A record of an idempotent producer is stored only once in each epoch of it."""
-    twice = {name for name, places in case.places.items() if len(places) > 1}
+    twice = {name for name, offsets in case.offsets.items() if len(offsets) > 1}
     first: dict[tuple[Name, int], int] = {}
     for record in case.log if twice else ():
         if record.name in twice and record.writer in case.writers and case.writers[record.writer].once:
-            place = first.setdefault((record.name, record.epoch), record.offset)
-            if place != record.offset:
-                yield Found(record.offset, f"{record} is stored at offset {place} and again at {record.offset}")
+            first_offset = first.setdefault((record.name, record.epoch), record.offset)
+            if first_offset != record.offset:
+                yield Found(record.offset, f"{record} is stored at offset {first_offset} and again at {record.offset}")
 
 
 def reordered(case: Case) -> Iterator[Found]:
@@ -236,10 +236,10 @@ class Case:
         self.writers = writers
         self.log = [*self._beginning(), *(history.stored or ())]
         """All known records by offset: the stored ones, preceded by those that a client saw before they were deleted."""
-        self.places: dict[Name, list[int]] = {}
+        self.offsets: dict[Name, list[int]] = {}
         """The offsets of each record in `log`."""
         for record in self.log:
-            self.places.setdefault(record.name, []).append(record.offset)
+            self.offsets.setdefault(record.name, []).append(record.offset)
         self._newest = self._last_of_each_key() if history.compacted else {}
 
     def _beginning(self) -> list[KnownRecord]:

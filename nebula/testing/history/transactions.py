@@ -16,11 +16,11 @@ class RecordedTransactions:
     def __init__(self) -> None:
         self.outcomes: dict[bytes, bool | None] = {}
         """Whether each transaction committed; None if its producer never learned the outcome."""
-        self._places: dict[bytes, Counter[int]] = {}
+        self._offsets: dict[bytes, Counter[int]] = {}
 
     def begins(self, name: bytes, partitions: Iterable[int]) -> None:
         """Call it before the first record is sent, with the partition of each record."""
-        self._places[name] = Counter(partitions)
+        self._offsets[name] = Counter(partitions)
         self.outcomes[name] = False
 
     def commits(self, name: bytes) -> None:
@@ -48,7 +48,7 @@ class RecordedTransactions:
         ]
         nothing = Counter[int]()
         for name, outcome in self.outcomes.items():
-            whole, part = self._places[name], there.pop(name, nothing)
+            whole, part = self._offsets[name], there.pop(name, nothing)
             if part not in {True: [whole], False: [nothing], None: [whole, nothing]}[outcome]:
                 records = f"{part.total()} of {whole.total()} records are there"
                 wrong.append(f"{name.decode()} was {OUTCOMES[outcome]}, and {records}: {dict(part)} of {dict(whole)}")

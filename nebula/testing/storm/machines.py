@@ -247,11 +247,11 @@ class Image:
 
     def cut_power(self) -> None:
         """Lose everything that was not synced. Until it is mounted again, every call fails."""
-        place = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
+        descriptor = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            fcntl.ioctl(place, SHUTDOWN, WITHOUT_FLUSH)
+            fcntl.ioctl(descriptor, SHUTDOWN, WITHOUT_FLUSH)
         finally:
-            os.close(place)
+            os.close(descriptor)
 
     def fill(self) -> None:
         """Fill the disk. Space that a node releases meanwhile stays free."""

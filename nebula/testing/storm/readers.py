@@ -73,8 +73,8 @@ class Reading(Thread):
         self._given_up.set()
         frame = sys._current_frames().get(self.ident or 0)
         calls = traceback.extract_stack(frame)[-FRAMES:] if frame is not None else []
-        places = ", ".join(f"{call.name} ({call.filename}:{call.lineno})" for call in calls)
-        return f"it did not end within {seconds:.0f} s. It is in {places}"
+        frames = ", ".join(f"{call.name} ({call.filename}:{call.lineno})" for call in calls)
+        return f"it did not end within {seconds:.0f} s. It is in {frames}"
 
     def _stint(self, topic: OperatedTopic, kind: str, seconds: float) -> None:
         partition = None if self._grouped else self._dice.randrange(topic.partitions)

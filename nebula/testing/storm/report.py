@@ -66,7 +66,7 @@ def lines(outcome: Outcome) -> Iterator[str]:
         yield f"{rule}, {count} times. {_meaning(rule)}"
         for each in [each for each in outcome.violations if each.rule == rule][:SHOWN]:
             yield f"  {each.where}: {each.what}"
-            yield from _places(outcome.directory, each)
+            yield from _locations(outcome.directory, each)
 
 
 def _meaning(rule: str) -> str:
@@ -74,7 +74,7 @@ def _meaning(rule: str) -> str:
     return " ".join(said.split())
 
 
-def _places(directory: str, violation: Violation) -> Iterator[str]:
+def _locations(directory: str, violation: Violation) -> Iterator[str]:
     """Commands that show the records in question, on each node."""
     if violation.offset >= 0:
         for path in sorted(glob(os.path.join(directory, "data_*", "partitions", f"*-{violation.where}"))):

@@ -371,9 +371,9 @@ def ask_group(world: World, topic: OperatedTopic, who: str) -> None:
             return
         for partition in range(topic.partitions):
             group.ask(who, partition)
-        for place, offset in world.client.group_offsets(group.name).items():
-            if place.topic == topic.name:
-                group.fetched(who, place.partition, offset)
+        for tp, offset in world.client.group_offsets(group.name).items():
+            if tp.topic == topic.name:
+                group.fetched(who, tp.partition, offset)
 
 
 def ask_offsets(world: World, topic: OperatedTopic, who: str) -> None:

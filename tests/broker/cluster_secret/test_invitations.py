@@ -15,14 +15,14 @@ from nebula.broker.trust.token import LASTS_S, JoinToken, NoToken, authority_of,
 from nebula.cluster.access.tokens import MAX_JOIN_TOKENS
 from nebula.cluster.state import ClusterState
 from nebula.levels import FIFTH, FOURTH
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 
 class TokensTests(SynchronousTestCase):
     """One node's tokens, with time in the test's hand."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         self.now_ms = 0
         self.secret = "first"
         self.token = JoinToken.make(authority_of(Secret(b"s")))

@@ -19,7 +19,7 @@ from nebula.cluster import state
 from nebula.cluster.commands import DeleteTopic, RegisterNode, encode
 from nebula.cluster.groups.records import TOPIC
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 
 class RefusedTests(SynchronousTestCase):
@@ -75,7 +75,7 @@ class CapTests(SynchronousTestCase):
 
     def test_no_more_than_the_cluster_may_have(self) -> None:
         """Broken: one client fills every node's memory and disk with partitions, by one topic after the other or by many at once."""
-        node = BrokerInHand(partitions_most=5)
+        node = ManualBroker(partitions_most=5)
         rows = [
             {"name": f"t{number}", "num_partitions": 2, "replication_factor": 1, "assignments": [], "configs": []}
             for number in range(4)

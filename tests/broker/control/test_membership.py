@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.membership import BUSY_PAUSE_S, LED_WITHIN_S, MAX_REOPENS_AT_ONCE, UNLED, ClusterMembership
 from nebula.cluster.commands import CreateTopic
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 from tests.simulator.disk import SimulatedDisk
 
 
@@ -20,7 +20,7 @@ class StartTests(SynchronousTestCase):
     def test_other_work_goes_on(self) -> None:
         """If this failed, a node with thousands of partitions would not answer `/healthz` for minutes after its start, and be killed."""
         disk, count = SimulatedDisk(), 2 * MAX_REOPENS_AT_ONCE + 1
-        node = BrokerInHand(disk)
+        node = ManualBroker(disk)
         node.submit(CreateTopic("t", "t", ((0, ("n1",)),) * count))
         while len(node.replicas.by_name) < count:
             node.step_on()
@@ -32,7 +32,7 @@ class StartTests(SynchronousTestCase):
             whole(member, files)
 
         self.patch(ClusterMembership, "_reopen", counted)
-        again = BrokerInHand(disk)
+        again = ManualBroker(disk)
         while len(again.replicas.by_name) < count:
             again.step_on()
         self.assertEqual(turns[:2], [1 + MAX_REOPENS_AT_ONCE, 1 + 2 * MAX_REOPENS_AT_ONCE])

@@ -13,7 +13,7 @@ from nebula.cluster.commands import FinalizeLevel
 from nebula.levels import NEWEST, SECOND, THIRD
 from nebula.ports import Ports
 from nebula.testing.embedded import EmbeddedCluster
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 
 class UpgradeTests(SynchronousTestCase):
@@ -22,7 +22,7 @@ class UpgradeTests(SynchronousTestCase):
     def test_a_rack_waits_for_the_upgrade(self) -> None:
         """If this failed, a node of the older release could not read the cluster's state, or racks would stay unknown after the upgrade."""
         self.patch(cluster_formation, "NEWEST", SECOND)
-        node = BrokerInHand(rack="a")
+        node = ManualBroker(rack="a")
         self.assertEqual((node.cluster.state.level, node.cluster.state.racks), (SECOND, {}))
         node.submit(FinalizeLevel(THIRD))
         for _ in range(2):  # the second look has nothing left to say

@@ -149,7 +149,7 @@ class ReportTests(ViewTestCase):
     """What changes in the cluster is reported for the topic that it is about, and for no other."""
 
     def replica(self, name: str) -> Any:
-        return SimpleNamespace(group=1, place=TopicPartition(name, 0), leads=False, leader=Voter("n2", "i"), term=5)
+        return SimpleNamespace(group=1, tp=TopicPartition(name, 0), leads=False, leader=Voter("n2", "i"), term=5)
 
     def test_a_hint(self) -> None:
         """Broken: clients are told of the leader before, for as long as they ask; or one election costs all topics."""

@@ -14,10 +14,10 @@ from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.records import TOPIC
 from nebula.model import TopicPartition
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 
-class Asked(BrokerInHand):
+class Asked(ManualBroker):
     """Its calls to other nodes are answered by the test."""
 
     def __init__(self) -> None:
@@ -77,7 +77,7 @@ class HeartbeatTests(SynchronousTestCase):
 
     def test_while_the_group_is_loaded(self) -> None:
         """Broken: consumers of aiokafka raise, and never read again, after a node's death."""
-        node = BrokerInHand()
+        node = ManualBroker()
         codes = {errors.COORDINATOR_LOAD_IN_PROGRESS: 0, errors.NOT_COORDINATOR: errors.NOT_COORDINATOR}
         for code, told in codes.items():
 
@@ -94,7 +94,7 @@ class PortraitTests(SynchronousTestCase):
 
     def test_members_and_rebalances(self) -> None:
         """Broken: `nebula explain GROUP` knows only what every Kafka broker tells, and a crashed member looks well."""
-        node = BrokerInHand()
+        node = ManualBroker()
         node.create(TOPIC)
         node.step_on()
         join = {
@@ -122,7 +122,7 @@ class QuietTests(SynchronousTestCase):
 
     def test_leadership_is_looked_at_when_it_changes(self) -> None:
         """If this failed, quiet nodes would look at all partitions fifty times a second, or nobody would take up a group's shard."""
-        node = BrokerInHand()
+        node = ManualBroker()
         node.create(TOPIC, 5)
         looked: list[int] = []
         follow = node.groups._led.follow

@@ -13,10 +13,10 @@ from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions import ProducerEpoch, TransactionStatus
 from nebula.cluster.transactions.records import TOPIC as STATES
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 
-class SharedOut(BrokerInHand):
+class SharedOut(ManualBroker):
     """Its calls to other nodes are answered by the test."""
 
     def __init__(self) -> None:
@@ -93,7 +93,7 @@ class SenderTests(SynchronousTestCase):
 class WriterTests(SynchronousTestCase):
     def test_a_slow_partition_does_not_hold_up_the_others(self) -> None:
         """If this failed, one partition without a majority would keep all transactions of a call open, or get their markers twice."""
-        node, begun = BrokerInHand(), []
+        node, begun = ManualBroker(), []
         node.create("t", 2)
         slow = node.replicas.by_name["t", 1].appends
         self.patch(slow, "end_transaction", lambda _batch, done: begun.append(done))

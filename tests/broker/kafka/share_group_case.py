@@ -11,7 +11,7 @@ from nebula.cluster.groups.records import TOPIC as GROUPS
 from nebula.cluster.shares.records import TOPIC as STATES
 from nebula.records.batch import walk
 from nebula.records.record import build_batch, read_records
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 
 class ShareGroupTestCase(SynchronousTestCase):
@@ -20,7 +20,7 @@ class ShareGroupTestCase(SynchronousTestCase):
     partitions = 2
 
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         for name in (GROUPS, STATES):
             self.node.create(name)
         self.node.create("t", self.partitions)

@@ -10,7 +10,7 @@ from nebula.broker.kafka.apis.acls import ALLOW
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Pattern, Requester, Resource, Rule
 from nebula.wire import errors
 from tests.broker.kafka.test_rights import GuardedNode
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 ADMIN = "User:admin"
 GOOD: dict[str, Any] = {
@@ -97,7 +97,7 @@ class AclTests(SynchronousTestCase):
 
     def test_an_open_cluster(self) -> None:
         """Broken: somebody adds rules to a cluster that asks nobody for rights, and believes that it is safe."""
-        node = BrokerInHand()
+        node = ManualBroker()
         for call, body, rows in (
             ("CreateAcls", {"creations": [GOOD]}, "results"), ("DeleteAcls", {"filters": [ALL]}, "filter_results"),
         ):  # fmt: skip

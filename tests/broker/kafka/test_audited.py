@@ -8,7 +8,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.api_table import CALLS, CatchUp
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 
 class ChangeTests(SynchronousTestCase):
@@ -17,7 +17,7 @@ class ChangeTests(SynchronousTestCase):
     def test_changes(self) -> None:
         """Broken: a topic was deleted and nobody can say by whom; or the values of configs are in the log."""
         path = Path(self.mktemp())
-        node = BrokerInHand(audit_log=str(path))
+        node = ManualBroker(audit_log=str(path))
         topic = {"name": "orders", "num_partitions": 1, "replication_factor": 1, "assignments": [], "configs": []}
         edit = {"name": "retention.ms", "config_operation": 0, "value": "777777"}
         resource = {"resource_type": 2, "resource_name": "orders", "configs": [edit]}

@@ -13,13 +13,13 @@ from nebula import wire
 from nebula.broker.kafka.api_table import CALLS
 from nebula.broker.kafka.auth.request_checks import EachRow
 from nebula.broker.kafka.refusals import CallRefused
-from nebula.broker.kafka.rows import AT_ONCE, Rows
+from nebula.broker.kafka.rows import MAX_CONCURRENT_ROWS, Rows
 from nebula.cluster.configs import DEFINITIONS
 from nebula.levels import FOURTH, SECOND, THIRD
 from nebula.wire import errors
 from nebula.wire.scram import salted
 from tests.broker.kafka.auth.client import LoginClient
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 
 class TableTests(SynchronousTestCase):
@@ -53,7 +53,7 @@ class AnswerTests(SynchronousTestCase):
     """Small answers that Kafka's tools rely on."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         self.node.create("t")
 
     def ask(self, call: str, version: int, body: dict[str, Any]) -> Any:
@@ -129,7 +129,7 @@ class AnswerTests(SynchronousTestCase):
         row = {"name": "alice", "mechanism": 1, "iterations": 4096, "salt": b"salt", "salted_password": secret}
         answer = self.ask("AlterUserScramCredentials", 0, {"deletions": [], "upsertions": [row]})
         self.assertEqual(answer["results"][0]["error_code"], 0)
-        guarded = BrokerInHand(login="on")
+        guarded = ManualBroker(login="on")
         guarded.submit(self.node.cluster.state.access.users.credentials["alice"]["SCRAM-SHA-256"])
         self.patch(scramp.core.Salt, "MIN_LENGTH", 1)  # the test's client
         first = LoginClient(guarded)
@@ -144,21 +144,21 @@ class RowTests(SynchronousTestCase):
         waits: list[Deferred[Any]] = []
 
         async def act(row: str) -> Any:
-            if int(row) >= 2 * AT_ONCE:
+            if int(row) >= 2 * MAX_CONCURRENT_ROWS:
                 raise CallRefused(errors.POLICY_VIOLATION, "too late")
             waits.append(Deferred())
             return await waits[-1]
 
         names = [str(number) for number in range(5000)]
         done = Deferred.fromCoroutine(Rows("names", "rows", "name").each({"names": [*names, "0"]}, act, twice="twice"))
-        self.assertEqual(len(waits), AT_ONCE)
+        self.assertEqual(len(waits), MAX_CONCURRENT_ROWS)
         waits.pop().errback(ZeroDivisionError())
         while waits:
             waits.pop().callback({"more": 1})
         rows = self.successResultOf(done)["rows"]
         self.assertEqual([row["name"] for row in rows], names)
         self.assertEqual(
-            [rows[at]["error_code"] for at in (0, 1, AT_ONCE, -1)],
+            [rows[at]["error_code"] for at in (0, 1, MAX_CONCURRENT_ROWS, -1)],
             [errors.INVALID_REQUEST, 0, errors.UNKNOWN_SERVER_ERROR, errors.POLICY_VIOLATION],
         )
         self.assertEqual((rows[1]["more"], len(self.flushLoggedErrors(ZeroDivisionError))), (1, 1))

@@ -18,16 +18,16 @@ from nebula.broker.kafka.apis.configs import (
 )
 from nebula.broker.upkeep.compaction import CompactionRounds
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand, TurnClock
+from tests.simulator.broker import ManualBroker, TurnClock
 
 
-def described(node: BrokerInHand, *names: str) -> dict[str, dict[str, Any]]:
+def described(node: ManualBroker, *names: str) -> dict[str, dict[str, Any]]:
     row = {"resource_type": BROKERS, "resource_name": "1", "configuration_keys": list(names) or None}
     answer = settled(node, node.ask("DescribeConfigs", 4, {"resources": [row], "include_synonyms": True}))
     return {config["name"]: config for config in answer["results"][0]["configs"]}
 
 
-def settled(node: BrokerInHand, done: Deferred[Any]) -> Any:
+def settled(node: ManualBroker, done: Deferred[Any]) -> Any:
     """What a call answers."""
     node.run()
     return done.result
@@ -43,7 +43,7 @@ class StaticTests(SynchronousTestCase):
     def test_what_was_given(self) -> None:
         """If this failed, tools that compare a broker with its configuration would see changes where there are none."""
         found = described(
-            BrokerInHand(environ={"NEBULA_PARTITIONS": "3", "NEBULA_GROUP_SESSION_MIN": "0.5"}, port="5011")
+            ManualBroker(environ={"NEBULA_PARTITIONS": "3", "NEBULA_GROUP_SESSION_MIN": "0.5"}, port="5011")
         )
         given = {name for name, config in found.items() if config["config_source"] == SOURCE_STATIC}
         self.assertEqual(given, {
@@ -58,7 +58,7 @@ class StaticTests(SynchronousTestCase):
 
     def test_defaults(self) -> None:
         """If this failed, what nobody has set would look as if somebody had, or show another value than the one in force."""
-        found = described(BrokerInHand(), "offsets.retention.minutes", "group.max.size", "log.dirs")
+        found = described(ManualBroker(), "offsets.retention.minutes", "group.max.size", "log.dirs")
         for name, value in (
             ("offsets.retention.minutes", "10080"),
             ("group.max.size", "2000"),
@@ -74,7 +74,7 @@ class StaticTests(SynchronousTestCase):
             "OFFSETS_RETENTION": "300", "OFFSETS_RETENTION_CHECK": "6", "GROUP_INITIAL_DELAY": "7",
             "GROUP_CONSUMER_SESSION": "9", "GROUP_CONSUMER_HEARTBEAT": "8",
         }  # fmt: skip
-        which = BrokerInHand(environ={f"NEBULA_{name}": value for name, value in told.items()})
+        which = ManualBroker(environ={f"NEBULA_{name}": value for name, value in told.items()})
         found, force, newer = described(which), limits(which.settings), consumer_limits(which.settings)
         for name, value in (
             ("group.min.session.timeout.ms", force.session_min_ms), ("group.max.session.timeout.ms", force.session_max_ms),
@@ -93,7 +93,7 @@ class DynamicTests(SynchronousTestCase):
     """What is changed while a broker runs."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
 
     def change(self, broker: str, name: str, value: str | None) -> tuple[int, str]:
         """Set a config, or take it away; Kafka's code, and what is said."""

@@ -16,7 +16,7 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.levels import SECOND
 from nebula.model import TopicPartition
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 from tests.work import growth
 
 SUBSCRIPTION = encode_subscription(TopicSubscription(["t"], []), "range")
@@ -32,7 +32,7 @@ class CallsTests(SynchronousTestCase):
     """One node, which coordinates all groups and has a topic of four partitions."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         self.node.create(TOPIC)
         self.node.create("t", 4)
 
@@ -294,7 +294,7 @@ class CallsTests(SynchronousTestCase):
         self.beat("a", -1)
         self.node.step_on(1)
         self.node.step_on()
-        self.node = BrokerInHand(self.node.disk)
+        self.node = ManualBroker(self.node.disk)
         for _ in range(10):
             self.node.step_on()
         (listed,) = self.ask("ListGroups", 5, {"states_filter": [], "types_filter": []})["groups"]

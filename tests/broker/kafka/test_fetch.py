@@ -20,7 +20,7 @@ from nebula.broker.replicas.replica_state import Batches
 from nebula.model import DiskFull, NotLeading, Position, TopicPartition
 from nebula.storage import CorruptLog
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 BATCH = b"\0" * 70
 
@@ -83,7 +83,7 @@ class FetchTestCase(SynchronousTestCase):
     """A topic of four partitions at a node of nothing else."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         self.node.create("t", 4)
         self.clock, self.connection = self.node.clock, self.node.client
         self.parts = [FakePartition(info.group) for info in self.node.cluster.state.topics.topics["t"].partitions]

@@ -20,7 +20,7 @@ from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import VOTERS, Leader
 from tests.broker.replicas.test_hotpath import batch as one_record
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 HERE, THERE = "zone a", "zone b"
 
@@ -103,7 +103,7 @@ class LeaderTests(SynchronousTestCase):
         self.assertEqual(heartbeats(), 0)
 
 
-class Follower(BrokerInHand):
+class Follower(ManualBroker):
     """n1 in `HERE`, which follows n2 in one partition."""
 
     def __init__(self) -> None:

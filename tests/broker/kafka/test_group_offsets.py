@@ -13,14 +13,14 @@ from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 
 class GroupOffsetsTests(SynchronousTestCase):
     """A coordinator that does not hear of deletions: it has changed meanwhile, or was away."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         self.node.create("__consumer_offsets", cleanup_policy="compact")
         self.make("t", 1)
 
@@ -72,7 +72,7 @@ class GroupOffsetsTests(SynchronousTestCase):
     def test_the_id_is_stored(self) -> None:
         """If this failed, the next coordinator would take an old topic's offset for the new one's."""
         self.commit(5)
-        self.node = BrokerInHand(self.node.disk)
+        self.node = ManualBroker(self.node.disk)
         for _ in range(2):
             self.node.step_on()
         self.make("t", 2)
@@ -83,7 +83,7 @@ class GroupOffsetsTests(SynchronousTestCase):
     def test_who_does_not_coordinate_says_so_for_each_partition(self) -> None:
         """If this failed, consumers of aiokafka would read all records again when their coordinator dies: they do not look further."""
         topics = [{"name": "t", "partition_indexes": [0]}]
-        done = BrokerInHand().ask("OffsetFetch", 3, {"group_id": "g", "topics": topics})
+        done = ManualBroker().ask("OffsetFetch", 3, {"group_id": "g", "topics": topics})
         answer = self.successResultOf(done)
         (row,) = answer["topics"][0]["partitions"]
         self.assertEqual(answer["error_code"], errors.COORDINATOR_NOT_AVAILABLE)

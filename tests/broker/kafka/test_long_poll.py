@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.long_poll import MAX_WAIT_MS, LongPoll
-from nebula.broker.process.turns import AT_ONCE, Turns
+from nebula.broker.process.turns import REQUESTS_PER_TURN, Turns
 from tests.simulator.broker import TurnClock
 
 
@@ -49,12 +49,12 @@ class LongPollTests(SynchronousTestCase):
     def test_a_crowd_takes_several_turns(self) -> None:
         """If this failed, one record for thousands of waiting consumers would stop the node for a second, or miss some of them."""
         turns, partition, answers = Turns(self.clock), Counter(), []
-        for _ in range(AT_ONCE * 2 + 1):
+        for _ in range(REQUESTS_PER_TURN * 2 + 1):
             LongPoll(turns, self.connection, lambda _last: (1, True), int).wait([partition], 500).addCallback(
                 answers.append
             )
         partition.add()
-        for answered in (AT_ONCE, AT_ONCE * 2, AT_ONCE * 2 + 1):
+        for answered in (REQUESTS_PER_TURN, REQUESTS_PER_TURN * 2, REQUESTS_PER_TURN * 2 + 1):
             self.end_turn()
             self.assertEqual(len(answers), answered)
             self.clock.advance(0)

@@ -13,7 +13,7 @@ from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.model import TopicPartition
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 MANY = 450
 
@@ -22,7 +22,7 @@ class MetadataTests(SynchronousTestCase):
     """A node that knows 450 topics of two partitions, which it leads."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand(auto_create=False)
+        self.node = ManualBroker(auto_create=False)
         self.clock, self.topic_metadata = self.node.clock, self.node.broker.topic_metadata
         self.state = self.node.cluster.state
         for n in range(MANY):
@@ -156,7 +156,7 @@ class InStepTests(SynchronousTestCase):
 
     def test_a_new_disk_is_not_in_step(self) -> None:
         """Broken: a wiped node counts before it has anything, and whoever trusts that wipes the next one."""
-        node = BrokerInHand()
+        node = ManualBroker()
         for name in ("n2", "n3"):
             node.meet(name)
         node.create("t", replicas=("n1", "n2", "n3"))
@@ -175,7 +175,7 @@ class InStepTests(SynchronousTestCase):
 
     def test_a_full_disk_is_not_in_step(self) -> None:
         """Broken: topics look well while a replica gets nothing, and another node is stopped."""
-        node = BrokerInHand()
+        node = ManualBroker()
         for name in ("n2", "n3"):
             node.meet(name)
         node.create("t", replicas=("n1", "n2", "n3"))
@@ -200,7 +200,7 @@ class StartingTests(SynchronousTestCase):
     """A node that has just started, and whoever asks it who is there."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         self.cluster, self.ended = self.node.cluster, 0
         self.controller, self.cluster.controller, self.cluster.caught_up = self.cluster.controller, None, False
         self.patch(self.node.client, "end", self.end)

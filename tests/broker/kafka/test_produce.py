@@ -38,7 +38,7 @@ class Base(SynchronousTestCase):
 class TimeTests(Base):
     """The batch's newest time."""
 
-    def test_the_short_way_looks_at_it_too(self) -> None:
+    def test_the_produce_shortcut_checks_it_too(self) -> None:
         """If this failed, the time that a client left at -1 would be stored by the way that nearly all publishes take (gotcha 39)."""
         leader = self.leader()
         leader.publish(bytes(spoiled(batch(), 35, b"\xff" * 8, seal=True)))

@@ -13,7 +13,7 @@ from nebula.raft.messages import AppendReply, Vote
 from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import VOTERS, Leader, batch
-from tests.simulator.broker import ClientInHand
+from tests.simulator.broker import ManualClient
 
 ROOM = 10_000
 """Bytes of the pipeline in these tests."""
@@ -37,11 +37,11 @@ class BacklogTests(SynchronousTestCase):
         self.addCleanup(folder.cleanup)
         self.leader = Leader(folder.name)
         self.clock = self.leader.clock
-        self.other = ClientInHand(self.leader.server)
+        self.other = ManualClient(self.leader.server)
         for client in (self.leader.client, self.other):
             client.transport = Transport()
 
-    def publish(self, client: ClientInHand, first: int, count: int, **more: int) -> None:
+    def publish(self, client: ManualClient, first: int, count: int, **more: int) -> None:
         """Batches of a little over a thousand bytes, numbered, in one read."""
         self.leader.client, before = client, self.leader.client
         for number in range(first, first + count):
@@ -49,7 +49,7 @@ class BacklogTests(SynchronousTestCase):
         self.leader.client = before
         self.leader.run()
 
-    def codes(self, client: ClientInHand) -> list[int]:
+    def codes(self, client: ManualClient) -> list[int]:
         """The error codes of all answers so far."""
         bodies = [wire.decode_response(0, 7, memoryview(answer))[1] for answer in client.answers]
         return [body["responses"][0]["partition_responses"][0]["error_code"] for body in bodies]

@@ -12,7 +12,7 @@ from nebula.cluster.access.quotas import CONNECTIONS, FETCHED, MUTATIONS, PRODUC
 from nebula.cluster.commands import decode, encode
 from nebula.records.record import build_batch
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 EVERYBODY = (("user", None),)
 
@@ -61,7 +61,7 @@ class LimitTests(SynchronousTestCase):
     """One node, whose client sends more than it may."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         self.node.create("t")
 
     def limit(self, key: str, value: float, entity: Any = EVERYBODY) -> None:

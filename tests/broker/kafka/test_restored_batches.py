@@ -13,14 +13,14 @@ from nebula.records.compaction import WIDEST, filler
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.test_rights import GuardedNode, allow
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 BATCH = build_batch([(b"k", b"v", (), 1_700_000_000_000)] * 3)
 
 
 class RestoredBatchTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         self.node.create("t", nebula_restoring="true")
 
     def send(self, *batches: bytes) -> tuple[int, int]:

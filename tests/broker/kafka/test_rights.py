@@ -21,7 +21,7 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.wire import LOWEST, errors
 from nebula.wire.schema import Field
-from tests.simulator.broker import BrokerInHand, ClientInHand
+from tests.simulator.broker import ManualBroker, ManualClient
 
 PAGE = Path(__file__).parents[3] / "docs/required-acls.md"
 ALICE = "User:alice"
@@ -77,7 +77,7 @@ def plain(answer: Any) -> str:
     return json.dumps(answer, default=lambda data: bytes(data).hex())
 
 
-class GuardedNode(BrokerInHand):
+class GuardedNode(ManualBroker):
     """A node that asks for rights, with the topics orders and secrets."""
 
     def __init__(self, **flags: Any) -> None:
@@ -143,7 +143,7 @@ class StrangerTests(SynchronousTestCase):
 
     def test_an_open_cluster_asks_for_no_rights(self) -> None:
         """Broken: a cluster without logins refuses its clients."""
-        node = BrokerInHand()
+        node = ManualBroker()
         node.create("orders")
         asked = {"name": "orders", "partitions": []}
         self.assertEqual(self.successResultOf(node.ask("ListOffsets", 1, {"topics": [asked]}))["topics"], [asked])
@@ -272,7 +272,7 @@ class PublishTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.node = GuardedNode()
-        self.client = ClientInHand(self.node.server)
+        self.client = ManualClient(self.node.server)
         self.client.principal = ALICE
 
     def publish(self, topic: str = "orders") -> set[int]:

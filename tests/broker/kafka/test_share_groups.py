@@ -15,7 +15,7 @@ from nebula.records.compaction import filler
 from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 
 class CallsTests(ShareGroupTestCase):
@@ -393,7 +393,7 @@ class CallsTests(ShareGroupTestCase):
         self.publish("one", "two", "three")
         self.fetch("a", 0)
         self.acknowledge("a", 1, (1, 1, [1]))
-        self.node = BrokerInHand(self.node.disk)
+        self.node = ManualBroker(self.node.disk)
         for _ in range(10):
             self.node.step_on()
         self.assertEqual(self.got(self.fetch("b", 0)), [("one", 1), ("three", 1)])

@@ -13,7 +13,7 @@ from nebula.broker.kafka.api_table import CALLS
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import RowsResponse
 from nebula.broker.process.turns import Pace, Turns
-from tests.simulator.broker import BrokerInHand, TurnClock
+from tests.simulator.broker import ManualBroker, TurnClock
 from tests.work import lines_run
 
 
@@ -80,7 +80,7 @@ class SliceTests(SynchronousTestCase):
 
 
 class ManyPartitionsTests(SynchronousTestCase):
-    def longest(self, node: BrokerInHand, call: str, version: int, body: dict[str, Any]) -> int:
+    def longest(self, node: ManualBroker, call: str, version: int, body: dict[str, Any]) -> int:
         """The most lines that a turn runs for an answer."""
         answers = []
         turns = [lines_run(lambda: answers.append(node.ask(call, version, body)))]
@@ -95,7 +95,7 @@ class ManyPartitionsTests(SynchronousTestCase):
         self.patch(Pace, "SLICE", 40)
         found = []
         for size in (20, 200):
-            node = BrokerInHand(data_dir=".")
+            node = ManualBroker(data_dir=".")
             node.create("t", size)
             for _ in range(10):
                 node.step_on()

@@ -12,7 +12,7 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.levels import SECOND
 from nebula.wire import errors
 from tests.broker.kafka.test_rights import ALICE, GuardedNode
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 BRIEF: dict[str, Any] = {
     "endpoint_information_epoch": -1, "rebalance_timeout_ms": -1, "shutdown_application": False,
@@ -47,7 +47,7 @@ class StreamsCallsTests(SynchronousTestCase):
     """One node, which coordinates all groups and has a topic of two partitions."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand(group_initial_delay=0.0)
+        self.node = ManualBroker(group_initial_delay=0.0)
         self.node.create(TOPIC)
         self.node.create("t", 2)
 

@@ -17,7 +17,7 @@ from nebula.raft import Overloaded
 from nebula.records.batch import TRANSACTIONAL, walk
 from nebula.records.record import build_batch, read_records
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand, TurnClock
+from tests.simulator.broker import ManualBroker, TurnClock
 
 NAME, GROUP = "x", "g"
 
@@ -31,7 +31,7 @@ class TransactionTestCase(SynchronousTestCase):
     def setUp(self) -> None:
         self.wall = 1000
         self.patch(TurnClock, "wall_ms", lambda _clock: self.wall)
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         self.node.create("t", self.partitions)
         for topic in (OFFSETS, STATES):
             self.node.create(topic, 2)
@@ -488,7 +488,7 @@ class GuardTests(SynchronousTestCase):
 
     def test_it_is_made_once(self) -> None:
         """If this failed, the first producer with a transactional id would wait for a topic that nobody makes."""
-        node = BrokerInHand()
+        node = ManualBroker()
         found = node.ask("FindCoordinator", 4, {"key_type": 1, "coordinator_keys": [NAME]})
         for _ in range(20):
             node.step_on()
@@ -498,7 +498,7 @@ class GuardTests(SynchronousTestCase):
 
     def test_before_all_nodes_know_transactions(self) -> None:
         """If this failed, a node that has just started would end programs for good that use transactions."""
-        node = BrokerInHand()
+        node = ManualBroker()
         self.patch(node.cluster, "finalized", lambda _level: False)
         for caught_up, code in ((True, errors.UNSUPPORTED_VERSION), (False, errors.COORDINATOR_NOT_AVAILABLE)):
             node.cluster.caught_up = caught_up
@@ -510,7 +510,7 @@ class GuardTests(SynchronousTestCase):
 
     def test_offsets_before_there_are_groups(self) -> None:
         """If this failed, the first offsets that librdkafka sends in a transaction would wait for a topic that nobody makes."""
-        node = BrokerInHand()
+        node = ManualBroker()
         node.create(STATES)
         body = {"transactional_id": NAME, "producer_id": 1, "producer_epoch": 0, "group_id": GROUP}
         answer = node.ask("AddOffsetsToTxn", 3, body)

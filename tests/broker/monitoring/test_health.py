@@ -22,7 +22,7 @@ class Replica:
 
     def __init__(self, name: str, group: int, end: int, serving: bool = False) -> None:
         self.name, self.group, self.serving = name, group, serving
-        self.place = end
+        self.end_offset = end
         self.high_watermark = self.records_end = end
         self.log_start = 0
         self.members = SimpleNamespace(voters=VOTERS)
@@ -32,7 +32,7 @@ class Replica:
 
     @property
     def end(self) -> Position:
-        return Position(1, self.place)
+        return Position(1, self.end_offset)
 
     def read_records_at(self, offset: int, _most: int, _below: int) -> list[bytes]:
         """A batch of one record of the time of its offset, in seconds."""
@@ -85,7 +85,7 @@ class ReadinessTests(StandIn):
 
     def test_behind(self) -> None:
         """Broken: a node is called ready while records that are committed are not on its disk."""
-        self.replicas[2].place = 7
+        self.replicas[2].end_offset = 7
         asked = self.health.ready()
         self.clock.pump([GRACE_S / 10] * 9)
         self.assertNoResult(asked)
@@ -120,10 +120,10 @@ class ReadinessTests(StandIn):
 
     def test_what_is_on_its_way_is_no_lag(self) -> None:
         """Broken: under load no node is ever ready."""
-        self.replicas[2].place = 9
+        self.replicas[2].end_offset = 9
         first, second = self.health.ready(), self.health.ready()
         self.clock.advance(0.06)
-        self.replicas[2].place = 10
+        self.replicas[2].end_offset = 10
         self.clock.advance(0.06)
         self.assertEqual((self.successResultOf(first), self.successResultOf(second)), ([], []))
         self.assertEqual(len(self.calls), 1)

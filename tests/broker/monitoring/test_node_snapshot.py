@@ -87,9 +87,9 @@ class MergedTests(SynchronousTestCase):
         merged.settle()
         found = list(merged.after(""))
         self.assertEqual([(entry.node, entry.number) for entry in found], [("n1", 1), ("n2", 1), ("n1", 2)])
-        self.assertEqual([entry.place for entry in found], ["n1.1", "n1.1~n2.1", "n1.2~n2.1"])
+        self.assertEqual([entry.event_id for entry in found], ["n1.1", "n1.1~n2.1", "n1.2~n2.1"])
         for entry in found:
-            rest = [(each.node, each.number) for each in merged.after(entry.place)]
+            rest = [(each.node, each.number) for each in merged.after(entry.event_id)]
             self.assertEqual(rest, [(each.node, each.number) for each in found[found.index(entry) + 1 :]])
         self.assertEqual(len(list(merged.after("n1.99~x~n2.y"))), 3, "a place of another life")
 

@@ -159,15 +159,15 @@ class PeersTests(SynchronousTestCase):
         """Broken: a node that has just returned leads again while clients still wait before they connect to it."""
         self.peers.know("n2", "10.0.0.2", 6002)
         link = self.peers._links["n2"][0]
-        self.assertFalse(self.peers.steady("n2", 0))
+        self.assertFalse(self.peers.is_stable("n2", 0))
         hello = self.hello("n2", "10.0.0.2")
         for _ in range(2):
             protocol = PeerProtocol(self.peers, link)
             for _ in range(2):  # it says hello again when something about it changes: no new connection
-                self.assertFalse(self.peers.steady("n2", 11))
+                self.assertFalse(self.peers.is_stable("n2", 11))
                 link.greeted(protocol, hello)
                 self.clock.advance(6)
-            self.assertTrue(self.peers.steady("n2", 11))
+            self.assertTrue(self.peers.is_stable("n2", 11))
             link.lost(protocol)
 
     def test_a_call_that_fails_is_answered(self) -> None:

@@ -9,14 +9,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas import replicas
 from nebula.broker.replicas.replica import ReplicaListener
-from nebula.broker.replicas.replica_files import AT_ONCE, FREE_AFTER_S
+from nebula.broker.replicas.replica_files import FREE_AFTER_S, REMOVALS_PER_TURN
 from nebula.model import NotLeading, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ManualHost
 
-MANY = 2 * AT_ONCE + 10
+MANY = 2 * REMOVALS_PER_TURN + 10
 
 
 class FileRemovalTests(SynchronousTestCase):
@@ -53,7 +53,7 @@ class FileRemovalTests(SynchronousTestCase):
         self.node.replicas.delete(*self.groups)
         self.node.replicas.forget(self.groups)
         self.assertEqual((dict(self.node.replicas.groups), self.node.replicas.by_name, lists[0]), ({}, {}, 1))
-        self.assertEqual((self.left(), self.node.replicas.held()), (MANY - AT_ONCE, []))
+        self.assertEqual((self.left(), self.node.replicas.held()), (MANY - REMOVALS_PER_TURN, []))
         self.assertEqual(
             len(self.node.ballots.ballots), MANY
         )  # else a start might find a log that has forgotten how it voted
@@ -63,17 +63,17 @@ class FileRemovalTests(SynchronousTestCase):
 
     def test_sleepers_are_closed_with_their_files(self) -> None:
         """If this failed, a turn would close thousands of logs, one of them would take records meanwhile, or some would stay open."""
-        self.patch(replicas, "CLOSED_AT_ONCE", AT_ONCE)
+        self.patch(replicas, "CLOSED_AT_ONCE", REMOVALS_PER_TURN)
         closed, listener, held = [], ReplicaListener(), list(self.node.replicas.groups.values())
         listener.closing = closed.append
         self.node.replicas.listen(listener)
         for replica in held[:-1]:
             replica.rest()
         self.node.replicas.delete(*self.groups)
-        self.assertEqual(closed, [*held[:AT_ONCE], held[-1]])
+        self.assertEqual(closed, [*held[:REMOVALS_PER_TURN], held[-1]])
         self.assertFalse([replica for replica in held if replica.leads])
         self.node.tick()
-        self.assertEqual(len(closed), 2 * AT_ONCE + 1)
+        self.assertEqual(len(closed), 2 * REMOVALS_PER_TURN + 1)
         self.node.replicas.close()
         self.assertCountEqual(closed, held)
 

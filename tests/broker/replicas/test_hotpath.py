@@ -16,13 +16,13 @@ from nebula.raft import codec
 from nebula.raft.messages import Append, AppendReply, PreVote, PreVoteReply, Vote, VoteReply
 from nebula.records.record import build_batch
 from nebula.wire import errors
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 TOPIC = "t"
 VOTERS = (Voter("n1", "1"), Voter("n2", "2"), Voter("n3", "3"))
 
 
-class Leader(BrokerInHand):
+class Leader(ManualBroker):
     """A node that leads one partition of three replicas; the test plays the other two."""
 
     def __init__(self, folder: str, **configs: Any) -> None:
@@ -159,7 +159,7 @@ class HotPathTests(SynchronousTestCase):
         leader.acknowledge()
         self.assertEqual((len(leader.client.answers), leader.client.sends, leader.generic), (100, 1, 0))
 
-    def test_the_short_way_says_what_the_long_one_says(self) -> None:
+    def test_the_shortcut_responds_like_the_general_path(self) -> None:
         """If this failed, an everyday publish would get another offset or answer than any other."""
         producers: list[dict[str, Any]] = [{}, {"producer_id": 5, "producer_epoch": 0, "base_sequence": 0}]
         for version in range(7, 14):

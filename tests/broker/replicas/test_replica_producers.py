@@ -15,7 +15,7 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.upkeep.test_cleaner import Setting
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ManualHost
 
@@ -141,7 +141,7 @@ class ListTests(SynchronousTestCase):
 
     def test_an_answer_is_bounded(self) -> None:
         """If this failed, one request that names a partition with many producers again and again would stop the node."""
-        node = BrokerInHand()
+        node = ManualBroker()
         node.create("t")
         for producer in range(100):
             publish(node, node.replicas.by_name[TopicPartition("t", 0)], producer)

@@ -18,7 +18,7 @@ from nebula.records.entries import Run
 from nebula.records.record import build_batch, read_records
 from tests.broker.replicas.test_pauses import N2, Three
 from tests.broker.upkeep.test_cleaner import Setting
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 from tests.simulator.host import ManualHost
 
 READ_COMMITTED = 1
@@ -57,7 +57,7 @@ class ReaderTests(SynchronousTestCase):
     """What Fetch and ListOffsets answer."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand()
+        self.node = ManualBroker()
         self.node.create("t")
         self.replica = self.node.replicas.by_name[TopicPartition("t", 0)]
 

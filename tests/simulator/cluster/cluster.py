@@ -316,6 +316,6 @@ class SimulatedCluster:
             replica
             for member in self.members.values() if member.node is not None
             for replica in member.node.replicas.groups.values()
-            if replica.place == (topic, partition) and replica.leads
+            if replica.tp == (topic, partition) and replica.leads
         ]  # fmt: skip
         return max(found, key=lambda replica: replica.raft.term, default=None)

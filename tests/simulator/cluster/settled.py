@@ -66,7 +66,7 @@ def awake(cluster: SimulatedCluster) -> str:
         f"{replica.name} is awake on {node.identity.node}"
         for node in nodes
         for replica in node.replicas.active.values()
-        if replica.place is not None
+        if replica.tp is not None
     )
 
 
@@ -107,7 +107,7 @@ def differing(cluster: SimulatedCluster) -> str:
             groups.setdefault(group, {})[name] = replica
     for group, replicas in groups.items():
         (first, *_) = replicas.values()
-        topic = first.place.topic if first.place is not None else ""
+        topic = first.tp.topic if first.tp is not None else ""
         start = max(replica.local_start for replica in replicas.values())
         if topic in kept and len({batches_from(replica.log, start) for replica in replicas.values()}) > 1:
             return f"{first.name}: replicas differ at the end"

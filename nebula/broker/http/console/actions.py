@@ -425,7 +425,7 @@ def _rule_command(do: str, rule: Rule, exact: bool) -> str:
     return shlex.join(line)
 
 
-AT_ONCE = 200
+PARTITIONS_PER_REQUEST = 200
 """Partitions in one request."""
 
 
@@ -457,7 +457,7 @@ class NodeRemoval:
         name = self._node(body, reader)
         if name not in self._snapshot.heard:
             raise BadRequest(f"{name} is unreachable.", "Other nodes take over its leaderships if they can.", 409)
-        led = [health.place.name for health in self._snapshot.health.values() if health.leader == name]
+        led = [health.expected.name for health in self._snapshot.health.values() if health.leader == name]
         if doing:
             await self._hand_over(name)
         gives = "transfers" if doing else "would transfer"
@@ -466,7 +466,7 @@ class NodeRemoval:
     async def drain(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Move all of a node's replicas to the other nodes."""
         name, state = self._node(body, reader), self._snapshot.state
-        places = {
+        partitions = {
             (topic.name, index): info.goal
             for topic in state.topics.topics.values()
             for index, info in enumerate(topic.partitions)
@@ -474,7 +474,7 @@ class NodeRemoval:
         others = [
             other for other in self._snapshot.news if other != name and other in self._snapshot.heard - state.drained
         ]
-        moves, stuck = drained(places, name, others, bool(body.get("fewer")), state.racks)
+        moves, stuck = drained(partitions, name, others, bool(body.get("fewer")), state.racks)
         if stuck:
             names = ", ".join(f"{topic}-{index}" for topic, index in stuck[:3])
             said = f"No other node can take the replicas of {names}{' and others' if len(stuck) > 3 else ''}."
@@ -493,10 +493,10 @@ class NodeRemoval:
             ask = {"resources": [me], "validate_only": False}
             await self._internal_calls.run("IncrementalAlterConfigs", ask, reader, "responses")
         rows = list(moves.items())
-        for first in range(0, len(rows) if doing else 0, AT_ONCE):
-            await self._move(rows[first : first + AT_ONCE], reader)
+        for first in range(0, len(rows) if doing else 0, PARTITIONS_PER_REQUEST):
+            await self._move(rows[first : first + PARTITIONS_PER_REQUEST], reader)
         changes = tuple[ChangedValue, ...](
-            {"what": f"{topic}-{index}", "from": ", ".join(places[topic, index]), "to": ", ".join(replicas)}
+            {"what": f"{topic}-{index}", "from": ", ".join(partitions[topic, index]), "to": ", ".join(replicas)}
             for (topic, index), replicas in moves.items()
         )
         count = counted(len(moves), "replica")

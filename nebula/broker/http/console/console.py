@@ -252,8 +252,8 @@ class Console:
 
         :raises BadRequest: there is no such path or thing, a parameter is not valid, or the reader is not authorized.
         """
-        place, _, query = path.partition("?")
-        return await self.answer([unquote(part) for part in place.split("/")], parse_qs(query), reader)
+        route, _, query = path.partition("?")
+        return await self.answer([unquote(part) for part in route.split("/")], parse_qs(query), reader)
 
     async def _answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         self._readers.check_path(reader, path)
@@ -269,9 +269,9 @@ class Console:
         follower = LiveStream(reader, after or one(query, "after"), query.get("kind", []), query.get("watch", []))
 
         def begin(tell: Tell) -> Callable[[], None]:
-            def send_if_permitted(name: str, place: str, data: Mapping[str, object]) -> None:
+            def send_if_permitted(name: str, event_id: str, data: Mapping[str, object]) -> None:
                 if name == "answer" or self._readers.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
-                    tell(name, place, data)  # events tell of all topics and groups
+                    tell(name, event_id, data)  # events tell of all topics and groups
 
             follower.tell = send_if_permitted
             self._rounds.fresh().addCallback(lambda _none: self._followers.add(follower))
@@ -432,7 +432,7 @@ class PathHandlers:
         else:
             hint = near(path[0], self._pages) or 'The manual\'s page "Console API" lists the paths.'
             raise BadRequest(f"There is no /api/{'/'.join(path)}.", hint, 404)
-        now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.place}
+        now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.event_id}
         return {**now, **answer}
 
     async def _topic(self, name: str, _query: Query, reader: Caller) -> TopicResponse:
@@ -536,9 +536,9 @@ class HistoryHandlers:
         """Two letters for each partition that there is now, as in /api/map."""
         whole = all(past.led is not None for past in pasts.values())
         leaders: dict[tuple[str, int], str] = {}
-        for place, past in enumerate(pasts.values()):
+        for column, past in enumerate(pasts.values()):
             for key in ((name, index) for name, indices in (past.led or {}).items() for index in indices):
-                leaders[key] = SEVERAL if key in leaders else DIGITS[place % len(DIGITS)]
+                leaders[key] = SEVERAL if key in leaders else DIGITS[column % len(DIGITS)]
         topics: dict[str, TopicLetters] = {}
         async for name, topic in pace.through(sorted(self._snapshot.state.topics.topics.items()), 6):
             if name not in INTERNAL:
@@ -567,9 +567,9 @@ def split(path: str) -> tuple[list[str], Query]:
 
 
 class LiveStream:
-    def __init__(self, reader: Caller, place: str, kinds: list[str], watched: list[str]) -> None:
+    def __init__(self, reader: Caller, event_id: str, kinds: list[str], watched: list[str]) -> None:
         """:param reader: the subscriber, whose usual ACLs apply.
-        :param place: the position in the events at which to start. :param kinds: the kinds of event to send; all if
+        :param event_id: the position in the events at which to start. :param kinds: the kinds of event to send; all if
         empty.
         """
         if len(watched) > MAX_WATCHED_PATHS:
@@ -578,19 +578,19 @@ class LiveStream:
             )
         self.watched = {path: split(path) for path in watched}
         self.reader = reader
-        self._place = place
+        self._event_id = event_id
         self._kinds = frozenset(kinds)
-        self.tell: Tell = lambda _name, _place, _data: None
+        self.tell: Tell = lambda _name, _event_id, _data: None
         self.ended = False
         self._known: dict[str, ResponseBody] = {}
 
     def news(self, events: MergedEvents, responses: dict[tuple[str, str], ResponseBody]) -> None:
         """Send the updates. Every watched response is sent each time, if only to confirm when it was still current."""
-        for entry in events.after(self._place):
+        for entry in events.after(self._event_id):
             if entry.event is None or not self._kinds or entry.event["kind"] in self._kinds:
                 kind, what = entry.as_stream_event
-                self.tell(kind, entry.place, cast(Mapping[str, object], what))
-        self._place = events.place
+                self.tell(kind, entry.event_id, cast(Mapping[str, object], what))
+        self._event_id = events.event_id
         for path in self.watched:
             response = responses[path, self.reader.principal]
             if "error" in response:

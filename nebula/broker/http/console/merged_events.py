@@ -25,7 +25,7 @@ KEPT = 5_000
 class MergedEvent(NamedTuple):
     """An event, or a gap in the place of events that were lost."""
 
-    place: str
+    event_id: str
     """Up to and with this entry."""
     node: NodeName
     number: int
@@ -41,9 +41,9 @@ class MergedEvent(NamedTuple):
         return "gap", self.gap
 
 
-def decoded(place: str) -> dict[NodeName, int]:
+def decoded(event_id: str) -> dict[NodeName, int]:
     """The last number of each node. What is no place is the beginning."""
-    pairs = (part.rpartition(".") for part in place.split("~"))
+    pairs = (part.rpartition(".") for part in event_id.split("~"))
     return {node: int(number) for node, _, number in pairs if node and number.isdecimal() and len(number) < 19}
 
 
@@ -55,7 +55,7 @@ class MergedEvents:
         self._gone: dict[NodeName, float] = {}
 
     @property
-    def place(self) -> str:
+    def event_id(self) -> str:
         """The end of the list."""
         return "~".join(f"{node}.{number}" for node, number in sorted(self._last.items()))
 
@@ -74,8 +74,8 @@ class MergedEvents:
                 self._gossip(event)
             if last and number > last + 1:
                 gap: EventGap = {"gap": {"node": node, "after": last, "before": number}}
-                self._entries.append(MergedEvent(self.place, node, number, None, gap))
-            self._entries.append(MergedEvent(self.place, node, number, event))
+                self._entries.append(MergedEvent(self.event_id, node, number, None, gap))
+            self._entries.append(MergedEvent(self.event_id, node, number, event))
 
     def _gossip(self, event: Event) -> None:
         """Record which nodes are down, and since when."""
@@ -93,9 +93,9 @@ class MergedEvents:
         """All events that are kept, oldest first."""
         return (entry.event for entry in self._entries if entry.event is not None)
 
-    def after(self, place: str) -> Iterator[MergedEvent]:
+    def after(self, event_id: str) -> Iterator[MergedEvent]:
         """The entries behind a place."""
-        seen = {node: number for node, number in decoded(place).items() if number <= self._last.get(node, 0)}
+        seen = {node: number for node, number in decoded(event_id).items() if number <= self._last.get(node, 0)}
         return (entry for entry in self._entries if entry.number > seen.get(entry.node, 0))
 
 

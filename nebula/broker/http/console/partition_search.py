@@ -142,9 +142,9 @@ class PartitionSearcher:
         until = min(high, end) if chunks else high
         uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(low, until))
         done: Deferred[SearchedPiece] = Deferred()
-        place, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
-        row = partial(_row, place, _raw_part if wanted.get(RAW) else partial(self._part, topic, whole))
-        job = self._job(chunks, place, (low, until), RecordFilter.of(wanted), row, uncommitted, marked)
+        tp, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
+        row = partial(_row, tp, _raw_part if wanted.get(RAW) else partial(self._part, topic, whole))
+        job = self._job(chunks, tp, (low, until), RecordFilter.of(wanted), row, uncommitted, marked)
 
         def over(result: SearchedPiece | None, error: BaseException | None) -> None:
             if result is not None:
@@ -158,7 +158,7 @@ class PartitionSearcher:
     def _job(
         self,
         chunks: list[Buffer],
-        place: TopicPartition,
+        tp: TopicPartition,
         span: tuple[Offset, Offset],
         wanted: RecordFilter,
         row: Callable[[Record, Uncommitted | None], RecordRow],
@@ -176,7 +176,7 @@ class PartitionSearcher:
                 if header.is_control:
                     continue
                 state = uncommitted.state(header)
-                for record in self._wanted(place.topic, chunk, at, header, wanted) if marked or state is None else ():
+                for record in self._wanted(tp.topic, chunk, at, header, wanted) if marked or state is None else ():
                     if span[0] <= record.offset < span[1]:
                         if len(found) == MAX_MATCHES:
                             count += record.offset - max(span[0], header.base_offset)
@@ -230,15 +230,15 @@ def _raw_part(_record: Record, _part: str, data: bytes | None) -> RecordPart | N
 
 
 def _row(
-    place: TopicPartition,
+    tp: TopicPartition,
     part: Callable[[Record, str, bytes | None], RecordPart | None],
     record: Record,
     state: Uncommitted | None,
 ) -> RecordRow:
     """A record in the API's form."""
     return {
-        "topic": place.topic,
-        "partition": place.partition,
+        "topic": tp.topic,
+        "partition": tp.partition,
         "offset": record.offset,
         "ts": record.timestamp / 1000,
         "timestamp": record.timestamp,

@@ -51,13 +51,13 @@ class RaftHandlers:
     async def map(self, query: Query, pace: Pace) -> MapResponse:
         """Two letters for each partition."""
         snapshot = self._snapshot
-        places = {name: place for place, name in enumerate(snapshot.news)}
+        numbers = {name: number for number, name in enumerate(snapshot.news)}
         topics: dict[str, TopicLetters] = {}
         async for name, topic in pace.through(sorted(snapshot.state.topics.topics.items()), 6):
             if name not in INTERNAL or one(query, "internal"):
-                pairs = [letters(health, places) for health in snapshot.of_topic(topic)]
+                pairs = [letters(health, numbers) for health in snapshot.of_topic(topic)]
                 topics[name] = {"leaders": "".join(a for a, _ in pairs), "states": "".join(b for _, b in pairs)}
-        return {"nodes": list(places), "topics": topics}
+        return {"nodes": list(numbers), "topics": topics}
 
     def _chosen(self, query: Query) -> list[PartitionHealth]:
         """The partitions that the query selects: those of a topic, a single one, or all that are not internal."""
@@ -73,14 +73,14 @@ class RaftHandlers:
         return [
             health
             for health in health.values()
-            if (not topic or health.place.topic == topic) and (internal or health.place.topic not in INTERNAL)
+            if (not topic or health.expected.topic == topic) and (internal or health.expected.topic not in INTERNAL)
         ]
 
     def rows(self, query: Query) -> RaftResponse:
         """The partitions that are asked for, with their replicas, and the links between the nodes."""
         chosen, part = self._chosen(query), one(query, "q").lower()
-        found = [health for health in chosen if part in health.place.name.lower()]
-        found.sort(key=lambda health: (health.place.topic or "", health.place.partition or 0))
+        found = [health for health in chosen if part in health.expected.name.lower()]
+        found.sort(key=lambda health: (health.expected.topic or "", health.expected.partition or 0))
         if not one(query, "sort"):  # then only the rows of the page are made
             numbers, shown = page_of(found, len(chosen), query)
             rows = [_head(health) for health in shown]
@@ -95,7 +95,7 @@ class RaftHandlers:
         return {**row, "leaders": leaders, "replicas": self._replicas(health), "in_sync": sorted(health.isr)}
 
     def _replicas(self, health: PartitionHealth) -> list[ReplicaSeen]:
-        snapshot, group = self._snapshot, health.place.group
+        snapshot, group = self._snapshot, health.expected.group
         leader = snapshot.news[health.leader].replicas.get(group) if health.leader in snapshot.news else None
         matches = dict(leader.matches) | {health.leader or "": leader.end} if leader is not None else {}
         names = [name for name, news in snapshot.news.items() if group in news.replicas]
@@ -103,7 +103,7 @@ class RaftHandlers:
             self._replica(
                 name, snapshot.news[name].replicas.get(group) if name in snapshot.news else None, matches.get(name)
             )
-            for name in dict.fromkeys((*health.place.hosts, *names))
+            for name in dict.fromkeys((*health.expected.hosts, *names))
         ]
 
     def _replica(self, name: NodeName, row: ReplicaRow | None, match: int | None) -> ReplicaSeen:
@@ -134,9 +134,9 @@ def _report(row: ReplicaRow) -> ReplicaReport:
 
 
 def _head(health: PartitionHealth) -> PartitionRow:
-    place = health.place
+    expected = health.expected
     return {
-        "name": place.name, "topic": place.topic, "partition": place.partition, "group": place.group, "state": health.state,
+        "name": expected.name, "topic": expected.topic, "partition": expected.partition, "group": expected.group, "state": health.state,
         "leader": health.leader, "term": health.term, "commit": health.commit, "start": health.start,
     }  # fmt: skip
 

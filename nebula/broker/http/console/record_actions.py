@@ -96,8 +96,8 @@ class RecordActions:
         record = OutgoingRecord(topic, _parameter(body, "key"), _parameter(body, "value"), headers, partition)
         if not doing:
             return ActionOutcome(f"One record would be published to {topic}.", _produce_command(record))
-        place = await self._publisher.publish(*record)
-        done = f"Published to {topic}-{place['partition']} at offset {place['offset']:,}."
+        stored = await self._publisher.publish(*record)
+        done = f"Published to {topic}-{stored['partition']} at offset {stored['offset']:,}."
         return ActionOutcome(done, _produce_command(record))
 
     async def resend(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:

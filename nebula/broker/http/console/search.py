@@ -29,7 +29,7 @@ LIVE_S = 0.5
 """Seconds between two looks for new records."""
 PIECE_BYTES = PART_BYTES // 2
 """A piece should be read at once, and sizes vary."""
-AT_ONCE = 100
+PARTITIONS_PER_TURN = 100
 """The number of partitions whose ends are requested per reactor turn."""
 MAX_DOWNLOAD_RECORDS = 1_000_000
 """Records in one download."""
@@ -189,7 +189,7 @@ class Search:
 
     async def _part(self, index: int, since: Offset | None = None) -> SearchedPartition:
         """A partition from the beginning of the time range on, or from an offset on."""
-        if index % AT_ONCE == AT_ONCE - 1:
+        if index % PARTITIONS_PER_TURN == PARTITIONS_PER_TURN - 1:
             await self._turns.next()
         first = self._request.offset if since is None else since
         low, high, each = await self._ask(index, "span", [self._wanted.from_ms, self._wanted.to_ms])

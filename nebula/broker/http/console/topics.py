@@ -88,10 +88,10 @@ class TopicHandlers:
         }  # fmt: skip
 
     def _partition(self, topic: Topic, health: PartitionHealth) -> TopicPartitionRow:
-        rate = self._snapshot.rate([health.place.group])
+        rate = self._snapshot.rate([health.expected.group])
         return {
-            "partition": health.place.partition, "state": health.state, "leader": health.leader,
-            "replicas": list(health.place.hosts), "start": health.start, "end": health.commit,
+            "partition": health.expected.partition, "state": health.state, "leader": health.leader,
+            "replicas": list(health.expected.hosts), "start": health.start, "end": health.commit,
             "records": _records([health]), "bytes": health.nbytes,
             "published_per_s": per_s(rate, 0),
         }  # fmt: skip

@@ -45,7 +45,7 @@ async def open_here(coordinators: TransactionCoordinators, health_checks: Health
         for name in (*shard.ongoing, *shard.ending)
         for row in [shard.rows[name]]
     )
-    held = ((seconds, each.producer_id, *each.place) for each, seconds in health_checks.held())
+    held = ((seconds, each.producer_id, *each.tp) for each, seconds in health_checks.held())
     return {"coordinated": nlargest(MAX_REPORTED_ROWS, coordinated), "held": nlargest(MAX_REPORTED_ROWS, held)}
 
 

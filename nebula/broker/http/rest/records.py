@@ -96,7 +96,7 @@ class HttpReading:
 
     topic: Topic
     caller: Caller
-    places: dict[int, Offset]
+    offsets: dict[int, Offset]
     """The next offset in each partition that is read."""
     ends: dict[int, Offset] | None
     """None for a stream."""
@@ -118,12 +118,12 @@ class HttpReading:
         end = math.inf if self.ends is None else self.ends[index]
         for at, header in walk(data):
             for record in () if aborted.covers(data, at, header) or header.is_control else read_records(data, at):
-                if self.left and self.places[index] <= record.offset < end:
-                    self.places[index], self.left = record.offset + 1, self.left - 1
+                if self.left and self.offsets[index] <= record.offset < end:
+                    self.offsets[index], self.left = record.offset + 1, self.left - 1
                     yield record
             if not self.left:
                 return
-            self.places[index] = max(self.places[index], header.end_offset)
+            self.offsets[index] = max(self.offsets[index], header.end_offset)
 
     def lines(self, index: int, row: dict[str, Any]) -> Iterator[bytes]:
         """The same as lines of JSON or as events, in pieces."""
@@ -131,19 +131,19 @@ class HttpReading:
         for record in self.records(index, row):
             line = self._line(index, record)
             if self.ends is None:
-                line = f"{self.place() if len(self.places) <= EXACT else ''}data: {line}\n"
+                line = f"{self.event_id() if len(self.offsets) <= EXACT else ''}data: {line}\n"
             lines.append(line + "\n")
             size += len(line)
             if size >= PIECE:
                 yield "".join(lines).encode()
                 lines, size = [], 0
         yield "".join(
-            [*lines, self.place() + "\n"] if self.ends is None and len(self.places) > EXACT else lines
+            [*lines, self.event_id() + "\n"] if self.ends is None and len(self.offsets) > EXACT else lines
         ).encode()
 
-    def place(self) -> str:
+    def event_id(self) -> str:
         """The line of an event with which a stream can be resumed."""
-        return f"id: {','.join(f'{index}:{offset}' for index, offset in self.places.items())}{self.tag}\n"
+        return f"id: {','.join(f'{index}:{offset}' for index, offset in self.offsets.items())}{self.tag}\n"
 
     def _line(self, index: int, record: Record) -> str:
         decoded = {}
@@ -167,26 +167,26 @@ class RelayedLookup:
         self.compute: Any = in_thread
 
     async def list_offsets(self, wanted: Mapping[TopicPartition, int], found: dict[TopicPartition, int]) -> None:
-        async def ask(place: TopicPartition) -> None:
-            partitions = [{"partition_index": place.partition, "timestamp": wanted[place]}]
-            body = {"replica_id": -1, "isolation_level": 1, "topics": [{"name": place.topic, "partitions": partitions}]}
-            row = await self._call_leader(place.partition, "ListOffsets", body, "topics", "partitions")
-            found[place] = row["offset"]
+        async def ask(tp: TopicPartition) -> None:
+            partitions = [{"partition_index": tp.partition, "timestamp": wanted[tp]}]
+            body = {"replica_id": -1, "isolation_level": 1, "topics": [{"name": tp.topic, "partitions": partitions}]}
+            row = await self._call_leader(tp.partition, "ListOffsets", body, "topics", "partitions")
+            found[tp] = row["offset"]
 
-        await self.gather([partial(ask, place) for place in wanted])
+        await self.gather([partial(ask, tp) for tp in wanted])
 
-    async def fetch(self, place: TopicPartition, offset: Offset) -> tuple[memoryview, Sequence[dict[str, int]]] | None:
-        body = _fetch_body(place.topic, {place.partition: offset}, 0)
+    async def fetch(self, tp: TopicPartition, offset: Offset) -> tuple[memoryview, Sequence[dict[str, int]]] | None:
+        body = _fetch_body(tp.topic, {tp.partition: offset}, 0)
         try:
-            row = await self._call_leader(place.partition, "Fetch", body, "responses", "partitions")
+            row = await self._call_leader(tp.partition, "Fetch", body, "responses", "partitions")
         except RecordRequestRefused as refused:
             if refused.status == STATUS[errors.OFFSET_OUT_OF_RANGE]:
                 return None
             raise
         return memoryview(row["records"] or b""), row["aborted_transactions"] or ()
 
-    async def earliest(self, place: TopicPartition) -> Offset:
-        return (await self.resolve("earliest", [place.partition]))[place.partition]
+    async def earliest(self, tp: TopicPartition) -> Offset:
+        return (await self.resolve("earliest", [tp.partition]))[tp.partition]
 
     async def gather(self, tasks: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
         for succeeded, outcome in await _some_at_once(tasks):
@@ -199,7 +199,7 @@ class RelayedLookup:
 
         wanted = {TopicPartition(self.topic.name, index): start for index in indexes}
         found = await resolve_starts(self, wanted)
-        return {place.partition: found[place] for place in wanted}
+        return {tp.partition: found[tp] for tp in wanted}
 
     async def position(self, name: str, text: str, indexes: Sequence[int], now_ms: int) -> dict[int, Offset]:
         """The offsets that the parameter `from` or `until` stands for."""
@@ -363,9 +363,9 @@ class HttpRecords:
 
     def _may_create(self, name: str, caller: Caller) -> bool:
         """Whether publishing creates the topic automatically, as it would for a Kafka client."""
-        places = (Resource.CLUSTER, CLUSTER_NAME), (Resource.TOPIC, name)
+        resources = (Resource.CLUSTER, CLUSTER_NAME), (Resource.TOPIC, name)
         return self._authorizer.auto_create and any(
-            self._authorizer.may(caller, Operation.CREATE, *each) for each in places
+            self._authorizer.may(caller, Operation.CREATE, *each) for each in resources
         )
 
     # ── publishing ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -388,7 +388,7 @@ class HttpRecords:
         self._turn += 1
         packing = partial(batches_of, records, topic, self._turn, producer)
         batches = await self._in_thread(packing) if many else packing()
-        places: list[dict[str, int] | None] = [None] * len(records)
+        offsets: list[dict[str, int] | None] = [None] * len(records)
 
         async def send(index: int) -> None:
             for numbers, batch in batches[index]:
@@ -397,15 +397,15 @@ class HttpRecords:
                 leader = partial(self._leader, topic, index)
                 row = await self._call_with_retries(leader, "Produce", body, caller, "responses", "partition_responses")
                 for at, number in enumerate(numbers):
-                    places[number] = {"partition": index, "offset": row["base_offset"] + at}
+                    offsets[number] = {"partition": index, "offset": row["base_offset"] + at}
 
         for sent, outcome in await _some_at_once([partial(send, index) for index in batches]):
             if not sent:  # the producer is not reused, because its sequence numbers are unknown
                 outcome.trap(NebulaError)
-                return RecordRequestRefused.reply(outcome.value, **({"records": places} if many else {}))
+                return RecordRequestRefused.reply(outcome.value, **({"records": offsets} if many else {}))
         if len(producer.sequences) < 1000 and max(producer.sequences.values(), default=0) < 1 << 30:
             self._producers.append(producer)
-        reply = json_reply(200, {"records": places} if many else places[0])
+        reply = json_reply(200, {"records": offsets} if many else offsets[0])
         return reply._replace(headers=_notice_header("; ".join(notices)))
 
     # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -435,11 +435,11 @@ class HttpRecords:
         position = partial(self._lookup(topic, caller).position, indexes=indexes, now_ms=self._clock.wall_ms())
         preamble = ""
         try:
-            places = await position("from", last_event or asked.get("from", "latest" if follows else "earliest"))
+            offsets = await position("from", last_event or asked.get("from", "latest" if follows else "earliest"))
         except TopicRecreated:
             if not follows:
                 raise
-            places = await position("from", "earliest")
+            offsets = await position("from", "earliest")
             preamble = RESET_EVENT
         ends = None if follows else await position("until", asked.get("until", "latest"))
         # Nodes of earlier releases would refuse an event id with a tag.
@@ -449,7 +449,7 @@ class HttpRecords:
             else ""
         )
         as_declared = flag(call, "as_declared")
-        reading = HttpReading(topic, caller, places, ends, limit, not chosen, schemas, tag, bool(as_declared))
+        reading = HttpReading(topic, caller, offsets, ends, limit, not chosen, schemas, tag, bool(as_declared))
         if schemas is not None or form in FORMATS:
             await self._schemas.catch_up()
         if form in FORMATS:
@@ -474,9 +474,9 @@ class HttpRecords:
     async def _newest(self, reading: HttpReading) -> HttpReading:
         """A reading of the topic's newest records. They determine the columns of an empty range."""
         lookup = self._lookup(reading.topic, reading.caller)
-        indexes = list(reading.places)[:SAMPLED_PARTITIONS]
-        places = await lookup.resolve(-SAMPLED_RECORDS, indexes)
-        return replace(reading, places=places, ends=await lookup.resolve("latest", indexes), left=math.inf)
+        indexes = list(reading.offsets)[:SAMPLED_PARTITIONS]
+        offsets = await lookup.resolve(-SAMPLED_RECORDS, indexes)
+        return replace(reading, offsets=offsets, ends=await lookup.resolve("latest", indexes), left=math.inf)
 
     async def _table(
         self, reading: HttpReading, form: str, shape: dict[str, Any], still: Callable[[], object]
@@ -491,15 +491,15 @@ class HttpRecords:
 
         def pass_on(task: str, reading: HttpReading, row: dict[str, Any]) -> bytes:
             index, data = row["partition_index"], row["records"]
-            span = reading.places[index], (reading.ends or {})[index]
+            span = reading.offsets[index], (reading.ends or {})[index]
             text, reading.left = process.do(
                 task, index, *span, row["aborted_transactions"], base64.b64encode(data).decode()
             )
-            reading.places[index] = max(header.end_offset for _at, header in walk(data))
+            reading.offsets[index] = max(header.end_offset for _at, header in walk(data))
             return base64.b64decode(text)
 
         async def once(task: str, reading: HttpReading) -> AsyncGenerator[bytes, None]:
-            anew = replace(reading, places=dict(reading.places))
+            anew = replace(reading, offsets=dict(reading.offsets))
             async for rows in self._fetches(anew):
                 still()
                 for row in rows:
@@ -531,7 +531,7 @@ class HttpRecords:
         """Stream the response. Nothing more is fetched or decoded until the client has read the previous chunk."""
         self._readers += 1
         try:
-            yield f"retry: 1000\n{reading.place()}{preamble}\n".encode() if reading.ends is None else b""
+            yield f"retry: 1000\n{reading.event_id()}{preamble}\n".encode() if reading.ends is None else b""
             sent = self._clock.seconds()
             async for rows in self._fetches(reading):
                 still()
@@ -552,8 +552,8 @@ class HttpRecords:
         """Rows with records. A range is read partition by partition; a stream has one fetch waiting at each leader."""
         arrived: DeferredQueue[tuple[NodeName | None, Any]] = DeferredQueue()
         flying: dict[NodeName | None, list[int]] = {}
-        topic, places, ends = reading.topic, reading.places, reading.ends
-        order, failing = dict.fromkeys(places), dict[int, float]()
+        topic, offsets, ends = reading.topic, reading.offsets, reading.ends
+        order, failing = dict.fromkeys(offsets), dict[int, float]()
 
         def arrive(rows: object, node: NodeName | None) -> None:
             arrived.put((node, rows))
@@ -561,12 +561,12 @@ class HttpRecords:
         while reading.left:
             now = self._cluster.topic(topic.name)
             for index in (
-                range(len(places), min(len(now.partitions), MAX_STREAM_PARTITIONS))
+                range(len(offsets), min(len(now.partitions), MAX_STREAM_PARTITIONS))
                 if now and ends is None and reading.whole
                 else ()
             ):
-                places[index], order[index] = 0, None
-            wanted = list(order) if ends is None else [index for index in order if places[index] < ends[index]][:1]
+                offsets[index], order[index] = 0, None
+            wanted = list(order) if ends is None else [index for index in order if offsets[index] < ends[index]][:1]
             if not wanted:
                 return
             busy, idle = {index for each in flying.values() for index in each}, dict[NodeName | None, list[int]]()
@@ -589,14 +589,14 @@ class HttpRecords:
                 if row["records"] and ends is None:  # the others have their turn first next time
                     order[index] = order.pop(index)
                 elif ends is not None and not row["records"] and row["last_stable_offset"] >= ends[index]:
-                    places[index] = ends[index]  # only what no client sees was left
+                    offsets[index] = ends[index]  # only what no client sees was left
             yield [row for row in rows.values() if row["records"]]
 
     async def _fetch(self, reading: HttpReading, node: NodeName | None, indexes: list[int]) -> dict[int, Any]:
         while True:
             if self._held(reading.caller, "Fetch"):
                 await pause(self._clock, self._held(reading.caller, "Fetch"))
-            offsets = {each: reading.places[each] for each in indexes}
+            offsets = {each: reading.offsets[each] for each in indexes}
             body = _fetch_body(reading.topic.name, offsets, WAIT_MS if reading.ends is None else 100)
             response = await self._call(node, "Fetch", body, reading.caller)
             if response is None or response["responses"] or not response["throttle_time_ms"]:

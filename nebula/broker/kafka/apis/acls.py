@@ -74,7 +74,7 @@ class AclApi:
         ]
         resources: list[bodies.DescribeAclsResponseResources] = [
             {"resource_type": kind, "resource_name": name, "pattern_type": pattern, "acls": [_entry(r) for r in same]}
-            for (kind, pattern, name), same in groupby(sorted(found, key=_place), _place)
+            for (kind, pattern, name), same in groupby(sorted(found, key=_pattern_key), _pattern_key)
         ]
         return {"error_code": 0, "error_message": None, "resources": resources}
 
@@ -118,7 +118,7 @@ class AclApi:
         return {"filter_results": rows}
 
 
-def _place(rule: Rule) -> tuple[Resource, Pattern, str]:
+def _pattern_key(rule: Rule) -> tuple[Resource, Pattern, str]:
     return rule.resource, rule.pattern, rule.name
 
 

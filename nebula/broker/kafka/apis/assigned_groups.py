@@ -107,15 +107,15 @@ class AssignedGroupApi:
         member_id = body["member_id"]
         if not member_id and version == 0 and body["member_epoch"] == JOINS:
             member_id = self.groups.new_id()
-        places = None
+        partitions = None
         if owned is not None:
-            places = frozenset(
+            partitions = frozenset(
                 TopicIdPartition(bytes(row["topic_id"]), number) for row in owned for number in row["partitions"]
             )
         return ConsumerHeartbeat(
             member_id, body["member_epoch"], instance_id=body["instance_id"], rack=body["rack_id"],
             rebalance_ms=body["rebalance_timeout_ms"], topics=frozenset(names) if names is not None else None,
-            pattern=body.get("subscribed_topic_regex"), assignor=body["server_assignor"], owned=places,
+            pattern=body.get("subscribed_topic_regex"), assignor=body["server_assignor"], owned=partitions,
             client_id=caller.client_id or "", client_host=caller.host,
         )  # fmt: skip
 
@@ -340,9 +340,9 @@ class AssignedGroupApi:
 
         return {"groups": [described(name) for name in body["group_ids"]]}
 
-    def _assignment(self, places: Iterable[TopicIdPartition]) -> Any:
+    def _assignment(self, partitions: Iterable[TopicIdPartition]) -> Any:
         """Format an assignment for a describe response, omitting deleted topics."""
-        found = [(key, self.cluster.topic(None, key), numbers) for key, numbers in by_topic(places).items()]
+        found = [(key, self.cluster.topic(None, key), numbers) for key, numbers in by_topic(partitions).items()]
         rows = [
             {"topic_id": key, "topic_name": topic.name, "partitions": numbers}
             for key, topic, numbers in found

@@ -306,8 +306,8 @@ class CoordinatorApi:
 
     def _leader(self, topic: CoordinatedTopic[Any], key: str) -> NodeName | None:
         """The node that coordinates a key, if it can be reached."""
-        place = topic.place_of(key)
-        return self.cluster.live_leader(place[1])[0] if place is not None else None
+        location = topic.locate(key)
+        return self.cluster.live_leader(location[1])[0] if location is not None else None
 
     def _row(
         self, caller: Caller, key: str, topic: CoordinatedTopic[Any]

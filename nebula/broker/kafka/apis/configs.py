@@ -109,7 +109,7 @@ NAMES = {
 """Kafka's names for settings. The others are listed as ``nebula.`` plus their own name."""
 SECRET = ("password", "secret", "token")
 """A setting with one of these in its name is shown without its value."""
-PLACES = ("host", "port", "listen_clients")
+ADDRESS_SETTINGS = ("host", "port", "listen_clients")
 
 
 class StaticConfig(NamedTuple):
@@ -302,7 +302,7 @@ class ConfigApi:
         """Kafka settings whose values are fixed in Nebula or derived from other settings."""
         settings, me = self.settings, str(self.cluster.my_id)
         nodes = len(self.cluster.state.nodes)
-        placed = not settings.given.isdisjoint(PLACES)
+        placed = not settings.given.isdisjoint(ADDRESS_SETTINGS)
         yield "broker.id", "int", me, True
         yield "node.id", "int", me, True
         yield "process.roles", "list", "broker,controller", False
@@ -531,7 +531,7 @@ def _text(value: Any, name: KafkaName) -> str:
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, Mapping):
-        return ",".join(f"{node}:{':'.join(map(str, place))}" for node, place in value.items())
+        return ",".join(f"{node}:{':'.join(map(str, address))}" for node, address in value.items())
     return " ".join(value) if isinstance(value, tuple) else str(value)
 
 

@@ -100,21 +100,21 @@ class OffsetApi:
         for wanted, answered in zip(body["topics"], found.topics, strict=True):
             topic = self.cluster.topic(wanted["name"])
             for part, row in zip(wanted["partitions"], answered["partitions"], strict=True):
-                place, metadata = (wanted["name"], part["partition_index"]), part["committed_metadata"] or ""
+                tp, metadata = (wanted["name"], part["partition_index"]), part["committed_metadata"] or ""
                 row["error_code"] = self._unknown(topic, part["partition_index"])
                 found.any_known |= not row["error_code"]
                 if not row["error_code"] and len(metadata) > self.groups.settings.metadata_max:
                     row["error_code"] = errors.OFFSET_METADATA_TOO_LARGE
                 if topic is not None and not row["error_code"]:
                     epoch, topic_id = part.get("committed_leader_epoch", -1), bytes.fromhex(topic.topic_id)
-                    found.offsets[place] = Committed(part["committed_offset"], epoch, metadata, now_ms, topic_id)
+                    found.offsets[tp] = Committed(part["committed_offset"], epoch, metadata, now_ms, topic_id)
                     if part.get("source_offset", -1) >= 0 and self._takes_origin(topic, part.get("writer", 0)):
-                        found.offsets[place] = found.offsets[place]._replace(
+                        found.offsets[tp] = found.offsets[tp]._replace(
                             source_offset=part["source_offset"], writer=part.get("writer", 0)
                         )
-                    found.rows[place] = offset_row(body["group_id"], place, found.offsets[place])
+                    found.rows[tp] = offset_row(body["group_id"], tp, found.offsets[tp])
                     if MIRROR in topic.own:
-                        found.mirrored.append(place)
+                        found.mirrored.append(tp)
                 if pace.spend(OFFSET_UNITS):
                     with requests_paused(caller.connection):  # otherwise a later commit could overtake this one
                         await pace.rest()
@@ -149,22 +149,22 @@ class OffsetApi:
         except GroupError as refused:
             return self._refused(body, code_of(refused))
         if member is not None and isinstance(group, AssignedGroup):
-            places = (
-                group.place_of(row["name"], part["partition_index"])
+            partitions = (
+                group.locate(row["name"], part["partition_index"])
                 for row in body["topics"]
                 for part in row["partitions"]
             )
-            if not all(may_commit(member, place, body["generation_id_or_member_epoch"]) for place in places):
+            if not all(may_commit(member, tp, body["generation_id_or_member_epoch"]) for tp in partitions):
                 return self._refused(body, _stale(in_transaction=producer is not None))
         topics = checked.topics
         group.offsets.wanted |= checked.any_known
         if not checked.offsets:
             shard.tidy(group)
             return topics
-        for place in checked.mirrored:  # the mirror must still be able to tell whether the source's offset changes
-            if (old := group.offsets.get(place)) is not None and old.topic_id == checked.offsets[place].topic_id:
-                checked.offsets[place] = checked.offsets[place]._replace(source_offset=old.source_offset)
-                checked.rows[place] = offset_row(group.name, place, checked.offsets[place])
+        for tp in checked.mirrored:  # the mirror must still be able to tell whether the source's offset changes
+            if (old := group.offsets.get(tp)) is not None and old.topic_id == checked.offsets[tp].topic_id:
+                checked.offsets[tp] = checked.offsets[tp]._replace(source_offset=old.source_offset)
+                checked.rows[tp] = offset_row(group.name, tp, checked.offsets[tp])
         try:
             await shard.commit(group, checked.offsets, producer, [*checked.rows.values()])
         except GroupError as refused:
@@ -248,8 +248,8 @@ class OffsetApi:
         """
         group = self.groups.shard(name, nameless=True).groups.get(name)
         offsets = group.offsets if group is not None else {}
-        places = (place for place in _places(asked, offsets) if place in offsets)
-        if all(self.cluster.is_current_topic(place[0], offsets[place]) for place in places):
+        partitions = (tp for tp in _partitions(asked, offsets) if tp in offsets)
+        if all(self.cluster.is_current_topic(tp[0], offsets[tp]) for tp in partitions):
             return
         if not await self.cluster.confirm_state():
             raise GroupError(errors.COORDINATOR_LOAD_IN_PROGRESS)
@@ -265,9 +265,9 @@ class OffsetApi:
         offsets = group.offsets if group is not None else {}
         unstable = group.offsets.waiting if group is not None and stable else ()
         meant = {
-            place: offsets[place]
-            for place in _places(asked, offsets)
-            if place in offsets and self.cluster.is_current_topic(place[0], offsets[place])
+            tp: offsets[tp]
+            for tp in _partitions(asked, offsets)
+            if tp in offsets and self.cluster.is_current_topic(tp[0], offsets[tp])
         }
         if asked is None:
             topics = groupby(sorted(meant), itemgetter(0))
@@ -313,9 +313,9 @@ class OffsetApi:
                 {"partition_index": index, "error_code": self._unknown(topic, index) or subscribed} for index in indexes
             ]
             topics.append({"name": wanted["name"], "partitions": rows})
-        places = [(t["name"], p["partition_index"]) for t in topics for p in t["partitions"] if not p["error_code"]]
+        partitions = [(t["name"], p["partition_index"]) for t in topics for p in t["partitions"] if not p["error_code"]]
         try:
-            await shard.forget(group, places)
+            await shard.forget(group, partitions)
         except GroupError as error:
             return refused(code_of(error))
         return {"error_code": 0, "topics": topics}
@@ -359,9 +359,9 @@ class OffsetApi:
         checked = await self._checked(named, caller)
         try:
             shard = self.groups.shard(name)
-            place = TopicPartition(GROUPS_TOPIC, shard.index)
+            tp = TopicPartition(GROUPS_TOPIC, shard.index)
             await self.transactions.admit(
-                shard.replica, place, body["transactional_id"], producer, add=version >= ADDS_SINCE
+                shard.replica, tp, body["transactional_id"], producer, add=version >= ADDS_SINCE
             )
         except NebulaError as refused:
             code = code_of(refused)
@@ -410,7 +410,7 @@ def refused_rows(body: bodies.OffsetCommitRequest, code: int) -> list[bodies.Off
     ]  # fmt: skip
 
 
-def _places(
+def _partitions(
     asked: Sequence[bodies.OffsetFetchRequestTopics] | None, committed: Iterable[tuple[str, int]]
 ) -> Iterable[tuple[str, int]]:
     """The partitions that an OffsetFetch request names; all that have offsets if it names none."""

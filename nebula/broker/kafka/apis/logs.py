@@ -76,7 +76,7 @@ class LogApi:
         for wanted in body["topics"]:
             topic = self.cluster.topic(wanted["name"])
             rows: list[bodies.ListOffsetsResponsePartitions] = []
-            places = Counter(part["partition_index"] for part in wanted["partitions"])
+            counts = Counter(part["partition_index"] for part in wanted["partitions"])
             async for part in pace.through(
                 {part["partition_index"]: part for part in wanted["partitions"]}.values(), 10
             ):
@@ -85,7 +85,7 @@ class LogApi:
                     "leader_epoch": -1,
                 }  # fmt: skip
                 rows.append(row)
-                if places[part["partition_index"]] > 1:
+                if counts[part["partition_index"]] > 1:
                     row["error_code"] = errors.INVALID_REQUEST
                 elif part["timestamp"] < 0 and version < FROM_VERSION.get(part["timestamp"], NO_VERSION):
                     row["error_code"] = errors.UNSUPPORTED_VERSION
@@ -223,9 +223,9 @@ class LogApi:
         if body["topics"] is not None:
             wanted = {TopicPartition(row["topic"], index) for row in body["topics"] for index in row["partitions"]}
         topics: dict[str, list[bodies.DescribeLogDirsResponsePartitions]] = {}
-        async for place, replica in Pace(self.turns).through(self.replicas.by_name.items(), 5):
-            if (wanted is None or place in wanted) and not replica.stopped:
-                topics.setdefault(place.topic, []).append(_replica(place.partition, replica))
+        async for tp, replica in Pace(self.turns).through(self.replicas.by_name.items(), 5):
+            if (wanted is None or tp in wanted) and not replica.stopped:
+                topics.setdefault(tp.topic, []).append(_replica(tp.partition, replica))
         room = shutil.disk_usage(self.settings.data_dir)
         found: bodies.DescribeLogDirsResponseResults = {
             "error_code": 0, "log_dir": self._directory(), "total_bytes": room.total, "usable_bytes": room.free,

@@ -73,7 +73,7 @@ MIN_WAIT_S = 1.0
 class _Produce:
     """One produce request: its response, filled in batch by batch, and the number of uncommitted batches."""
 
-    __slots__ = ("body", "caller", "done", "left", "looked_at", "place", "response", "version")
+    __slots__ = ("body", "caller", "done", "left", "looked_at", "response", "tp", "version")
 
     def __init__(
         self, response: bodies.ProduceResponse, body: bodies.ProduceRequest, caller: Caller, version: int
@@ -82,7 +82,7 @@ class _Produce:
         self.body = body
         self.caller = caller
         self.version = version
-        self.place: NamedPartition = (None, -1)
+        self.tp: NamedPartition = (None, -1)
         """The partition of the current batch."""
         self.looked_at = 0
         """The number of records inspected so far, for topics with per-record requirements."""
@@ -101,7 +101,7 @@ class _Produce:
     def waiter(self, replica: Replica, row: bodies.ProduceResponsePartitionResponses, header: Header) -> CommitCallback:
         """Return the call that fills in `row` when its batch is done."""
         self.left += 1
-        place = self.place
+        tp = self.tp
 
         def done(offset: int, error: Exception | None) -> None:
             if error is None:
@@ -111,7 +111,7 @@ class _Produce:
                 row["base_offset"] = offset
                 if isinstance(error, ProducerError):
                     row["log_start_offset"] = replica.log_start
-                self.caller.connection.refused.note(place, header, row["error_code"])
+                self.caller.connection.refused.note(tp, header, row["error_code"])
             self.left -= 1
             if not self.left and self.done is not None:
                 self.done.callback(self.response)
@@ -173,7 +173,7 @@ class ProduceApi:
             for part in data["partition_data"]:
                 row = _row(part["index"])
                 rows.append(row)
-                call.place = name or topic_id, part["index"]
+                call.tp = name or topic_id, part["index"]
                 waiting = call.left
                 try:
                     if topic is None and version >= IDS:
@@ -184,7 +184,7 @@ class ProduceApi:
                 except NebulaError as error:
                     call.left = waiting
                     _refuse(row, error, version)
-                    refused.note(call.place, header_of(part["records"]), row["error_code"])
+                    refused.note(call.tp, header_of(part["records"]), row["error_code"])
                 # The request lives until its response is sent, so release the records that were written.
                 part["records"] = None
         if body["acks"] == 0:
@@ -241,9 +241,9 @@ class ProduceApi:
             if replica.producers.state.repeats(header):
                 done = partial(_retry_done, replica, row, header, done)
             if header.is_transactional:
-                place, transaction = TopicPartition(topic.name, part["index"]), call.body["transactional_id"] or ""
+                tp, transaction = TopicPartition(topic.name, part["index"]), call.body["transactional_id"] or ""
                 append = partial(self._put, call, replica, batch, header, done)
-                self.transactional.take(replica, place, transaction, header, version, append, partial(done, -1))
+                self.transactional.take(replica, tp, transaction, header, version, append, partial(done, -1))
             else:
                 self._put(call, replica, batch, header, done)
         except NebulaError as error:
@@ -255,13 +255,13 @@ class ProduceApi:
     def _check_order(self, call: _Produce, replica: Replica, header: Header) -> None:
         """Check that a batch does not overtake one that its producer will send again. :raises CallRefused: it does."""
         connection, state = call.caller.connection, replica.producers.state
-        behind = connection.refused.behind(call.place, header)
+        behind = connection.refused.behind(call.tp, header)
         if behind and not state.expects(header):  # the rejected batch may have been a duplicate
             raise CallRefused(behind, "an earlier batch was rejected")
         if (
             state.skips(header)
             and not self.transactional.holds(replica, header.producer_id)
-            and connection.refused.defers(call.place, header, connection.software)
+            and connection.refused.defers(call.tp, header, connection.software)
         ):
             raise CallRefused(errors.NOT_ENOUGH_REPLICAS, "an earlier batch has not arrived; send them again in order")
 
@@ -283,8 +283,8 @@ class ProduceApi:
         header, name = header_of(part["records"]), call.body["transactional_id"]
         if not (name and header and header.is_transactional and call.body["acks"] and error.reason in OF_THE_TOPIC):
             return False
-        refuse, place = partial(call.waiter(replica, row, header), -1), TopicPartition(topic.name, part["index"])
-        self.transactional.take(replica, place, name, header, call.version, partial(refuse, error), refuse)
+        refuse, tp = partial(call.waiter(replica, row, header), -1), TopicPartition(topic.name, part["index"])
+        self.transactional.take(replica, tp, name, header, call.version, partial(refuse, error), refuse)
         return True
 
     def _put(
@@ -334,13 +334,13 @@ def _close_if_refused(responses: list[bodies.ProduceResponseResponses]) -> None:
 
 def checked(
     admission: Admission,
-    place: str,
+    label: str,
     records: memoryview,
     version: int = ZSTD_SINCE,
     transactional_id: str | None = None,
 ) -> Header:
     """Validate a client's batch and return its header. :raises InvalidBatch: it must not enter the log."""
-    header = admission.check(place, records)
+    header = admission.check(label, records)
     if header.is_transactional and not transactional_id:
         raise RefusedBatch("no_transaction", "the batch is transactional, but the request has no transactional id")
     if header.codec == ZSTD and version < ZSTD_SINCE:  # gotcha 18
@@ -433,7 +433,7 @@ class TransactionalBatches:
     def take(
         self,
         replica: Replica,
-        place: TopicPartition,
+        tp: TopicPartition,
         name: str,
         header: Header,
         version: int,
@@ -449,7 +449,7 @@ class TransactionalBatches:
         else:
             self._waiting[key] = [(append, refuse)]
             asker = ProducerEpoch(header.producer_id, header.producer_epoch)
-            asked = self._coordinators.admit(replica, place, name, asker, add=version >= ADDS_SINCE)
+            asked = self._coordinators.admit(replica, tp, name, asker, add=version >= ADDS_SINCE)
             Deferred.fromCoroutine(self._admit(key, asked, version))
 
     async def _admit(self, key: tuple[GroupID, int], asked: Awaitable[None], version: int) -> None:

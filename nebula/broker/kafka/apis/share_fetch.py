@@ -68,7 +68,7 @@ class ShareSession:
         self.key = key
         self.epoch = 1
         """The expected epoch of the next request."""
-        self.places: dict[TopicIdIndex, None] = {}
+        self.partitions: dict[TopicIdIndex, None] = {}
         """The session's partitions, in the order in which they are read."""
         self.connection = connection
         self.ended = ended
@@ -76,12 +76,12 @@ class ShareSession:
         self.checked: object = None
         """The conditions under which all its partitions were last found without errors; None if the next fetch must check them."""
 
-    def rotate(self, places: Iterable[TopicIdIndex]) -> None:
+    def rotate(self, partitions: Iterable[TopicIdIndex]) -> None:
         """Move partitions that just returned records to the end, so that the others come first next time."""
-        for place in places:
-            if place in self.places:
-                del self.places[place]
-                self.places[place] = None
+        for tp in partitions:
+            if tp in self.partitions:
+                del self.partitions[tp]
+                self.partitions[tp] = None
 
 
 class ShareSessions:
@@ -127,16 +127,16 @@ class ShareSessions:
 
     def update(self, session: ShareSession, topics: Iterable[Any], forgotten: Iterable[Any]) -> None:
         """Update the session's partitions. :raises CallRefused: all sessions together have too many partitions."""
-        before = len(session.places)
+        before = len(session.partitions)
         for topic in topics:
             for row in topic["partitions"]:
-                place = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
-                if place not in session.places:
-                    session.places[place] = session.checked = None
+                tp = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
+                if tp not in session.partitions:
+                    session.partitions[tp] = session.checked = None
         for topic in forgotten:
             for index in topic["partitions"]:
-                session.places.pop(TopicIdIndex(bytes(topic["topic_id"]), index), None)
-        self._size += len(session.places) - before
+                session.partitions.pop(TopicIdIndex(bytes(topic["topic_id"]), index), None)
+        self._size += len(session.partitions) - before
         if self._size > self._partitions:
             self.end(session.key)
             text = f"The share sessions of this node have reached their limit, at {self._partitions} partitions."
@@ -150,7 +150,7 @@ class ShareSessions:
             self._over(key)
 
     def _forget(self, session: ShareSession) -> None:
-        self._size -= len(session.places)
+        self._size -= len(session.partitions)
         session.connection.at_close.discard(session.ended)
 
 
@@ -193,8 +193,8 @@ class ShareFetchAttempts:
         """Whether the latest attempt could have returned records."""
 
     @property
-    def places(self) -> Collection[TopicIdIndex]:
-        return self._session.places
+    def partitions(self) -> Collection[TopicIdIndex]:
+        return self._session.partitions
 
     def start(self) -> ShareRows | Deferred[ShareRows]:
         rows, enough = self._attempt(self._wait_ms <= 0)
@@ -223,15 +223,15 @@ class ShareFetchAttempts:
             self._caller.principal, api.shares.now() // CHECK_INTERVAL_S,
         )  # fmt: skip
         if session.checked == conditions:
-            return self._queue.ready_among(session.places)
+            return self._queue.ready_among(session.partitions)
         failed = set()
-        for place in list(session.places):
+        for tp in list(session.partitions):
             try:
-                self._queue.visited(api.led_partition(self._caller, session.key.group, place))
+                self._queue.visited(api.led_partition(self._caller, session.key.group, tp))
             except CallRefused:
-                failed.add(place)
+                failed.add(tp)
         session.checked = None if failed else conditions
-        return [place for place in session.places if place in failed or place in self._queue.ready]
+        return [tp for tp in session.partitions if tp in failed or tp in self._queue.ready]
 
     def _attempt(self, last: bool) -> tuple[ShareRows, bool]:
         """Build the rows, and return whether they have any content. Nothing is acquired until enough is available or
@@ -240,21 +240,21 @@ class ShareFetchAttempts:
         rows: ShareRows = {}
         left = self._wanted
         left = left._replace(nbytes=min(left.nbytes, self._caller.connection.max_response_bytes()))
-        self._may_wait = left.nbytes > 0 and left.records > 0 and bool(self.places)
+        self._may_wait = left.nbytes > 0 and left.records > 0 and bool(self.partitions)
         if not self._may_wait:
             return rows, False
         if self._least > 1 and not last and not self._is_enough(left):
             return rows, False
         gave: list[TopicIdIndex] = []
-        for place in self._candidates():
+        for tp in self._candidates():
             if gave and (left.nbytes <= 0 or left.records <= 0):
                 break
-            row, given = self._partition(place, left._replace(alone=self._alone and not gave))
+            row, given = self._partition(tp, left._replace(alone=self._alone and not gave))
             if row is not None:
-                rows[place] = row
+                rows[tp] = row
             self._more, self.last_try = self._more or given.more, self.last_try or given.last_try
             if given.rows:
-                gave.append(place)
+                gave.append(tp)
                 records = 0 if given.last_try else left.records - given.records
                 left = left._replace(nbytes=left.nbytes - given.nbytes, records=records)
         self._session.rotate(gave)
@@ -263,9 +263,9 @@ class ShareFetchAttempts:
     def _is_enough(self, left: FetchLimits) -> bool:
         """Whether the requested minimum of bytes is available, or there is an error to report."""
         wanted = left._replace(nbytes=min(self._least, left.nbytes))
-        for place in self._candidates():
+        for tp in self._candidates():
             try:
-                led = self._api.led_partition(self._caller, self._session.key.group, place)
+                led = self._api.led_partition(self._caller, self._session.key.group, tp)
                 self._queue.visited(led)
                 wanted = wanted._replace(nbytes=wanted.nbytes - waiting_bytes(led, wanted))
             except (CallRefused, CorruptLog, NotLocal, OSError):
@@ -275,25 +275,25 @@ class ShareFetchAttempts:
         return False
 
     def _partition(
-        self, place: TopicIdIndex, wanted: FetchLimits
+        self, tp: TopicIdIndex, wanted: FetchLimits
     ) -> tuple[bodies.ShareFetchResponsePartitions | None, AcquiredRecords]:
         """Return the partition's response row (None if there is nothing to report) and a summary of its content."""
         try:
-            led = self._api.led_partition(self._caller, self._session.key.group, place)
+            led = self._api.led_partition(self._caller, self._session.key.group, tp)
         except CallRefused as refused:
-            return self._refused(place, AcknowledgementOutcome(code_of(refused), str(refused) or None)), NOTHING
+            return self._refused(tp, AcknowledgementOutcome(code_of(refused), str(refused) or None)), NOTHING
         if led.ended:
-            return self._refused(place, AcknowledgementOutcome(led.ended)), NOTHING
+            return self._refused(tp, AcknowledgementOutcome(led.ended)), NOTHING
         try:
             given = give(led, self._session.key.member, wanted, self._api.shares.now())
         except (CorruptLog, NotLocal, OSError) as error:
             led.replica.read_failed(error)
-            return self._refused(place, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
+            return self._refused(tp, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
         self._queue.visited(led)
         led.store_changes()  # skipped markers and aborted records no longer count as lag
         if not given.rows:
             return None, given
-        row = blank(place)
+        row = blank(tp)
         row["records"] = given.batches
         row["acquired_records"] = [
             {"first_offset": each.first, "last_offset": each.end - 1, "delivery_count": each.deliveries}
@@ -301,10 +301,10 @@ class ShareFetchAttempts:
         ]
         return row, given
 
-    def _refused(self, place: TopicIdIndex, outcome: AcknowledgementOutcome) -> bodies.ShareFetchResponsePartitions:
-        row = blank(place)
+    def _refused(self, tp: TopicIdIndex, outcome: AcknowledgementOutcome) -> bodies.ShareFetchResponsePartitions:
+        row = blank(tp)
         row["error_code"], row["error_message"] = outcome
-        row["current_leader"] = self._api.leader_hint(place, outcome.code)
+        row["current_leader"] = self._api.leader_hint(tp, outcome.code)
         return row
 
 
@@ -371,7 +371,7 @@ class ShareApi:
             rows = await found if isinstance(found, Deferred) else found
         outcomes = await answered
         if body["share_session_epoch"] == BEGINS:  # as in Kafka, the first response lists all partitions
-            rows = {place: rows.get(place) or blank(place) for place in session.places}
+            rows = {tp: rows.get(tp) or blank(tp) for tp in session.partitions}
         if ends:
             self.share_sessions.end(member)
         response = self._answer(caller, member, rows, outcomes)
@@ -388,11 +388,11 @@ class ShareApi:
         rows: ShareRows,
         outcomes: Mapping[TopicIdIndex, AcknowledgementOutcome],
     ) -> bodies.ShareFetchResponse:
-        for place, outcome in outcomes.items():
-            row = rows[place] = rows.get(place) or blank(place)
+        for tp, outcome in outcomes.items():
+            row = rows[tp] = rows.get(tp) or blank(tp)
             row["acknowledge_error_code"], row["acknowledge_error_message"] = outcome
             if outcome.code in MOVED:
-                row["current_leader"] = self.leader_hint(place, outcome.code)
+                row["current_leader"] = self.leader_hint(tp, outcome.code)
         moved = any({row["error_code"], row["acknowledge_error_code"]} & MOVED for row in rows.values())
         return {
             "error_code": 0, "error_message": None, "responses": by_topic(rows.items()),
@@ -411,15 +411,13 @@ class ShareApi:
             raise CallRefused(errors.INVALID_REQUEST, "Invalid member id in the request.")
         return MemberKey(body["group_id"], body["member_id"])
 
-    def led_partition(self, caller: Caller, group: str, place: TopicIdIndex) -> LedSharePartition:
+    def led_partition(self, caller: Caller, group: str, tp: TopicIdIndex) -> LedSharePartition:
         """A partition that this node leads, as the group reads it. :raises CallRefused: there is none for this caller."""
-        topic = self.cluster.topic(None, place.topic_id)
+        topic = self.cluster.topic(None, tp.topic_id)
         if topic is None:
             raise CallRefused(errors.UNKNOWN_TOPIC_ID)
         self.authorizer.require(caller, Operation.READ, Resource.TOPIC, topic.name)
-        return self.shares.get(
-            ShareKey(group, topic.topic_id, place.number), self.partitions.leader(topic, place.number)
-        )
+        return self.shares.get(ShareKey(group, topic.topic_id, tp.number), self.partitions.leader(topic, tp.number))
 
     async def acknowledge(
         self, caller: Caller, member: MemberKey, topics: Iterable[Any], *, renews: bool
@@ -428,7 +426,7 @@ class ShareApi:
         waits: dict[TopicIdIndex, Deferred[int] | AcknowledgementOutcome] = {}
         for topic in topics:
             for row in topic["partitions"]:
-                place = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
+                tp = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
                 try:
                     acknowledgements = _acknowledgements(row["acknowledgement_batches"], renews)
                     if any(each.delay_ms for each in acknowledgements) and not self.cluster.finalized(DELAYED_RELEASES):
@@ -436,20 +434,20 @@ class ShareApi:
                             unsupported_code(self.cluster.caught_up, errors.NOT_LEADER_OR_FOLLOWER),
                             "Not all nodes of this cluster support delays yet. Finish the upgrade first.",
                         )
-                    led = self.led_partition(caller, member.group, place)
-                    waits[place] = led.answer(member.member, acknowledgements) if acknowledgements else succeed(0)
+                    led = self.led_partition(caller, member.group, tp)
+                    waits[tp] = led.answer(member.member, acknowledgements) if acknowledgements else succeed(0)
                 except (CallRefused, ShareRefused) as refused:
-                    waits[place] = AcknowledgementOutcome(code_of(refused), str(refused) or None)
+                    waits[tp] = AcknowledgementOutcome(code_of(refused), str(refused) or None)
         return {
-            place: done if isinstance(done, AcknowledgementOutcome) else AcknowledgementOutcome(await done)
-            for place, done in waits.items()
+            tp: done if isinstance(done, AcknowledgementOutcome) else AcknowledgementOutcome(await done)
+            for tp, done in waits.items()
         }
 
-    def leader_hint(self, place: TopicIdIndex, code: int) -> Any:
+    def leader_hint(self, tp: TopicIdIndex, code: int) -> Any:
         """The current-leader hint for a partition's error row."""
         if code not in MOVED:
             return {"leader_id": -1, "leader_epoch": -1}
-        return self.partitions.current_leader(self.cluster.topic(None, place.topic_id), place.number)
+        return self.partitions.current_leader(self.cluster.topic(None, tp.topic_id), tp.number)
 
     async def share_acknowledge(
         self, body: bodies.ShareAcknowledgeRequest, version: int, caller: Caller
@@ -469,11 +467,11 @@ class ShareApi:
         if epoch == ENDS:
             self.share_sessions.end(member)
         rows = [
-            (place, {
-                "partition_index": place.number, "error_code": outcome.code, "error_message": outcome.text,
-                "current_leader": self.leader_hint(place, outcome.code),
+            (tp, {
+                "partition_index": tp.number, "error_code": outcome.code, "error_message": outcome.text,
+                "current_leader": self.leader_hint(tp, outcome.code),
             })
-            for place, outcome in outcomes.items()
+            for tp, outcome in outcomes.items()
         ]  # fmt: skip
         moved = any(outcome.code in MOVED for outcome in outcomes.values())
         return {
@@ -483,10 +481,10 @@ class ShareApi:
         }  # fmt: skip
 
 
-def blank(place: TopicIdIndex) -> bodies.ShareFetchResponsePartitions:
+def blank(tp: TopicIdIndex) -> bodies.ShareFetchResponsePartitions:
     """An empty response row for a partition."""
     return {
-        "partition_index": place.number, "error_code": 0, "error_message": None, "acknowledge_error_code": 0,
+        "partition_index": tp.number, "error_code": 0, "error_message": None, "acknowledge_error_code": 0,
         "acknowledge_error_message": None, "current_leader": {"leader_id": -1, "leader_epoch": -1}, "records": b"",
         "acquired_records": [],
     }  # fmt: skip
@@ -525,6 +523,6 @@ def _acknowledgements(batches: Iterable[Any], renews: bool) -> list[MemberAcknow
 def by_topic(rows: Iterable[tuple[TopicIdIndex, Any]]) -> list[Any]:
     """Group partition rows by topic."""
     found: dict[bytes, list[Any]] = {}
-    for place, row in rows:
-        found.setdefault(place.topic_id, []).append(row)
+    for tp, row in rows:
+        found.setdefault(tp.topic_id, []).append(row)
     return [{"topic_id": topic_id, "partitions": parts} for topic_id, parts in found.items()]

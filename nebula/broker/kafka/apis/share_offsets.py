@@ -135,14 +135,14 @@ class ShareOffsetApi:
             topic = self.cluster.topic(asked["topic_name"])
             group.offsets.wanted |= topic is not None
             for row in asked["partitions"]:
-                place = TopicPartition(asked["topic_name"], row["partition_index"])
-                if topic is None or not 0 <= place.partition < len(topic.partitions):
-                    codes[place] = errors.UNKNOWN_TOPIC_OR_PARTITION
+                tp = TopicPartition(asked["topic_name"], row["partition_index"])
+                if topic is None or not 0 <= tp.partition < len(topic.partitions):
+                    codes[tp] = errors.UNKNOWN_TOPIC_OR_PARTITION
                 elif row["start_offset"] < 0:
-                    codes[place] = errors.INVALID_REQUEST
-                elif place not in codes:
-                    state = TopicIdPartition(bytes.fromhex(topic.topic_id), place.partition)
-                    new.append(NewState(place.topic, state, row["start_offset"], spans.get(place, ())))
+                    codes[tp] = errors.INVALID_REQUEST
+                elif tp not in codes:
+                    state = TopicIdPartition(bytes.fromhex(topic.topic_id), tp.partition)
+                    new.append(NewState(tp.topic, state, row["start_offset"], spans.get(tp, ())))
         outcomes, saved = await shard.states.begin(group, new), 0
         group.set_begun([row for row, code in zip(new, outcomes, strict=True) if not code])
         try:
@@ -151,8 +151,7 @@ class ShareOffsetApi:
             saved = code_of(refused)
         shard.tidy(group)
         codes |= {
-            TopicPartition(row.topic, row.place.partition): code or saved
-            for row, code in zip(new, outcomes, strict=True)
+            TopicPartition(row.topic, row.tp.partition): code or saved for row, code in zip(new, outcomes, strict=True)
         }
         return {
             "error_code": 0, "error_message": None,
@@ -173,14 +172,14 @@ class ShareOffsetApi:
             for row in asked["partitions"]:
                 if topic is None or not row.get("spans"):
                     continue
-                place = TopicPartition(topic.name, row["partition_index"])
-                [log] = await self._logs(topic, [place.partition])
+                tp = TopicPartition(topic.name, row["partition_index"])
+                [log] = await self._logs(topic, [tp.partition])
                 try:
-                    found[place] = spans_before(unpack_spans(row["spans"]), log.end)
+                    found[tp] = spans_before(unpack_spans(row["spans"]), log.end)
                 except DecodeError:
-                    codes[place] = errors.INVALID_REQUEST
+                    codes[tp] = errors.INVALID_REQUEST
                 if log.end == UNKNOWN:
-                    codes[place] = errors.LEADER_NOT_AVAILABLE
+                    codes[tp] = errors.LEADER_NOT_AVAILABLE
         return found, codes
 
     def _altered(self, asked: Any, codes: dict[TopicPartition, int]) -> Any:

@@ -277,7 +277,7 @@ class PlacementApi:
             return [self.cluster.node_id(each) for each in names]
 
         topics: dict[str, list[bodies.ListPartitionReassignmentsResponsePartitions]] = {}
-        for name, index in self._places(body["topics"], "name", "partition_indexes"):
+        for name, index in self._partitions(body["topics"], "name", "partition_indexes"):
             topic = self.cluster.topic(name)
             if topic is not None and 0 <= index < len(topic.partitions) and (info := topic.partitions[index]).target:
                 topics.setdefault(name, []).append({
@@ -287,7 +287,7 @@ class PlacementApi:
         listed: list[Any] = [{"name": name, "partitions": rows} for name, rows in topics.items()]
         return {"error_code": 0, "error_message": None, "topics": listed}
 
-    def _places(self, wanted: list[Any] | None, name: str, indexes: str) -> Iterator[tuple[str, int]]:
+    def _partitions(self, wanted: list[Any] | None, name: str, indexes: str) -> Iterator[tuple[str, int]]:
         """The partitions that a request names in these two fields; all, if it has no list."""
         if wanted is not None:
             return ((topic[name], index) for topic in wanted for index in topic[indexes])
@@ -315,7 +315,7 @@ class PlacementApi:
             return {"error_code": errors.INVALID_REQUEST, "replica_election_results": []}
         topics: dict[str, list[bodies.ElectLeadersResponsePartitionResult]] = {}
         moving: dict[GroupID, bodies.ElectLeadersResponsePartitionResult] = {}
-        for name, index in dict.fromkeys(self._places(wanted, "topic", "partitions")):
+        for name, index in dict.fromkeys(self._partitions(wanted, "topic", "partitions")):
             row: bodies.ElectLeadersResponsePartitionResult = {
                 "partition_id": index,
                 "error_code": 0,

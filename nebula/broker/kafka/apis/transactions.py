@@ -104,21 +104,21 @@ class TransactionApi:
         self, name: str, asker: ProducerEpoch, topics: AddedTopics, version: int, *, verify: bool = False
     ) -> list[ResultRow]:
         """Add the partitions and return the response rows. If one does not exist, none is added, as in Kafka."""
-        places = [(topic["name"], index) for topic in topics for index in topic["partitions"]]
+        partitions = [(topic["name"], index) for topic in topics for index in topic["partitions"]]
         unknown = self.partitions.unknown(meanwhile=errors.COORDINATOR_LOAD_IN_PROGRESS)
-        codes = {place: 0 if self._exists(place) else unknown for place in places}
+        codes = {tp: 0 if self._exists(tp) else unknown for tp in partitions}
         if version < MANY_SINCE:  # only brokers add the cluster's own topics
-            codes.update((place, errors.TOPIC_AUTHORIZATION_FAILED) for place in places if place[0] in INTERNAL)
+            codes.update((tp, errors.TOPIC_AUTHORIZATION_FAILED) for tp in partitions if tp[0] in INTERNAL)
         if any(codes.values()):
-            codes = {place: code or errors.OPERATION_NOT_ATTEMPTED for place, code in codes.items()}
+            codes = {tp: code or errors.OPERATION_NOT_ATTEMPTED for tp, code in codes.items()}
         else:
             try:
                 if verify:
-                    await self.transactions.verify(name, asker, places)
+                    await self.transactions.verify(name, asker, partitions)
                 else:
-                    await self.transactions.add(name, asker, places)
+                    await self.transactions.add(name, asker, partitions)
             except NebulaError as refused:
-                codes = dict.fromkeys(places, _code(refused, version >= FENCED_SINCE))
+                codes = dict.fromkeys(partitions, _code(refused, version >= FENCED_SINCE))
 
         def row(topic: str, index: int) -> AddedRow:
             return {"partition_index": index, "partition_error_code": codes[topic, index]}
@@ -131,9 +131,9 @@ class TransactionApi:
             for topic in topics
         ]
 
-    def _exists(self, place: TransactionPartition) -> bool:
-        topic = self.cluster.topic(place[0])
-        return topic is not None and 0 <= place[1] < len(topic.partitions)
+    def _exists(self, tp: TransactionPartition) -> bool:
+        topic = self.cluster.topic(tp[0])
+        return topic is not None and 0 <= tp[1] < len(topic.partitions)
 
     async def add_offsets_to_txn(
         self, body: bodies.AddOffsetsToTxnRequest, version: int, caller: Caller
@@ -142,14 +142,14 @@ class TransactionApi:
         the transaction.
         """
         # librdkafka looks for the group's coordinator only after this.
-        if self.groups.place_of(body["group_id"]) is None:
+        if self.groups.locate(body["group_id"]) is None:
             await self.topics.ensure(GROUPS_TOPIC)
-        place = self.groups.place_of(body["group_id"])
+        location = self.groups.locate(body["group_id"])
         asker = ProducerEpoch(body["producer_id"], body["producer_epoch"])
         code = errors.COORDINATOR_NOT_AVAILABLE
-        if place is not None:
+        if location is not None:
             try:
-                await self.transactions.add(body["transactional_id"], asker, [(GROUPS_TOPIC, place[0])])
+                await self.transactions.add(body["transactional_id"], asker, [(GROUPS_TOPIC, location[0])])
                 code = 0
             except NebulaError as refused:
                 code = _code(refused, version >= FENCED_SINCE)
@@ -177,7 +177,7 @@ class TransactionApi:
 
     def _described(self, name: str) -> bodies.DescribeTransactionsResponseTransactionStates:
         try:
-            known = not name or self.transactions.place_of(name) is not None or not self.cluster.caught_up
+            known = not name or self.transactions.locate(name) is not None or not self.cluster.caught_up
             row = self.transactions.shard(name).rows.get(name) if known else None
         except NebulaError as refused:
             return {"transactional_id": name, "error_code": code_of(refused)}

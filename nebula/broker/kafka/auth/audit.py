@@ -52,13 +52,13 @@ class Audit:
     log = Logger(namespace=AUDIT_LOGGER)
     warnings = LimitedWarnings()
 
-    def __init__(self, place: str, node: str, seconds: Callable[[], float] = monotonic) -> None:
-        """:param place: "log" for the node's own log, "off", or the path of a file.
+    def __init__(self, destination: str, node: str, seconds: Callable[[], float] = monotonic) -> None:
+        """:param destination: "log" for the node's own log, "off", or the path of a file.
         :raises StartRefused: the file cannot be written.
         """
         self._node = node
         self._seconds = seconds
-        self._write = self._chosen(place)
+        self._write = self._chosen(destination)
         self._until = 0.0
         self._counts: Counter[str] = Counter()
         """Lines of each kind in this period, also those that were left out."""
@@ -118,15 +118,15 @@ class Audit:
         at = datetime.fromtimestamp(time(), UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
         return {"ts": at, "node": self._node, "event": event}
 
-    def _chosen(self, place: str) -> Callable[[dict[str, Any]], None]:
-        if place == "off":
+    def _chosen(self, destination: str) -> Callable[[dict[str, Any]], None]:
+        if destination == "off":
             return lambda _row: None
-        if place == "log":
+        if destination == "log":
             return self._to_log
         try:
-            file = _File(place, self._lost)
+            file = _File(destination, self._lost)
         except OSError as error:
-            raise StartRefused(f"NEB-1206 audit_log: cannot write {place}: {error.strerror}") from error
+            raise StartRefused(f"NEB-1206 audit_log: cannot write {destination}: {error.strerror}") from error
         return lambda row: file.emit(logging.makeLogRecord({"msg": json.dumps(row)}))
 
     def _to_log(self, row: dict[str, Any]) -> None:

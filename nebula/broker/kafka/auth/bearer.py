@@ -139,15 +139,15 @@ class Provider:
     log = Logger()
 
     def __init__(
-        self, place: str, jobs: JobRunner, seconds: Callable[[], float], refreshed: Callable[[], None] = lambda: None
+        self, location: str, jobs: JobRunner, seconds: Callable[[], float], refreshed: Callable[[], None] = lambda: None
     ) -> None:
         """:param refreshed: called after the keys were read again.
         :raises StartRefused: the place is neither a readable file with keys nor an https address."""
         self._refreshed = refreshed
-        self._place = place
+        self._location = location
         self._jobs = jobs
         self._seconds = seconds
-        self._keys = first_keys(place)
+        self._keys = first_keys(location)
         self._asked = float("-inf")
         self._reload_keys()
 
@@ -164,7 +164,7 @@ class Provider:
 
         def read() -> Job[dict[str, Key]]:
             yield
-            return parse(_read(self._place))
+            return parse(_read(self._location))
 
         self._jobs.run(read(), self._found)
 
@@ -174,28 +174,28 @@ class Provider:
             self._refreshed()
         else:
             text = "cannot fetch keys from {place}: {error}. OAuth authentication continues with the previously loaded keys"
-            self.log.warn(text, place=self._place, error=error or "it contains no keys")
+            self.log.warn(text, place=self._location, error=error or "it contains no keys")
 
 
-def first_keys(place: str) -> dict[str, Key]:
-    """The keys with which a node starts: those of a file, or none yet for a URL. :raises StartRefused: `place` is unusable."""
-    if place.startswith("https://"):
+def first_keys(location: str) -> dict[str, Key]:
+    """The keys with which a node starts: those of a file, or none yet for a URL. :raises StartRefused: `location` is unusable."""
+    if location.startswith("https://"):
         return {}
-    if "://" in place:
+    if "://" in location:
         raise StartRefused(
-            f"NEB-1206 oauth_keys: {place} is not an HTTPS URL, so the keys could be replaced in transit"
+            f"NEB-1206 oauth_keys: {location} is not an HTTPS URL, so the keys could be replaced in transit"
         )
     try:
-        return parse(_read(place))
+        return parse(_read(location))
     except (OSError, ValueError) as error:
-        raise StartRefused(f"NEB-1206 oauth_keys: cannot use the keys in {place}: {error}") from error
+        raise StartRefused(f"NEB-1206 oauth_keys: cannot use the keys in {location}: {error}") from error
 
 
-def _read(place: str) -> bytes:
-    if "://" not in place:
-        with open(os.path.expanduser(place), "rb") as file:
+def _read(location: str) -> bytes:
+    if "://" not in location:
+        with open(os.path.expanduser(location), "rb") as file:
             return file.read(MAX_RESPONSE_BYTES)
-    asked = urllib.request.Request(place, headers={"user-agent": NAME, "accept": "application/json"})
+    asked = urllib.request.Request(location, headers={"user-agent": NAME, "accept": "application/json"})
     with urllib.request.urlopen(asked, timeout=LATE_S) as response:
         if not str(response.url).startswith("https://"):
             raise ValueError("the request was redirected to a URL without HTTPS")

@@ -11,10 +11,10 @@ from typing import Any, ClassVar, Generic, NamedTuple, Protocol, TypeVar
 from nebula.cluster.groups.assigned.member import (
     JOINS,
     NEVER,
+    PARTITION_BYTES,
     PAUSES,
-    PLACE_BYTES,
     AnyMember,
-    AnyPlace,
+    AnyUnit,
     Ask,
     AssignedMember,
     AssignedRoster,
@@ -37,7 +37,7 @@ RECORDED = ("instance_id", "rack", "client_id", "client_host", "rebalance_ms", "
 """Fields of members that records of every kind of group have as they are."""
 
 
-class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
+class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
     """The base of consumer groups, share groups and streams groups."""
 
     protocol_type: ClassVar[str]
@@ -45,12 +45,12 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
     records: ClassVar[RecordFormats]
     kinds: ClassVar[RecordKinds]
 
-    def __init__(self, name: str, host: AssignedGroupHost, roster: AssignedRoster[AnyMember, AnyPlace]) -> None:
+    def __init__(self, name: str, host: AssignedGroupHost, roster: AssignedRoster[AnyMember, AnyUnit]) -> None:
         super().__init__(name, partial(host.grown, self))
         self._coordinator = host
         self.epoch = FIRST_EPOCH
         self.goal_epoch = FIRST_EPOCH
-        self.goals: dict[str, frozenset[AnyPlace]] = {}
+        self.goals: dict[str, frozenset[AnyUnit]] = {}
         self.roster = roster
         self.topics_hash = 0
         """The hash of the members' topics in the current group epoch."""
@@ -83,7 +83,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         """The partitions that a member reads, by topic."""
 
     @abstractmethod
-    def place_of(self, topic: str, number: int) -> AnyPlace | None:
+    def partition_of(self, topic: str, number: int) -> AnyUnit | None:
         """The place that a member must own to commit offsets for this partition."""
 
     @abstractmethod
@@ -95,13 +95,13 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         """This kind of group's own fields in a member's record: of its assignment if `current`, else of its subscription."""
 
     @abstractmethod
-    def _goal_body(self, goal: frozenset[AnyPlace]) -> dict[str, Any]: ...
+    def _goal_body(self, goal: frozenset[AnyUnit]) -> dict[str, Any]: ...
 
     @abstractmethod
     def _new_member(self, member_id: str) -> AnyMember: ...
 
     @abstractmethod
-    def _task(self) -> AssignmentTask[AnyPlace]:
+    def _task(self) -> AssignmentTask[AnyUnit]:
         """The next assignment."""
 
     def _check(self, ask: Ask) -> None:
@@ -162,7 +162,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     # ── heartbeats ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def heartbeat(self, ask: Ask, now: float, reply: GroupReply[MembershipResult[AnyPlace]]) -> None:
+    def heartbeat(self, ask: Ask, now: float, reply: GroupReply[MembershipResult[AnyUnit]]) -> None:
         """Handle a heartbeat. `reply` gets the result once the changes that it reports are committed. :raises
         GroupError: it is refused.
         """
@@ -183,7 +183,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         """Call `then` when all that the group did until now is committed."""
         self._journal.write(then)
 
-    def beat(self, ask: Ask, now: float) -> MembershipResult[AnyPlace]:
+    def beat(self, ask: Ask, now: float) -> MembershipResult[AnyUnit]:
         """Process the heartbeat of a joining or existing member, and advance it towards its goal. The result is valid
         `when_saved`.
 
@@ -290,7 +290,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
 
     # ── leaving ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _leave(self, ask: Ask, now: float) -> MembershipResult[AnyPlace]:
+    def _leave(self, ask: Ask, now: float) -> MembershipResult[AnyUnit]:
         member = self._known(ask)
         if ask.epoch == PAUSES:  # it keeps its assignment until its session expires, but what it was revoking is freed
             member.epoch, member.heard_at, member.revoke_until = PAUSES, now, NEVER
@@ -342,7 +342,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
             if found != self.topics_hash:
                 self.topics_hash, self._changed = found, True
 
-    def _assigned(self, task: AssignmentTask[AnyPlace], goals: Mapping[str, frozenset[AnyPlace]]) -> None:
+    def _assigned(self, task: AssignmentTask[AnyUnit], goals: Mapping[str, frozenset[AnyUnit]]) -> None:
         """An assignment is computed. If the group has changed meanwhile, it is worth nothing, and the next one is due."""
         self._computing = False
         now = self._coordinator.now()
@@ -354,12 +354,12 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
         self.goal_epoch, self._assign_at = task.epoch, now + self.settings.interval_s
         self._journal.note(RecordName(self.kinds.goal))
 
-    def _set_goal(self, member_id: str, goal: frozenset[AnyPlace] | None) -> None:
+    def _set_goal(self, member_id: str, goal: frozenset[AnyUnit] | None) -> None:
         before = self.goals.pop(member_id, None)
         if goal is not None:
             self.goals[member_id] = goal
         if before != goal:
-            self._grown(PLACE_BYTES * (len(goal or ()) - len(before or ())))
+            self._grown(PARTITION_BYTES * (len(goal or ()) - len(before or ())))
             self._note(member_id, self.kinds.member_goal)
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -457,10 +457,10 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyPlace]):
             self.roster.remove(member)
             self._grown(-member.nbytes, member.client_host)
 
-    def restore_goal(self, member_id: str, goal: frozenset[AnyPlace]) -> None:
+    def restore_goal(self, member_id: str, goal: frozenset[AnyUnit]) -> None:
         """A member's goal was read from the log."""
         self.goals[member_id] = goal
-        self._grown(PLACE_BYTES * len(goal))
+        self._grown(PARTITION_BYTES * len(goal))
 
     def restore_member(self, member_id: str, fields: Mapping[str, Any], now: float) -> None:
         """Restore some of a member's fields from the log. The member gets a full session timeout to send a heartbeat."""
@@ -564,7 +564,7 @@ class AssignedGroupSettings:
 AnySettings = TypeVar("AnySettings", bound=AssignedGroupSettings)
 
 
-class AssignmentTask(Protocol[AnyPlace]):
+class AssignmentTask(Protocol[AnyUnit]):
     """One computation of an assignment. It shares no mutable state with the group."""
 
     @property
@@ -575,7 +575,7 @@ class AssignmentTask(Protocol[AnyPlace]):
     def size(self) -> int:
         """Members and places together; the work grows with them."""
 
-    def run(self) -> dict[str, frozenset[AnyPlace]]:
+    def run(self) -> dict[str, frozenset[AnyUnit]]:
         """Compute the target assignment, by member ID."""
 
 
@@ -597,7 +597,7 @@ class AssignedGroupHost(Protocol):
     def configured(self, group: str, settings: AnySettings) -> AnySettings:
         """The settings, overridden by this group's configs."""
 
-    def assign(self, task: AssignmentTask[AnyPlace], then: Callable[[dict[str, frozenset[AnyPlace]]], None]) -> None:
+    def assign(self, task: AssignmentTask[AnyUnit], then: Callable[[dict[str, frozenset[AnyUnit]]], None]) -> None:
         """Call `then` with `task.run()`, now or later."""
 
     def save(self, group: AssignedGroup[Any, Any, Any], rows: Sequence[JournalRow], then: OnSaved) -> None:
@@ -717,15 +717,15 @@ def committing_member(
     return member
 
 
-def may_commit(member: AssignedMember[AnyPlace], place: AnyPlace | None, epoch: int) -> bool:
-    """Whether the member may commit an offset for `place` with the given epoch.
+def may_commit(member: AssignedMember[AnyUnit], tp: AnyUnit | None, epoch: int) -> bool:
+    """Whether the member may commit an offset for `tp` with the given epoch.
 
     With its current epoch it may commit any, as in Kafka. With an older one it may if it has owned the partition since then, so that a
     commit which overlaps a rebalance is not lost.
     """
     if epoch == member.epoch:
         return True
-    since = member.held_since(place) if place is not None else None
+    since = member.held_since(tp) if tp is not None else None
     return since is not None and since <= epoch
 
 

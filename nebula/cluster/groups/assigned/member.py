@@ -19,9 +19,9 @@ JOINS, LEAVES, PAUSES = 0, -1, -2
 """Epochs that a heartbeat names to join, to leave, and for a static member to leave for a while."""
 MEMBER_BYTES = 1_500
 """The approximate memory of a member, apart from its names and its assignment."""
-PLACE_BYTES = 250
+PARTITION_BYTES = 250
 """The approximate memory of an assigned partition or task: in the target assignment, in its member, and in the table of owners."""
-AnyPlace = TypeVar("AnyPlace", bound=tuple[Any, ...])
+AnyUnit = TypeVar("AnyUnit", bound=tuple[Any, ...])
 
 
 class ReconciliationState(IntEnum):
@@ -35,7 +35,7 @@ class ReconciliationState(IntEnum):
 
 
 @dataclass(slots=True, eq=False)
-class AssignedMember(Generic[AnyPlace]):
+class AssignedMember(Generic[AnyUnit]):
     """A member. Epochs of the group are given to it as it reaches them."""
 
     member_id: str
@@ -50,9 +50,9 @@ class AssignedMember(Generic[AnyPlace]):
     previous_epoch: int = JOINS
     """The previous epoch, which the member sends again if a response is lost."""
     state: ReconciliationState = ReconciliationState.STABLE
-    assigned: dict[AnyPlace, int] = field(default_factory=dict)
+    assigned: dict[AnyUnit, int] = field(default_factory=dict)
     """The assigned places, each with the epoch in which it was assigned."""
-    revoking: dict[AnyPlace, int] = field(default_factory=dict)
+    revoking: dict[AnyUnit, int] = field(default_factory=dict)
     """The places to revoke, for which the member may still commit offsets, each with the epoch in which it was assigned."""
     heard_at: float = 0.0
     revoke_until: float = NEVER
@@ -91,11 +91,11 @@ class AssignedMember(Generic[AnyPlace]):
         if epoch != self.epoch:
             self.previous_epoch, self.epoch = self.epoch, epoch
 
-    def held_since(self, place: AnyPlace) -> int | None:
+    def held_since(self, tp: AnyUnit) -> int | None:
         """The epoch in which it got a place that it has; None if it does not have it."""
-        return self.assigned.get(place, self.revoking.get(place))
+        return self.assigned.get(tp, self.revoking.get(tp))
 
-    def held(self) -> AbstractSet[AnyPlace]:
+    def held(self) -> AbstractSet[AnyUnit]:
         """Everything that the member is assigned or still has to revoke."""
         return self.assigned.keys() | self.revoking.keys()
 
@@ -103,7 +103,7 @@ class AssignedMember(Generic[AnyPlace]):
 AnyMember = TypeVar("AnyMember", bound=AssignedMember)  # type: ignore[type-arg]
 
 
-class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
+class AssignedRoster(ABC, Generic[AnyMember, AnyUnit]):
     """The members of a group with server-side assignment, and the owner of each partition or task. A member owns one until it revokes
     it."""
 
@@ -149,7 +149,7 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
         self._release(member, member.revoking)
         member.revoking = {}
 
-    def lead(self, member: AnyMember, epoch: int, goal: frozenset[AnyPlace], owned: frozenset[AnyPlace] | None) -> bool:
+    def lead(self, member: AnyMember, epoch: int, goal: frozenset[AnyUnit], owned: frozenset[AnyUnit] | None) -> bool:
         """Lead a member one step towards its goal (`reconcile`). Returns whether anything about it has changed."""
         before = member.held()
         if not reconcile(member, epoch, goal, owned, partial(self.free, member)):
@@ -160,15 +160,15 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
         return True
 
     @abstractmethod
-    def free(self, member: AnyMember, place: AnyPlace) -> bool:
-        """Whether `place` is available to the member, given what other members own."""
+    def free(self, member: AnyMember, tp: AnyUnit) -> bool:
+        """Whether `tp` is available to the member, given what other members own."""
 
     @abstractmethod
-    def _take(self, member: AnyMember, places: Iterable[AnyPlace]) -> None:
+    def _take(self, member: AnyMember, partitions: Iterable[AnyUnit]) -> None:
         """The member has these places now. It may have had some of them before."""
 
     @abstractmethod
-    def _release(self, member: AnyMember, places: Iterable[AnyPlace]) -> None:
+    def _release(self, member: AnyMember, partitions: Iterable[AnyUnit]) -> None:
         """The member does not have these places any more."""
 
 
@@ -176,11 +176,11 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyPlace]):
 
 
 def reconcile(
-    member: AssignedMember[AnyPlace],
+    member: AssignedMember[AnyUnit],
     epoch: int,
-    goal: AbstractSet[AnyPlace],
-    owned: AbstractSet[AnyPlace] | None,
-    free: Callable[[AnyPlace], bool],
+    goal: AbstractSet[AnyUnit],
+    owned: AbstractSet[AnyUnit] | None,
+    free: Callable[[AnyUnit], bool],
 ) -> bool:
     """Lead a member one step on. Returns whether anything about it has changed.
 
@@ -191,17 +191,15 @@ def reconcile(
     if member.state is ReconciliationState.STABLE and member.epoch == epoch and member.assigned.keys() <= goal:
         return False
     before = member.epoch, member.state, member.assigned, member.revoking
-    given_up = {place: since for place, since in member.assigned.items() if place not in goal}
-    revoking = {
-        place: since for place, since in (member.revoking | given_up).items() if owned is None or place in owned
-    }
-    member.assigned = {place: since for place, since in member.assigned.items() if place in goal}
+    given_up = {tp: since for tp, since in member.assigned.items() if tp not in goal}
+    revoking = {tp: since for tp, since in (member.revoking | given_up).items() if owned is None or tp in owned}
+    member.assigned = {tp: since for tp, since in member.assigned.items() if tp in goal}
     member.revoking = revoking
     if revoking:
         member.state = ReconciliationState.UNREVOKED
     else:
         wanted = sorted(goal - member.assigned.keys())
-        released = [place for place in wanted if free(place)]
+        released = [tp for tp in wanted if free(tp)]
         member.assigned |= dict.fromkeys(released, epoch)
         waits = len(released) < len(wanted)
         member.state = ReconciliationState.UNRELEASED if waits else ReconciliationState.STABLE
@@ -213,7 +211,7 @@ def reconcile(
 
 
 @dataclass(slots=True)
-class MemberHeartbeat(ABC, Generic[AnyMember, AnyPlace]):
+class MemberHeartbeat(ABC, Generic[AnyMember, AnyUnit]):
     """The heartbeat fields common to all kinds of member. None means unchanged."""
 
     member_id: str
@@ -223,7 +221,7 @@ class MemberHeartbeat(ABC, Generic[AnyMember, AnyPlace]):
     instance_id: str | None = None
     rack: str | None = None
     rebalance_ms: int = -1
-    owned: frozenset[AnyPlace] | None = None
+    owned: frozenset[AnyUnit] | None = None
     """The places that the member has now."""
     client_id: str = ""
     client_host: str = ""
@@ -253,10 +251,10 @@ class MemberHeartbeat(ABC, Generic[AnyMember, AnyPlace]):
 Ask = TypeVar("Ask", bound=MemberHeartbeat[Any, Any])
 
 
-class MembershipResult(NamedTuple, Generic[AnyPlace]):
+class MembershipResult(NamedTuple, Generic[AnyUnit]):
     member_id: str
     epoch: int
-    assigned: tuple[AnyPlace, ...] | None = None
+    assigned: tuple[AnyUnit, ...] | None = None
     """The member's assignment; None if unchanged."""
 
 

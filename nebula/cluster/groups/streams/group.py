@@ -179,7 +179,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
                 found[name] = [number for number in numbers if number < count]
         return found
 
-    def place_of(self, topic: str, number: int) -> StreamsTask | None:
+    def partition_of(self, topic: str, number: int) -> StreamsTask | None:
         """The task that reads this partition."""
         parts = self.topology.subtopologies if self.topology is not None else ()
         found = next((part.subtopology_id for part in parts if topic in part.inputs), None)
@@ -465,26 +465,26 @@ class StreamsRoster(AssignedRoster[StreamsMember, StreamsTask]):
         self._holders: dict[tuple[str, int], set[tuple[str, TaskRole]]] = {}
         """(subtopology, partition) -> ids of the members that have it, with its role there."""
 
-    def free(self, member: StreamsMember, place: StreamsTask) -> bool:
+    def free(self, member: StreamsMember, task: StreamsTask) -> bool:
         """Whether the member may have this task in this role."""
-        for member_id, role in self._holders.get(place[1:], ()):
+        for member_id, role in self._holders.get(task[1:], ()):
             other = self.members.get(member_id)
             if other is None or other is member:
                 continue
-            if other.process_id == member.process_id or TaskRole.ACTIVE == role == place.role:
+            if other.process_id == member.process_id or TaskRole.ACTIVE == role == task.role:
                 return False
         return True
 
-    def _take(self, member: StreamsMember, places: Iterable[StreamsTask]) -> None:
-        for place in places:
-            self._holders.setdefault(place[1:], set()).add((member.member_id, place.role))
+    def _take(self, member: StreamsMember, partitions: Iterable[StreamsTask]) -> None:
+        for task in partitions:
+            self._holders.setdefault(task[1:], set()).add((member.member_id, task.role))
 
-    def _release(self, member: StreamsMember, places: Iterable[StreamsTask]) -> None:
-        for place in places:
-            holders = self._holders.get(place[1:], set())
-            holders.discard((member.member_id, place.role))
+    def _release(self, member: StreamsMember, partitions: Iterable[StreamsTask]) -> None:
+        for task in partitions:
+            holders = self._holders.get(task[1:], set())
+            holders.discard((member.member_id, task.role))
             if not holders:
-                self._holders.pop(place[1:], None)
+                self._holders.pop(task[1:], None)
 
 
 # The sticky task assignor, with the same outcome as Kafka's: members keep their tasks, and loads are about equal.

@@ -44,7 +44,7 @@ from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.record import build_batch
 from nebula.storage.background import ImmediateBackground
 from tests.broker.http.responses import misfits, unlike
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 from tests.simulator.threads import JobsAtOnce
 
 
@@ -54,7 +54,7 @@ class ConsoleCase(SynchronousTestCase):
     settings: dict[str, Any] = {}
 
     def setUp(self) -> None:
-        self.node = node = BrokerInHand(group_initial_delay=0.0, **self.settings)
+        self.node = node = ManualBroker(group_initial_delay=0.0, **self.settings)
         self.events = EventLog("n1")
         lag = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
         group_reports = GroupReports(node.groups, lag, node.clock.wall_ms)

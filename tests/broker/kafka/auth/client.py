@@ -12,7 +12,7 @@ from twisted.internet.testing import StringTransport
 
 from nebula import wire
 from nebula.broker.process.limited_warnings import LimitedWarnings
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 HANDSHAKE, AUTHENTICATE, VERSIONS, METADATA = 17, 36, 18, 3
 ALL_TOPICS = {"topics": None, "allow_auto_topic_creation": False}
@@ -28,7 +28,7 @@ class LoginClient:
 
     def __init__(
         self,
-        node: BrokerInHand,
+        node: ManualBroker,
         address: str = "10.0.0.3",
         tls: bool = False,
         certificate: x509.Certificate | None = None,

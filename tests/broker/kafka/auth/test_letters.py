@@ -13,7 +13,7 @@ from nebula.client.core.settings import Settings
 from nebula.errors.client import InvalidRequest
 from nebula.wire.scram import is_ambiguous, is_refused, prepared
 from tests.broker.kafka.auth.client import LoginClient
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 KNOWN = ("correct horse", "Grüße", "パスワード", "a=b,c=2C", "пароль")
 NEWER = ("correct😀horse", "₹500only", "STRAẞE", "שלום1", "2026שלום", "😀=,n=x")
@@ -24,7 +24,7 @@ class LetterTests(SynchronousTestCase):
     """Nebula's client and a node of its own."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand(login="on")
+        self.node = ManualBroker(login="on")
 
     def log_in(self, user: str, password: str) -> int:
         """As the client does it. The error code."""

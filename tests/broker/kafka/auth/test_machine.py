@@ -23,7 +23,7 @@ from tests.broker.kafka.auth.client import (
     LoginClient,
     request,
 )
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 HOUR_MS = 3_600_000
 
@@ -32,7 +32,7 @@ class Base(SynchronousTestCase):
     """A node that knows alice and bob."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand(login="on")
+        self.node = ManualBroker(login="on")
         self.node.submit(credential("alice", "secret"), credential("bob", "secret"))
         self.client = LoginClient(self.node)
 
@@ -52,7 +52,7 @@ class OrderTests(Base):
     def test_audited(self) -> None:
         """Broken: nobody can find out who logged in, or that somebody tried passwords; or a password is written down."""
         path = Path(self.mktemp())
-        node = BrokerInHand(login="on", audit_log=str(path))
+        node = ManualBroker(login="on", audit_log=str(path))
         node.submit(credential("alice", "secret"))
         for password in ("secret", "hunter2"):
             LoginClient(node).log_in("alice", password)
@@ -87,7 +87,7 @@ class OrderTests(Base):
 
     def test_without_logins(self) -> None:
         """Broken: a client that wants to log in where nobody does hangs, or believes that it has."""
-        client = LoginClient(BrokerInHand())
+        client = LoginClient(ManualBroker())
         self.assertEqual(client.choose(), errors.ILLEGAL_SASL_STATE)
         self.assertEqual(client.token(b"x")["error_code"], errors.ILLEGAL_SASL_STATE)
         self.assertIn("topics", client.ask(METADATA, 1, ALL_TOPICS))

@@ -32,7 +32,7 @@ from nebula.model import StartRefused
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.auth.client import ALL_TOPICS, AUTHENTICATE, METADATA, LoginClient, request
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 from tests.simulator.threads import JobsAtOnce
 
 KEY = rsa.generate_private_key(65537, 2048)
@@ -47,7 +47,7 @@ class PasswordTests(SynchronousTestCase):
     """PLAIN, and limits of failures."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand(login="on")
+        self.node = ManualBroker(login="on")
         self.node.submit(credential("alice", "secret"), credential("bob", "secret", "SCRAM-SHA-512"))
 
     def code(self, token: bytes, address: str = "10.0.0.3") -> int:
@@ -164,7 +164,7 @@ class TokenTests(SynchronousTestCase):
                 f"wrong {name}": jwt.encode({**good, name: "x"}, KEY, "RS256", {"kid": "k1"}) for name in ("iss", "aud")
             },
         }  # fmt: skip
-        node = BrokerInHand(**self.settings)
+        node = ManualBroker(**self.settings)
         for how, token in forged.items():
             client = LoginClient(node, tls=True)
             client.choose("OAUTHBEARER")
@@ -196,7 +196,7 @@ class TokenTests(SynchronousTestCase):
 
     def test_nothing_by_default(self) -> None:
         """Broken: a node that knows no identity provider takes any token."""
-        client = LoginClient(BrokerInHand(login="on"), tls=True)
+        client = LoginClient(ManualBroker(login="on"), tls=True)
         self.assertEqual(client.choose("OAUTHBEARER"), errors.UNSUPPORTED_SASL_MECHANISM)
 
     def test_half_a_configuration(self) -> None:
@@ -207,10 +207,10 @@ class TokenTests(SynchronousTestCase):
             ("oauth_audience", ""),
             ("oauth_keys", "http://x"),
         ):
-            self.assertRaises(StartRefused, BrokerInHand, **{**self.settings, name: value})
+            self.assertRaises(StartRefused, ManualBroker, **{**self.settings, name: value})
         with open(self.path, "w") as file:
             file.write("{}")
-        self.assertRaises(StartRefused, BrokerInHand, **self.settings)
+        self.assertRaises(StartRefused, ManualBroker, **self.settings)
 
 
 def certificate(*subject: tuple[x509.ObjectIdentifier, str], dns: tuple[str, ...] = ()) -> x509.Certificate:
@@ -252,7 +252,7 @@ class CertificateTests(SynchronousTestCase):
 
     def test_served_without_a_login(self) -> None:
         """Broken: a certificate is not enough, or one that names nobody is."""
-        node = BrokerInHand(login="on")
+        node = ManualBroker(login="on")
         shown: dict[str, Any] = {"alice": certificate((x509.NameOID.COMMON_NAME, "alice")), "": certificate()}
         for user, each in shown.items():
             client = LoginClient(node, tls=True, certificate=each)
@@ -262,7 +262,7 @@ class CertificateTests(SynchronousTestCase):
 
     def test_another_user_on_the_same_connection(self) -> None:
         """Broken: a client that showed alice's certificate, and then logs in as bob, publishes with alice's rights."""
-        node = BrokerInHand(login="on")
+        node = ManualBroker(login="on")
         node.create("orders")
         rule = Rule("User:alice", "*", Operation.WRITE, Resource.TOPIC, Pattern.LITERAL, "orders", True)
         node.submit(credential("bob", "secret"), AddRules((rule,)))

@@ -29,7 +29,7 @@ from tests.broker.http.test_server import FakeNode, Socket
 from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient
 from tests.broker.kafka.auth.test_mechanisms import CLAIMS, certificate
 from tests.broker.kafka.auth.test_tokens import SECRET, SIGN
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 NEXT_SECRET = Secret(b"fedcba9876543210fedcba9876543210")
 KEY, NEXT_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
@@ -44,7 +44,7 @@ class Deployment:
     def __init__(self, keys: Path) -> None:
         self._keys = keys
         self.publish_key("k1", KEY)
-        self.node = node = BrokerInHand(
+        self.node = node = ManualBroker(
             login="on", oauth_keys=str(keys), oauth_issuer=CLAIMS["iss"], oauth_audience=CLAIMS["aud"]
         )
         start = time.time() - RENEWED_S + LIFETIME_S / 2

@@ -18,7 +18,7 @@ from nebula.cluster.access.users import DropCredential
 from nebula.cluster.state import ClusterState
 from nebula.wire import errors
 from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient
-from tests.simulator.broker import BrokerInHand
+from tests.simulator.broker import ManualBroker
 
 CREATE, RENEW, EXPIRE, DESCRIBE = 38, 39, 40, 41
 SECRET = Secret(b"0123456789abcdef0123456789abcdef")
@@ -29,7 +29,7 @@ class Base(SynchronousTestCase):
     """A node of a secured cluster, and a client that is logged in as alice."""
 
     def setUp(self) -> None:
-        self.node = BrokerInHand(login="on")
+        self.node = ManualBroker(login="on")
         self.node.clock.wall_ms = lambda: int(self.node.clock.seconds() * 1000)  # type: ignore[method-assign]
         self.node.broker.tokens.secrets = lambda: (SECRET,)
         self.node.submit(credential("alice", "secret"), credential("bob", "secret"), credential("eve", "secret"))
