@@ -150,7 +150,7 @@ class OffsetApi:
             return self._refused(body, code_of(refused))
         if member is not None and isinstance(group, AssignedGroup):
             partitions = (
-                group.locate(row["name"], part["partition_index"])
+                group.partition_of(row["name"], part["partition_index"])
                 for row in body["topics"]
                 for part in row["partitions"]
             )
