@@ -21,6 +21,55 @@ async def test_publish(nebula, idempotent):
         await producer.send_and_wait("t", b"a")
     assert len(list(nebula.client().consume("t", until_end=True))) == 1
 """
+STYLES = """
+import kafka, pytest
+
+pytestmark = pytest.mark.nebula_faults("lose_ack")
+
+def count(nebula):
+    return len(list(nebula.client().consume("t", until_end=True)))
+
+@pytest.fixture
+def published(nebula):
+    nebula.client(idempotence=False).publish("t", None, "a")
+
+def test_in_a_fixture(nebula, published):
+    assert count(nebula) == 1
+
+def test_subtest(nebula, subtests):
+    nebula.client(idempotence=False).publish("t", None, "a")
+    with subtests.test():
+        assert count(nebula) == 1
+
+def test_dynamic(request):
+    request.getfixturevalue("published")
+
+def test_own_check(nebula):
+    nebula.check_faults()
+    nebula.client().publish("t", None, "a")
+
+@pytest.mark.nebula_faults("delay_request")
+@pytest.mark.xdist_group("producers")
+def test_no_retry(nebula):
+    nebula.client().create_topic("t", 1)
+    producer = kafka.KafkaProducer(bootstrap_servers=nebula.bootstrap, retries=0, enable_idempotence=False)
+    producer.send("t", b"a")
+    producer.close()
+    assert count(nebula) == 1
+
+@pytest.mark.nebula_replay('lose_ack("t", nth=1)')
+@pytest.mark.nebula_faults(False)
+def test_marked(nebula, published):
+    assert count(nebula) == 2
+
+@pytest.mark.nebula_replay('lose_ack("odrers")')
+def test_misspelled_topic(nebula):
+    nebula.check_faults()
+
+@pytest.mark.nebula_replay
+def test_empty_marker(nebula):
+    pass
+"""
 
 
 def pytest(folder, *arguments):
@@ -56,6 +105,20 @@ class FailureTests(SynchronousTestCase):
         self.assertIn("1 failed, 1 passed", printed)
         self.assertIn('nebula.lose_ack("t", nth=1)', printed)
         self.assertIn("in 3 runs of 2 tests", printed)
+
+    def test_styles_of_tests(self):
+        """If this failed, some way of writing a test would get a false alarm, no faults, or a report that does not repeat its failure."""
+        printed = pytest(self.folder_with("test_styles.py", STYLES), "-n1", "--dist=loadgroup", "--nebula-faults=1")
+        for expected in (
+            """mark the test with:\n    @pytest.mark.nebula_replay('lose_ack("t", nth=1)')""",
+            "pytest test_styles.py::test_subtest --nebula-replay",
+            "test_styles.py::test_dynamic ran without faults",
+            "Produce of topic t never arrives\nRepeat it:\n    pytest test_styles.py::test_no_retry --nebula-replay",
+            "received 0 Produce requests for topic odrers",
+            "the marker nebula_replay: pass one string",
+            " 3 passed",
+        ):
+            self.assertIn(expected, printed)
 
     def test_the_manual(self):
         """If this failed, a reader of the page would not find the bug, or its correction would not work."""

@@ -118,6 +118,8 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
     """The methods of all three clients."""
 
     _host: ClientHost
+    _clock_ahead_ms = 0
+    """How far a test has advanced the broker's clock. A relative due time counts from that clock."""
 
     if not TYPE_CHECKING:
         __getattr__ = no_such_method
@@ -190,10 +192,8 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
             if span is not None:
                 record = *record[:3], span.headers(record[3]), record[4]
             try:
-                name, row = (
-                    topic_for_schedules(topic),
-                    scheduled(record, at, schedule_id, host.core.cluster.environment.wall_ms()),
-                )
+                now_ms = host.core.cluster.environment.wall_ms() + self._clock_ahead_ms
+                name, row = topic_for_schedules(topic), scheduled(record, at, schedule_id, now_ms)
             except ClientError as wrong:
                 if not host.holds_back:  # the error goes to a Deferred, which the program may ignore
                     host.schedule(host.core.producer.spoil, wrong)

@@ -57,6 +57,7 @@ class AdjustableSystem(RealSystem):
         """Set the clock forward. Return when due locks and delays have ended, due schedules are delivered, and retention is applied."""
         for node in nodes:
             await until(node, "the replicas are open", lambda: not node.replicas.opening)
+            await until(node, "all partitions have leaders", lambda: not _awaits_election(nodes))
         self.ahead_s += seconds
         self._advances.add(nodes, self.ahead_s)
         for node in nodes:
@@ -89,6 +90,13 @@ async def _deliver_schedules(nodes: Collection[NebulaNode], due_ms: int) -> None
         await until(
             node, "deliveries are committed", lambda: not any(target_of(n) for each in shards() for n in each.ending)
         )
+
+
+def _awaits_election(nodes: Collection[NebulaNode]) -> bool:
+    """Whether a partition has no leader although all nodes run. Only leaders apply retention and deliver schedules."""
+    replicas = [row for node in nodes for row in node.replicas.by_name.items()]
+    served = {place for place, replica in replicas if replica.serving}
+    return all(node.running for node in nodes) and any(place not in served for place, _replica in replicas)
 
 
 def _has_the_time(node: NebulaNode) -> bool:

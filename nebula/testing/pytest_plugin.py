@@ -29,6 +29,8 @@ sys.meta_path.insert(0, PlainImports())
 
 RUNS = "nebula-fault-runs"
 """The name under which `FaultRuns` is registered."""
+REPLAY_MARKER = "nebula_replay"
+NEEDS_OWN_BROKER = "faults need a broker in the test's process; unset NEBULA_TEST_BROKERS"
 BROKER: pytest.StashKey[Broker] = pytest.StashKey()
 
 
@@ -42,6 +44,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     text = "nebula_faults(*kinds, exclude=()): the faults that --nebula-faults draws for this test; False for none"
     config.addinivalue_line("markers", text)
+    config.addinivalue_line("markers", f"{REPLAY_MARKER}(faults): inject these faults, as --nebula-replay does")
     count, replay = config.getoption("nebula_faults"), config.getoption("nebula_replay")
     if count < 0:
         raise pytest.UsageError("--nebula-faults must not be negative")
@@ -49,7 +52,7 @@ def pytest_configure(config: pytest.Config) -> None:
         from nebula.testing.faults.pytest_runs import FaultRuns
 
         if os.environ.get("NEBULA_TEST_BROKERS"):
-            raise pytest.UsageError("faults need a broker in the test's process; unset NEBULA_TEST_BROKERS")
+            raise pytest.UsageError(NEEDS_OWN_BROKER)
         config.pluginmanager.register(FaultRuns(config), RUNS)
 
 
@@ -58,10 +61,25 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
     """Fail a test if a fault that it asked for has not happened."""
     __tracebackhide__ = True
     result = yield
-    runs = item.config.pluginmanager.get_plugin(RUNS)
-    if BROKER in item.stash and not (runs and runs.has_drawn_faults):
-        item.stash[BROKER].check_faults()
+    broker = item.stash.get(BROKER, None)
+    if broker is not None and not broker._has_drawn_faults:
+        broker._check_faults(with_plugins=True)
     return result
+
+
+def _add_marked_faults(item: pytest.Item, broker: Broker) -> None:
+    """Request the faults of a test's `nebula_replay` markers, before another fixture can send requests."""
+    from nebula.testing.faults.search import parse_faults
+
+    for marker in item.iter_markers(REPLAY_MARKER):
+        try:
+            if marker.kwargs or len(marker.args) != 1 or not isinstance(marker.args[0], str):
+                raise ValueError("pass one string, as for --nebula-replay")
+            faults = parse_faults(marker.args[0])
+        except ValueError as error:
+            raise pytest.fail.Exception(f"the marker {REPLAY_MARKER}: {error}", pytrace=False) from None
+        for fault in faults:
+            broker._add_fault(fault, by_plugin=True)
 
 
 @pytest.fixture
@@ -74,6 +92,8 @@ def nebula(request: pytest.FixtureRequest) -> Iterator[Broker | ExternalBroker]:
     from nebula.platforms import UnsupportedPlatform
 
     if bootstrap := os.environ.get("NEBULA_TEST_BROKERS"):
+        if request.node.get_closest_marker(REPLAY_MARKER):
+            pytest.fail(NEEDS_OWN_BROKER, pytrace=False)
         alone = "PYTEST_XDIST_WORKER" not in os.environ
         with testing.ExternalBroker(bootstrap, os.environ.get("NEBULA_TEST_REGISTRY", ""), clean_up=alone) as external:
             yield external
@@ -86,6 +106,7 @@ def nebula(request: pytest.FixtureRequest) -> Iterator[Broker | ExternalBroker]:
     request.node.stash[BROKER] = broker
     try:
         with runs.injecting(broker) if runs else nullcontext():
+            _add_marked_faults(request.node, broker)
             yield broker
     finally:
         del request.node.stash[BROKER]

@@ -49,6 +49,8 @@ class Broker(NamedFaults):
         self._lock = DeferredLock()
         """Held during each `_call`, and while a fault restarts the nodes."""
         self._injector: FaultInjector | None = None
+        self._has_drawn_faults = False
+        """Whether `--nebula-faults` has added faults. They may prevent those that the test asks for."""
         self._stopping = threading.Event()
         """Ends a pause."""
         self._thread = threading.Thread(target=self._reactor.run, args=(False,), name="nebula-broker", daemon=True)
@@ -72,11 +74,17 @@ class Broker(NamedFaults):
         made = NebulaClient(self.bootstrap, **settings)
         made._find_registry = lambda: self.registry_url
         self._clients.append(made)
+        self._set_client_clocks(self.cluster.system.ahead_s)
         return made
+
+    def _set_client_clocks(self, ahead_s: float) -> None:
+        for client in self._clients:
+            client._clock_ahead_ms = int(ahead_s * 1000)
 
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
         """Set the broker's clock forward, for retention, locks, delays and schedules. Group members and transactions do not time out."""
         total = total_seconds(days=days, hours=hours, minutes=minutes, seconds=seconds)
+        self._set_client_clocks(self.cluster.system.ahead_s + total)  # first: a due job may schedule the next one
         self._call(lambda: self.cluster.system.advance(list(self.cluster.nodes.values()), total))
 
     def wait_until_consumed(self, group: str, *topics: str, timeout: float = 30.0) -> None:
@@ -94,16 +102,19 @@ class Broker(NamedFaults):
     def check_faults(self) -> None:
         """:raises AssertionError: a fault that was requested has not happened. It is then withdrawn."""
         __tracebackhide__ = True
-        if missed := self._withdraw_faults():
-            raise FaultNotInjected("\n  ".join(["a fault that the test asked for never happened:", *missed]))
+        self._check_faults(with_plugins=False)
 
-    def _withdraw_faults(self) -> list[str]:
-        """Withdraw the faults that have not happened, and return the reasons."""
+    def _check_faults(self, with_plugins: bool) -> None:
+        """Check the test's own faults. The pytest plugin's faults may be due later, and are checked only when the test ends."""
+        __tracebackhide__ = True
         injector = self._injector
         if injector is None:
-            return []
-        pending, injector.pending = injector.pending, []
-        return [each.explain() for each in pending]
+            return
+        missed = [each for each in injector.pending if with_plugins or not each.by_plugin]
+        injector.pending = [each for each in injector.pending if each not in missed]
+        if missed and not self._has_drawn_faults:
+            reasons = [each.explain() for each in missed]
+            raise FaultNotInjected("\n  ".join(["a fault that the test asked for never happened:", *reasons]))
 
     def _intercept(self) -> FaultInjector:
         """Intercept the nodes' requests from now on."""
@@ -129,9 +140,9 @@ class Broker(NamedFaults):
     def _restart_unless_stopped(self) -> Deferred[Any]:
         return self._lock.run(lambda: self.cluster.restart() if self.cluster.node.running else None)
 
-    def _add_fault(self, fault: RequestFault) -> None:
+    def _add_fault(self, fault: RequestFault, by_plugin: bool = False) -> None:
         injector = self._intercept()
-        self._call(lambda: injector.add(fault))
+        self._call(lambda: injector.add(fault, by_plugin))
 
     def _inject_now(self, kind: str, topic: str = "", seconds: float = 0.0) -> None:
         if kind == "move_leader":

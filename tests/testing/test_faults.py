@@ -5,6 +5,7 @@ import json
 import subprocess
 import sys
 import time
+from datetime import timedelta
 from urllib.request import urlopen
 
 import aiokafka
@@ -222,6 +223,14 @@ class ThreeNodeTests(BrokerCase):
         self.broker.advance(days=8)
         self.assertEqual(self.client.offsets("t")[0], (2, 2))
 
+    def test_advance_after_a_restart(self):
+        """Broken: `advance` would skip the partitions that have no leader yet."""
+        self.publish("a")
+        self.client.publish("later", None, "b", at=timedelta(days=1))
+        self.broker.restart()
+        self.broker.advance(days=8)
+        self.assertEqual((self.values("later"), self.values()), (b"b", b""))
+
 
 class GroupTests(BrokerCase):
     def test_rebalance(self):
@@ -376,6 +385,15 @@ class ClockTests(BrokerCase):
             self.assertEqual(next(jobs).deliveries, 2)
             self.broker.advance(minutes=1)
             self.assertRaises(CommitFailed, jobs.commit)
+
+    def test_schedules_after_an_advance(self):
+        """Broken: a record that is scheduled for an hour from now would be delivered at once."""
+        self.broker.advance(days=1)
+        self.client.publish("t", None, "a", at=timedelta(hours=1))
+        self.broker.advance(minutes=40)
+        self.assertEqual(self.values(), b"")
+        self.broker.advance(minutes=40)
+        self.assertEqual(self.values(), b"a")
 
     def test_the_client_knows_the_registry(self):
         """Broken: each test of serialization would have to pass the registry's URL."""

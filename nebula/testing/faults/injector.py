@@ -36,12 +36,16 @@ class PendingFault:
     """A fault that has not happened yet."""
 
     fault: RequestFault
+    by_plugin: bool = False
+    """Whether an option or a marker of pytest has requested it, and not a call in the test."""
     apis: list[str] = field(default_factory=list)
     """The APIs of the requests for its target since it was requested."""
     request: ClientRequest | None = None
     """The request into which it is being injected."""
     number: int = 0
     """The position of that request among those of its API."""
+    began_s: float = 0.0
+    """When that request arrived, as in `FaultEvent.at_s`."""
     overtaken: int = 0
     """How many requests have succeeded since that one was delayed, beginning with its retry."""
 
@@ -103,8 +107,17 @@ class FaultInjector:
         server.dispatch, server.produce_shortcut = node.broker.calls.dispatch, node.broker.produce_shortcut
         del server.sockets.offer
 
-    def add(self, fault: RequestFault) -> None:
-        self.pending.append(PendingFault(fault))
+    def add(self, fault: RequestFault, by_plugin: bool = False) -> None:
+        self.pending.append(PendingFault(fault, by_plugin))
+
+    def timeline(self) -> list[FaultEvent]:
+        """The faults that have happened and the requests that are still delayed, in the order of their requests."""
+        delayed = [
+            FaultEvent(each.fault, each.request.api, each.number, each.began_s, lost=True)
+            for each in self.pending
+            if each.request is not None and each.fault.kind == "delay_request"
+        ]
+        return sorted([*self.injected, *delayed], key=lambda event: event.at_s)
 
     def _dispatch(self, node: NebulaNode, received: wire.Request, caller: Caller) -> Any:
         request = ClientRequest(node, received, caller)
@@ -136,6 +149,7 @@ class FaultInjector:
         for each in matching:
             if each.request is None and len(each.apis) >= each.fault.nth and _applies(each.fault, request):
                 each.request, each.number = request, each.apis.count(request.api)
+                each.began_s = time.monotonic() - self._began
                 return Deferred.fromCoroutine(self._inject(each, request))
         return request.handle()
 
@@ -161,8 +175,7 @@ class FaultInjector:
             pending.request, pending.overtaken = None, 0
         elif pending.request is not None and pending in self.pending:
             self.pending.remove(pending)
-            at_s = time.monotonic() - self._began
-            self.injected.append(FaultEvent(pending.fault, pending.request.api, pending.number, at_s))
+            self.injected.append(FaultEvent(pending.fault, pending.request.api, pending.number, pending.began_s))
 
     # ── the kinds of faults: each returns the response, or raises CloseConnection ───────────────────────────────────
 

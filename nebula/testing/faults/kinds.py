@@ -89,9 +89,13 @@ class FaultEvent(NamedTuple):
     """The position of the request among those for the fault's target, from 1."""
     at_s: float
     """Seconds since the first fault was requested."""
+    lost: bool = False
+    """Whether the request was delayed, and had not arrived when the test ended."""
 
     def __str__(self) -> str:
         request = f"the {ordinal(self.number)} {self.api} of {self.fault.target}"
+        if self.lost:
+            return f"the connection closes, and {request} never arrives"
         text = KINDS[self.fault.kind].text.format(request=request, seconds=self.fault.seconds)
         count = self.fault.overtaken_by
         return f"{text} and {count} later request{'s' * (count != 1)}" if count else text

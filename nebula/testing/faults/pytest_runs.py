@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, cast
@@ -18,6 +18,7 @@ from nebula.testing.faults.search import FaultDraw, parse_faults, subsets
 
 if TYPE_CHECKING:
     from nebula.testing import Broker
+    from nebula.testing.faults.injector import FaultInjector
 
 MARKER = "nebula_faults"
 
@@ -29,7 +30,9 @@ class FaultRun:
     faults: Sequence[RequestFault]
     injected: list[FaultEvent] = field(default_factory=list)
     seen: dict[FaultTarget, list[str]] = field(default_factory=dict)
+    seen_in_setup: list[FaultTarget] = field(default_factory=list)
     reports: list[pytest.TestReport] = field(default_factory=list)
+    failed_subtests: int = 0
 
     @property
     def failure(self) -> pytest.TestReport | None:
@@ -48,25 +51,42 @@ class FaultRuns:
             raise pytest.UsageError(f"--nebula-replay: {error}") from None
         if self._replayed:
             self._count = 0  # the option may be in the project's configuration
-        self._run: FaultRun | None = None
+        self.current: FaultRun | None = None
+        """The run in progress."""
+        self._injector: FaultInjector | None = None
+        """The injector of the fixture's broker, while there is one."""
+        self._unsearched: set[str] = set()
+        """The tests that request the fixture only while they run."""
         self._totals = Counter[str]()
         self._without_faults: list[str] = []
 
     @contextmanager
     def injecting(self, broker: Broker) -> Iterator[None]:
         """Give the fixture's broker the faults of the current run, and note what happened."""
-        run, injector = self._run, broker._intercept()
+        run, injector = self.current, broker._intercept()
+        broker._has_drawn_faults = run is not None and bool(run.faults)
         for fault in self._replayed if run is None else run.faults:
-            broker._add_fault(fault)
-        yield
+            broker._add_fault(fault, by_plugin=True)
+        self._injector = injector
+        try:
+            yield
+        finally:
+            self._injector = None
         if run is not None:
-            run.injected = [each for each in injector.injected if any(each.fault is fault for fault in run.faults)]
+            run.injected = [each for each in injector.timeline() if any(each.fault is fault for fault in run.faults)]
             run.seen = dict(injector.seen)
 
-    @property
-    def has_drawn_faults(self) -> bool:
-        """Whether the current run has faults that the test has not asked for. They may prevent those that it has."""
-        return self._run is not None and bool(self._run.faults)
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        report = yield
+        run = self.current
+        if self._injector is None:
+            return report
+        if run is None:
+            vars(report)["nebula_unsearched"] = bool(self._count and _kinds(item))
+        elif report.when == "setup":
+            run.seen_in_setup = list(self._injector.seen)
+        return report
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
@@ -91,7 +111,7 @@ class FaultRuns:
         return True
 
     def _once(self, item: pytest.Item, faults: Sequence[RequestFault]) -> FaultRun:
-        run = self._run = FaultRun(faults)
+        run = self.current = FaultRun(faults)
         item._report_sections.clear()
         if isinstance(item, pytest.Function) and vars(item).get("_instance") is not None:
             del item._instance  # each run of a method gets a new instance of its class
@@ -99,7 +119,10 @@ class FaultRuns:
         try:
             run.reports = runtestprotocol(item, log=False, nextitem=cast(pytest.Item, item.parent))
         finally:
-            self._run = None
+            self.current = None
+        for report in run.reports:
+            if run.failed_subtests and report.when == "call" and report.passed:
+                report.outcome, report.longrepr = "failed", f"failed subtests: {run.failed_subtests}"
         return run
 
     def _search(self, item: pytest.Item, plain: FaultRun) -> FaultRun:
@@ -123,19 +146,30 @@ class FaultRuns:
             return f"{found}\nThe test then failed without faults too. It is flaky, or keeps state between its runs."
         calls = [fault.call() for fault in run.faults]
         path = os.path.relpath(item.path, item.config.invocation_params.dir)
-        command = ["pytest", f"{path}::{item.nodeid.partition('::')[2]}", "--nebula-replay", "; ".join(calls)]
+        classes = [node.name for node in item.listchain() if isinstance(node, pytest.Class)]
+        test = "::".join([path, *classes, item.name])  # xdist can append a group to the node ID
+        command = ["pytest", test, "--nebula-replay", "; ".join(calls)]
+        if any(fault.target.covers(target) for fault in run.faults for target in run.seen_in_setup):
+            # Calls in the test would not count the requests of its fixtures.
+            how, lines = "mark", [f"@pytest.mark.nebula_replay({command[-1]!r})"]
+        else:
+            how, lines = "begin", [f"nebula.{call}" for call in calls]
         return "\n".join(
             [
                 f"{found} The smallest set of faults that fails:",
                 *(f"  {each.at_s:6.2f} s  {each}" for each in run.injected),
                 "Repeat it:",
                 f"    {shlex.join(command)}",
-                "To make it a permanent test, begin the test with:",
-                *(f"    nebula.{call}" for call in calls),
+                f"To make it a permanent test, {how} the test with:",
+                *(f"    {line}" for line in lines),
             ]
         )
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if self.current is not None:  # only subtests are reported during a run
+            self.current.failed_subtests += report.failed
+        if getattr(report, "nebula_unsearched", False):
+            self._unsearched.add(report.nodeid)
         if counts := getattr(report, "nebula_faults", None):
             self._totals.update(counts)
             if not counts["faults"]:
@@ -147,6 +181,9 @@ class FaultRuns:
             terminalreporter.write_line(text.format_map(self._totals))
             for nodeid in self._without_faults:
                 terminalreporter.write_line(f"nebula: no fault applied to the requests of {nodeid}", yellow=True)
+            for nodeid in sorted(self._unsearched):
+                advice = 'it requests the fixture dynamically; add @pytest.mark.usefixtures("nebula")'
+                terminalreporter.write_line(f"nebula: {nodeid} ran without faults, because {advice}", yellow=True)
 
 
 def _add_section(run: FaultRun, text: str) -> None:
