@@ -1,0 +1,88 @@
+"""The bindings from exchanges to queues. Each is the key of a record in a compacted topic, which all processes read."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from nebula.celery.topics import NamespaceTopics, end_offset, live_keys
+from nebula.client import NebulaClient
+
+MAX_AGE_S = 1.0
+"""How long a sender routes by the bindings that it has read. A message without a route always has them read again."""
+PRIVATE_QUEUES = ""
+"""The queue name that stands for all private queues of an exchange. They select their messages themselves."""
+
+
+class QueueBinding(NamedTuple):
+    """One binding."""
+
+    exchange: str
+    kind: str
+    """The exchange's type: direct, topic or fanout."""
+    routing_key: str
+    queue: str
+
+    def matches(self, routing_key: str) -> bool:
+        if self.kind == "fanout" or self.queue == PRIVATE_QUEUES:
+            return True
+        if self.kind == "topic":
+            return _words_match(self.routing_key.split("."), routing_key.split("."))
+        return routing_key == self.routing_key
+
+
+def _words_match(pattern: Sequence[str], words: Sequence[str]) -> bool:
+    """Match as AMQP does: * is one word, and # any number. With kombu's own matcher, "a.#" would miss "a"."""
+    if not pattern:
+        return not words
+    if pattern[0] == "#":
+        return any(_words_match(pattern[1:], words[start:]) for start in range(len(words) + 1))
+    return bool(words) and pattern[0] in ("*", words[0]) and _words_match(pattern[1:], words[1:])
+
+
+class BindingTable:
+    """A process's copy of the bindings. Any thread may use it."""
+
+    def __init__(self, client: NebulaClient, topics: NamespaceTopics) -> None:
+        self._client = client
+        self._topics = topics
+        self._lock = threading.Lock()
+        self._bindings: frozenset[QueueBinding] = frozenset()
+        self._end = 0
+        self._read_at = float("-inf")
+
+    def add(self, binding: QueueBinding) -> None:
+        if binding not in self._read(MAX_AGE_S):
+            self._write(binding, "bound")
+
+    def remove(self, queue: str, exchange: str | None = None, routing_key: str = "") -> None:
+        """Remove one binding of a queue or, without an exchange, all of them."""
+        for each in self._read(0):
+            if each.queue == queue and (
+                exchange is None or (each.exchange, each.routing_key) == (exchange, routing_key)
+            ):
+                self._write(each, None)
+
+    def matching(self, exchange: str, routing_key: str) -> list[QueueBinding]:
+        def find(max_age_s: float) -> list[QueueBinding]:
+            return [each for each in self._read(max_age_s) if each.exchange == exchange and each.matches(routing_key)]
+
+        return find(MAX_AGE_S) or find(0)
+
+    def _write(self, binding: QueueBinding, value: str | None) -> None:
+        self._client.publish(self._topics.bindings(), json.dumps(binding), value, partition=0)
+        with self._lock:
+            self._read_at = float("-inf")
+
+    def _read(self, max_age_s: float) -> frozenset[QueueBinding]:
+        with self._lock:
+            now = time.monotonic()
+            if now - self._read_at >= max_age_s:
+                topic = self._topics.bindings()
+                if (end := end_offset(self._client, topic)) != self._end:
+                    self._bindings = frozenset(QueueBinding(*json.loads(key)) for key in live_keys(self._client, topic))
+                self._end, self._read_at = end, now
+            return self._bindings

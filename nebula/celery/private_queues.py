@@ -1,0 +1,119 @@
+"""Private queues: those that only the declaring process reads, for control commands, replies, events, broadcasts and results.
+
+The cluster keeps nothing for such a queue, so a killed process leaves nothing behind. The queue is an offset in its exchange's topic, and
+selects records by their keys, which are the routing keys. It outlives connections, because Celery declares and reads it on different ones.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+
+from nebula.celery.bindings import QueueBinding
+from nebula.celery.task_queues import Settlement
+from nebula.celery.topics import end_offset
+from nebula.client import Consume, Message, NebulaClient
+from nebula.client.core.backlog import WorkItem
+from nebula.errors.client import ClientClosed, OffsetOutOfRange
+
+MAX_BUFFERED = 500
+"""Reading pauses while this many records wait in memory."""
+PAUSE_S = 0.05
+
+
+class PrivateQueue:
+    """The records of an exchange's topic that match the bindings, from the queue's creation on."""
+
+    def __init__(self, client: NebulaClient, topic: str) -> None:
+        self.client = client
+        self.topic = topic
+        self.bindings: frozenset[QueueBinding] = frozenset()
+        self.records: deque[Message] = deque()
+        self.listeners: frozenset[Callable[[], None]] = frozenset()
+        """The functions to call when records are added."""
+        self._offset = end_offset(client, topic)
+
+    def take(self) -> WorkItem | None:
+        try:
+            return WorkItem(self.records.popleft(), None, None)
+        except IndexError:
+            return None
+
+    def get(self) -> WorkItem | None:
+        """Like `take`, but None means that the cluster has no record either."""
+        if not self.records and end_offset(self.client, self.topic) != self._offset:
+            self.client._call(lambda _deadline: self.read(until_end=True), None)
+        return self.take()
+
+    def settle(self, item: WorkItem, how: Settlement) -> None:
+        if how in ("requeue", "return"):
+            self.records.appendleft(item.record)
+            self._notify()
+
+    def _notify(self) -> None:
+        for listener in self.listeners:
+            listener()
+
+    async def read(self, until_end: bool = False) -> None:
+        """Buffer records, in the client's thread. Several calls may run at the same time."""
+        while True:
+            try:
+                return await self._read(until_end)
+            except OffsetOutOfRange as moved:  # the records have expired, or the topic was restored
+                self._offset = min(max(self._offset, moved.low), moved.high)
+
+    async def _read(self, until_end: bool) -> None:
+        core = self.client._core
+        options = Consume(partitions=[0], start=self._offset, until_end=until_end)
+        consumer = await core.consumer([self.topic], core.deadline(None), options)
+        try:
+            while not (until_end and (consumer.at_end or self.records)):
+                if len(self.records) >= MAX_BUFFERED:
+                    await core.loop.sleep(PAUSE_S)
+                else:
+                    self._add(await consumer.records(MAX_BUFFERED, None, True))
+        finally:
+            consumer.close()
+
+    def _add(self, records: list[Message]) -> None:
+        for record in records:
+            if record.offset >= self._offset:
+                self._offset = record.offset + 1
+                routing_key = (record.key or b"").decode(errors="replace")
+                if any(binding.matches(routing_key) for binding in self.bindings):
+                    self.records.append(record)
+        if self.records:
+            self._notify()
+
+
+class PrivateReader:
+    """A consumer of a private queue, with the interface of `nebula.celery.task_queues.TaskReader`."""
+
+    def __init__(self, queue: PrivateQueue, wake: Callable[[], None]) -> None:
+        self._queue = queue
+        self._wake = wake
+        self.settle = queue.settle
+        queue.client._call(self._start, None)
+
+    @property
+    def has_records(self) -> bool:
+        return bool(self._queue.records)
+
+    def take(self) -> WorkItem | None:
+        if self._reading.error is not None:
+            raise self._reading.error
+        return self._queue.take()
+
+    def cancel(self) -> None:
+        with suppress(ClientClosed):
+            self._queue.client._host.schedule(self._stop)
+
+    async def _start(self, _deadline: float) -> None:
+        self._queue.listeners |= {self._wake}
+        self._reading = self._queue.client._core.loop.spawn(self._queue.read())
+        self._reading.then(lambda _ended: self._wake())
+
+    def _stop(self) -> None:
+        self._queue.listeners -= {self._wake}
+        self._reading.cancel()

@@ -1,0 +1,79 @@
+"""The names and configs of the transport's topics, which are created on first use."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from hashlib import sha256
+
+from nebula.client import NebulaClient
+from nebula.errors.client import InvalidArgument, TopicExists
+
+HOUR_MS = 3_600_000
+QUEUE_CONFIGS = {"retention.ms": -1, "nebula.retention.consumed": "true"}
+"""A task waits for any time, and is deleted when it is finished."""
+DEAD_LETTER_CONFIGS = {"retention.ms": -1, "errors.deadletterqueue.group.enable": "true"}
+EXCHANGE_CONFIGS = {"retention.ms": 24 * HOUR_MS, "segment.ms": HOUR_MS}
+"""A day is the default of Celery's `result_expires`."""
+MAX_NAME_LENGTH = 150
+"""With a namespace and all prefixes, a name of this length still fits a topic's 249 characters."""
+
+
+def escaped(name: str) -> str:
+    """A name as part of a topic's name. A hash keeps changed names distinct. A leading underscore is reserved for the transport."""
+    legal = re.sub(r"^_|[^A-Za-z0-9._-]", "-", name)[:MAX_NAME_LENGTH]
+    return name if legal == name else f"{legal}-{sha256(name.encode()).hexdigest()[:8]}"
+
+
+class NamespaceTopics:
+    """The topics of one namespace. The methods return the name of a topic that exists, except `queue_name`."""
+
+    def __init__(self, client: NebulaClient, namespace: str) -> None:
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_-]{0,49}", namespace):
+            raise InvalidArgument(
+                f"the broker URL has the path {namespace!r}: use up to 50 letters, digits, - and _, beginning with a letter or digit"
+            )
+        self._client = client
+        self._namespace = namespace
+        self._existing: set[str] = set()
+
+    def queue_name(self, queue: str) -> str:
+        return f"{self._namespace}.{escaped(queue)}"
+
+    def queue(self, queue: str) -> str:
+        return self._ensure(self.queue_name(queue), QUEUE_CONFIGS)
+
+    def dead_letters(self, queue: str) -> str:
+        return self._ensure(f"dlq.{self.queue_name(queue)}", DEAD_LETTER_CONFIGS)
+
+    def exchange(self, exchange: str) -> str:
+        """The topic for the private queues of an exchange. The exchange without a name carries the results of ``rpc://``."""
+        suffix = f"_exchange.{escaped(exchange)}" if exchange else "_results"
+        return self._ensure(f"{self._namespace}.{suffix}", EXCHANGE_CONFIGS)
+
+    def bindings(self) -> str:
+        return self._ensure(f"{self._namespace}._bindings", {"cleanup.policy": "compact"})
+
+    def _ensure(self, topic: str, configs: Mapping[str, object]) -> str:
+        """Create a missing topic. Listing comes first, so that an existing topic needs no permission to create it."""
+        if topic not in self._existing and topic not in self._client.topics():
+            with suppress(TopicExists):
+                self._client.create_topic(topic, 1, configs=configs)
+        self._existing.add(topic)
+        return topic
+
+
+def end_offset(client: NebulaClient, topic: str) -> int:
+    """The end of a topic with one partition. :raises ConnectionError: its leader does not respond."""
+    end = client.offsets(topic)[0][1]
+    if end < 0:
+        raise ConnectionError(f"the topic {topic} has no leader")
+    return end
+
+
+def live_keys(client: NebulaClient, topic: str) -> list[bytes]:
+    """The keys of a compacted topic that are not deleted."""
+    with client.consume(topic, until_end=True) as records:
+        has_value = {record.key: record.value is not None for record in records}
+    return [key for key, live in has_value.items() if key and live]
