@@ -15,7 +15,7 @@ from nebula.celery.task_queues import Settlement
 from nebula.celery.topics import end_offset
 from nebula.client import Consume, Message, NebulaClient
 from nebula.client.core.backlog import WorkItem
-from nebula.errors.client import ClientClosed, OffsetOutOfRange
+from nebula.errors.client import CancelledByCaller, ClientClosed, OffsetOutOfRange
 
 MAX_BUFFERED = 500
 """Reading pauses while this many records wait in memory."""
@@ -101,7 +101,7 @@ class PrivateReader:
         return bool(self._queue.records)
 
     def take(self) -> WorkItem | None:
-        if self._reading.error is not None:
+        if self._reading.error is not None and not isinstance(self._reading.error, CancelledByCaller):
             raise self._reading.error
         return self._queue.take()
 

@@ -175,10 +175,11 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
 
     def deliver_one(self) -> bool:
         """Pass one fetched message to its consumer, and return whether there was one. The consumers take turns."""
-        for tag, consumer in list(self._by_tag.items()):
+        for tag, consumer in self._by_tag.copy().items():
             while item := consumer.reader.take():
                 if message := self._receive(consumer.reader.settle, item, consumer.no_ack):
-                    self._by_tag[tag] = self._by_tag.pop(tag)
+                    with suppress(KeyError):  # the finalizer of a Celery result can cancel its consumer at any time
+                        self._by_tag[tag] = self._by_tag.pop(tag)
                     consumer.callback(message)
                     return True
         return False
