@@ -123,6 +123,13 @@ class ClusterAccess:
         )
         return {tp: row[0] for tp, row in found.items()}
 
+    def offsets_at(self, topic: str, time_ms: int) -> dict[int, Offset]:
+        """The first offset whose record is not older than a time, for each partition of a topic that has one."""
+        count = len(self.client.describe_topic(topic, offsets=False).partitions)
+        wanted = {TopicPartition(topic, number): time_ms for number in range(count)}
+        found = self._run(lambda deadline: list_offsets(self._core.cluster, wanted, deadline))
+        return {tp.partition: offset for tp, (offset, _time) in found.items() if offset >= 0}
+
     def topic_report(self, topic: str, path: str) -> Any:
         """A report that needs permissions only on `topic`; None if the cluster is not Nebula."""
         return self._run(lambda deadline: self._core.admin.report(path, deadline, topic=topic))

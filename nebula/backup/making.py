@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -23,7 +24,7 @@ from nebula.client.core.committed_batches import epoch_at, kept
 from nebula.client.core.positions import whole
 from nebula.client.core.starts import start_of
 from nebula.cluster.config_edits import INHERITED, topic_defaults
-from nebula.cluster.configs import effective
+from nebula.cluster.configs import UNRECONCILED, effective
 from nebula.cluster.mirrors import MIRROR
 from nebula.errors.client import (
     ClientError,
@@ -39,6 +40,8 @@ from nebula.records.schedules import target_of
 from nebula.wire.errors import SECURITY_DISABLED
 
 T = TypeVar("T")
+WAS_MIRRORED = "mirror"
+"""The value of `UNRECONCILED` in a backup's catalog, for a schedule topic that was a mirror."""
 CHUNK = 32 << 20
 """Bytes at which a chunk ends."""
 MAX_SKIPPED_DOWNLOADS = 3
@@ -156,6 +159,7 @@ class BackupWriter:
         self._uploaded: dict[TopicPartition, list[OffsetSpan]] = {}
         """The offsets that objects at the backup's URL cover."""
         self._skipped_downloads = 0
+        self._ends_read_at = time.monotonic()
         self.referenced: list[str] = []
         """Topics whose older records are not copied, because the tier has them at the same URL."""
         self.left = 0
@@ -184,6 +188,7 @@ class BackupWriter:
             for name, (topic, _configs) in found.items()
         }
         tiered = self._list_tier(found)
+        self._ends_read_at = time.monotonic()
         offsets = self._cluster.available_offsets([each for row in partitions.values() for each in row])
         for spans in side_by_side(
             lambda name: self._cut_schedules(name, partitions, offsets), filter(target_of, found)
@@ -471,7 +476,8 @@ class BackupWriter:
             if key in configs and (value := configs[key].value) is not None and value != effective(usual, key)
         }
         own = inherited | _set_at(configs, TOPIC_SOURCE)
-        own.pop(MIRROR, None)  # a restored mirror adopts the topic
+        if own.pop(MIRROR, None) and target_of(name):  # a restored mirror adopts the topic
+            own[UNRECONCILED] = WAS_MIRRORED
         if own.get(RESTORING) == "true":
             self.notes.append(f"{name} is skipped: it is being restored from a backup")
             return None
@@ -514,11 +520,21 @@ class BackupWriter:
                         self._carry_over(topic, tp)
                     else:
                         self._partition(topic, tp, on_progress)
+                if target_of(name):
+                    self._check_uncompacted(name, topic)
             except NoSuchTopic:
                 self.notes.append(f"{name} was deleted during the backup, and is skipped")
                 del self.catalog.topics[name]
                 self.catalog.tier_ends.pop(name, None)
         self._store.write(f"catalogs/{self._made}.json", self.catalog.encode())
+
+    def _check_uncompacted(self, name: str, topic: CatalogTopic) -> None:
+        """Report a schedule topic whose records after the backup's end may have replaced earlier ones before these were copied."""
+        lag_ms = int(effective(topic.configs, "min.compaction.lag.ms"))
+        is_slow = (time.monotonic() - self._ends_read_at) * 1000 >= lag_ms
+        if is_slow and self._client.offsets(name)[0][1] > topic.partitions[0][1]:
+            why = f"copying took longer than its min.compaction.lag.ms of {lag_ms}; raise that config"
+            self.catalog.incomplete.append([name, f"any schedules that {name} compacted during the backup ({why})"])
 
     def _carry_over(self, topic: CatalogTopic, tp: TopicPartition) -> None:
         """Reuse the earlier chunks of an unreadable partition, for a topic that is being copied afresh."""

@@ -6,6 +6,7 @@ An interrupted restore resumes when it is rerun. What is corrupt or refused is l
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, CancelledError, ThreadPoolExecutor, wait
@@ -16,20 +17,22 @@ from typing import Any, NamedTuple
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, BackupChunk, Gap, batches_between, listed, merged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
-from nebula.backup.making import RESTORING, TIERED, chunks
+from nebula.backup.making import RESTORING, TIERED, WAS_MIRRORED, chunks
 from nebula.backup.places import BackupBucket, Place
+from nebula.backup.schedule_reconciliation import TargetCopy, reconcile
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.tier_references import TierListing, current_topic, lost_ends
 from nebula.client.core.committed_batches import kept, placed
 from nebula.client.core.positions import whole
 from nebula.cluster.config_edits import INHERITED, topic_defaults
+from nebula.cluster.configs import UNRECONCILED
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.cluster.shares.records import spans_before
 from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
 from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition
 from nebula.records.compaction import filler
 from nebula.records.record import Record, build_batch, read_records
-from nebula.records.schedules import schedule_topic
+from nebula.records.schedules import schedule_topic, target_of
 from nebula.records.tier_metadata import DESCRIBE_UPLOADS_S
 
 WHILE_FILLED = {
@@ -88,6 +91,10 @@ class Restorer:
         """Topic configs that stand in for defaults of the cluster which are not restored."""
         self._downloads = DOWNLOADS
         """Objects that each partition downloads ahead."""
+        self._unreconciled: dict[TopicToRestore, str] = {}
+        """The value of `UNRECONCILED` for each schedule topic that is restored together with its target."""
+        self._mirrored: list[str] = []
+        """The topic patterns of the mirrors that were created again."""
         self._writer = StateWriter(cluster)
         self.notes = self._writer.notes
         self.missing = self._writer.missing
@@ -100,7 +107,20 @@ class Restorer:
         self._inherited = {name: value for name, value in then.items() if name in INHERITED and here.get(name) != value}
 
     def _own(self, wish: TopicToRestore) -> dict[str, str]:
-        return {**self._inherited, **self._catalog.topics[wish.name].configs, **self._configs}
+        own = {**self._inherited, **self._catalog.topics[wish.name].configs, **self._configs}
+        own.pop(UNRECONCILED, None)
+        return own | ({UNRECONCILED: self._unreconciled[wish]} if wish in self._unreconciled else {})
+
+    def _hold_schedules(self, wishes: list[TopicToRestore]) -> None:
+        """Choose the schedule topics that deliver nothing until `reconcile_schedules`."""
+        for wish in wishes:
+            name = target_of(wish.name)
+            if name and TopicToRestore(name, target_of(wish.into)) in wishes:
+                schedules, target = self._catalog.topics[wish.name], self._catalog.topics[name]
+                ends = [end for _first, end in target.partitions]
+                copy = TargetCopy(name, target.id[:ID_DIGITS], schedules.id[:ID_DIGITS], ends)
+                earlier = schedules.configs.get(UNRECONCILED, WAS_MIRRORED)
+                self._unreconciled[wish] = copy.encode() if earlier == WAS_MIRRORED else earlier
 
     def check_topics(self, wishes: list[TopicToRestore]) -> int:
         """Check that the topics can be restored, and return how many offsets they cover.
@@ -124,6 +144,7 @@ class Restorer:
                 "topic's records are not needed, delete that topic"
             )
         self._opened = {wish.into for wish in taken}
+        self._hold_schedules(wishes)
         for wish in wishes:
             if self._own(wish).get(TIERED) == self._own(wish).get("remote.log.copy.disable") == "true":
                 self.notes.append(
@@ -399,8 +420,19 @@ class Restorer:
 
     def mirrors(self) -> None:
         """Create the mirrors again. They adopt the restored topics, which must be open."""
-        for mirror in self._catalog.mirrors:
-            self._writer.mirror(mirror)
+        self._mirrored = [mirror["topics"] for mirror in self._catalog.mirrors if self._writer.mirror(mirror)]
+
+    def reconcile_schedules(self) -> None:
+        """Let the open schedule topics deliver. Those that a mirror adopts again wait for its promotion."""
+
+        def is_mirrored(name: str) -> bool:
+            was_mirrored = self._catalog.topics[name].configs.get(UNRECONCILED) == WAS_MIRRORED
+            return was_mirrored and any(re.fullmatch(pattern, target_of(name)) for pattern in self._mirrored)
+
+        names = [into for name, into in self._unreconciled if into not in self._refused and not is_mirrored(name)]
+        notes, failures = reconcile(self._client, map(target_of, names))
+        self.notes += notes
+        self.missing |= dict.fromkeys(failures)
 
 
 def _records(batch: Buffer) -> list[Record]:

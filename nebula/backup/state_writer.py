@@ -147,8 +147,8 @@ class StateWriter:
             with self.unless_refused(f"the quotas of {entity}"):
                 self._client.alter_quota(quota["entity"], quota["values"])
 
-    def mirror(self, options: Mapping[str, Any]) -> None:
-        """Create a mirror. Its source may be gone permanently, or unknown to this cluster on purpose, so a refusal is only a note."""
+    def mirror(self, options: Mapping[str, Any]) -> bool:
+        """Create a mirror, and return whether it exists. Its source may be gone, or unknown on purpose, so a refusal is only a note."""
         node = next(node for node in self._client.nodes() if node.running)
         refused = _refusal(partial(self._client.order, node.id, "mirror-create", json.dumps(options)))
         if refused is not None:
@@ -167,6 +167,7 @@ class StateWriter:
             self.notes.append(
                 f"mirror {options['name']} is not restored, and its topics accept records: {why}. To resume it, run: {command}"
             )
+        return refused is None
 
     def _acls(self, acls: Sequence[Acl]) -> None:
         refused = _refusal(partial(self._client.add_acls, acls))

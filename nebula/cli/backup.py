@@ -208,6 +208,7 @@ def restore(
             restoring.open(wishes)
             if not topics:
                 restoring.mirrors()
+            restoring.reconcile_schedules()
     for note in restoring.notes:
         click.echo(note, err=True)
     closed = ", closed to producers until a restore without --keep-closed" if keep_closed else ""

@@ -58,6 +58,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "schedule": ("nebula schedule status", "nebula schedule list reminders"),
     "schedule status": ("nebula schedule status", "nebula schedule status reminders -o json"),
     "schedule list": ("nebula schedule list reminders", "nebula schedule list reminders --limit 10"),
+    "schedule reconcile": ("nebula schedule reconcile reminders",),
     "schedule cancel": ("nebula schedule cancel reminders invoice-7",),
     "mirror": ("nebula mirror create old", "nebula mirror status old", "nebula mirror promote old"),
     "mirror create": ("nebula mirror create old", "nebula mirror create old --topics 'orders.*|_schemas' --access"),

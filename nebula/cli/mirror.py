@@ -13,7 +13,9 @@ import click
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import counted, output_option, printable, show, show_one, table
+from nebula.cli.schedules import reconcile_and_report
 from nebula.errors.client import ClientError
+from nebula.records.schedules import target_of
 
 AT = "nebula.cli.mirror:"
 COMMANDS = {
@@ -248,11 +250,13 @@ def promote(name: str, now: bool, wait: float, accept: tuple[str, ...], brokers:
         (found,) = _mirrors(client, name)
         if found["state"] == "promoted":
             return click.echo(f"{name} is already promoted", err=True)
+        schedules = MirroredSchedules(client)
+        schedules.hold(found)
         if now:
             _order(client, "promote", name=name, now=True)
             outcome = f"promoted {name} without waiting: {_topics(found)} open to producers; {_last_known_lag(found)}"
         else:
-            found = _promote_when_ready(client, found, wait, accept)
+            found = _promote_when_ready(client, found, wait, accept, schedules)
             outcome = (
                 f"promoted {name}: {_topics(found)} open to producers. Start the clients with this cluster's address"
             )
@@ -260,6 +264,39 @@ def promote(name: str, now: bool, wait: float, accept: tuple[str, ...], brokers:
         for line in _promotion_report(client, name) or ([] if now else found.get("report", [])):
             click.echo(printable(line), err=True)
         click.echo(outcome, err=True)
+        schedules.reconcile()
+
+
+class MirroredSchedules:
+    """The schedule topics of a mirror that is about to end. A failure with one of them does not prevent that."""
+
+    def __init__(self, client: Any) -> None:
+        self._client = client
+        self._held: dict[str, list[int | None]] = {}
+        """By target, the ends of its partitions when its schedule topic was last held."""
+        self._failures: dict[str, str] = {}
+
+    def hold(self, mirror: dict[str, Any]) -> None:
+        """Keep the schedule topics from delivering until `reconcile`."""
+        from nebula.backup.schedule_reconciliation import hold_mirror
+
+        topics = {row["topic"] for row in mirror["partitions"]}
+        for target in sorted(topics.intersection(map(target_of, topics))):
+            ends = [row["end"] for row in mirror["partitions"] if row["topic"] == target]
+            try:
+                if self._held.get(target) != ends:
+                    hold_mirror(self._client, target)
+                    self._held[target] = ends
+            except ClientError as failed:
+                self._failures[target] = failed.text or failed.what
+
+    def reconcile(self) -> None:
+        failures = [
+            f"the schedules of {target}, whose last deliveries may be lost or repeated ({why})"
+            for target, why in self._failures.items()
+            if target not in self._held
+        ]
+        reconcile_and_report(self._client, list(self._held), failures)
 
 
 def _promotion_report(client: Any, name: str) -> list[str]:
@@ -267,7 +304,9 @@ def _promotion_report(client: Any, name: str) -> list[str]:
     return found.get("report", []) if found["state"] == "promoted" else []
 
 
-def _promote_when_ready(client: Any, found: dict[str, Any], wait: float, accept: tuple[str, ...]) -> dict[str, Any]:
+def _promote_when_ready(
+    client: Any, found: dict[str, Any], wait: float, accept: tuple[str, ...], schedules: MirroredSchedules
+) -> dict[str, Any]:
     """Repeat the request for a promotion until it is done. Return the last status before it. :raises ClickException: time is over."""
     name = found["name"]
     deadline = time.monotonic() + wait
@@ -279,6 +318,7 @@ def _promote_when_ready(client: Any, found: dict[str, Any], wait: float, accept:
             if latest["state"] == "promoted":
                 return found
             found = latest
+            schedules.hold(found)
             if time.monotonic() >= deadline:
                 break
             for obstacle in found["obstacles"]:
@@ -313,9 +353,11 @@ def delete(name: str, yes: bool, brokers: Any) -> None:
     """Stop and delete the mirror NAME. Its topics keep their records, and become ordinary ones."""
     with connect(brokers) as client:
         (found,) = _mirrors(client, name)
-        if yes:
-            _order(client, "delete", name=name)
-    opened = f"; {_topics(found)} {'now' if yes else 'then'} open to producers" if found["partitions"] else ""
-    click.echo(
-        f"deleted mirror {name}{opened}" if yes else f"would delete mirror {name}{opened}; add --yes to do it", err=True
-    )
+        opened = f"; {_topics(found)} {'now' if yes else 'then'} open to producers" if found["partitions"] else ""
+        if not yes:
+            return click.echo(f"would delete mirror {name}{opened}; add --yes to do it", err=True)
+        schedules = MirroredSchedules(client)
+        schedules.hold(found)
+        _order(client, "delete", name=name)
+        click.echo(f"deleted mirror {name}{opened}", err=True)
+        schedules.reconcile()

@@ -1,7 +1,8 @@
-"""`nebula schedule status|list|cancel`: scheduled records that are pending or late."""
+"""`nebula schedule status|list|cancel|reconcile`: scheduled records that are pending or late."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
@@ -9,14 +10,16 @@ import click
 
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.output import output_option, show
+from nebula.cli.output import output_option, printable, show
 from nebula.errors.words import counted
+from nebula.records.schedules import schedule_topic
 
 AT = "nebula.cli.schedules:"
 COMMANDS = {
     "status": (AT + "status", "Show how many scheduled records are pending and late."),
     "list": (AT + "list_", "List the schedules of a topic that are due first."),
     "cancel": (AT + "cancel", "Cancel scheduled records."),
+    "reconcile": (AT + "reconcile", "Resume deliveries after an interrupted restore or promotion."),
 }
 
 
@@ -81,3 +84,30 @@ def cancel(topic: str, ids: tuple[str, ...], brokers: Any) -> None:
         for each in ids:
             client.cancel_schedule(topic, each)
     click.echo(f"cancelled in {topic}, if pending: {', '.join(ids)}", err=True)
+
+
+@click.command()
+@click.argument("topic")
+@brokers_option
+def reconcile(topic: str, brokers: Any) -> None:
+    """Compare the schedules of TOPIC with its records, so that each is delivered once, and resume the deliveries.
+
+    A restore and a promotion do this themselves. Run it if `nebula schedule status` asks for it; otherwise it changes nothing.
+    """
+    with connect(brokers) as client:
+        (found,) = client.schedules(topic, limit=0)
+        if found.state == "paused":
+            raise click.ClickException(f"the schedules of {topic} cannot be reconciled yet: {found.error}")
+        reconcile_and_report(client, [topic] if schedule_topic(topic) in client.topics() else [])
+    click.echo(f"the schedules of {topic} are reconciled", err=True)
+
+
+def reconcile_and_report(client: Any, targets: Sequence[str], earlier_failures: Sequence[str] = ()) -> None:
+    """Reconcile the schedules of these topics. :raises ClickException: some records may not be delivered exactly once."""
+    from nebula.backup import schedule_reconciliation
+
+    notes, failures = schedule_reconciliation.reconcile(client, targets)
+    for note in notes:
+        click.echo(note, err=True)
+    if earlier_failures or failures:
+        raise click.ClickException(printable(f"not reconciled: {'; '.join([*earlier_failures, *failures])}"))

@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from nebula.cluster.configs import INT64_MAX, effective, is_tiered
+from nebula.cluster.configs import INT64_MAX, UNRECONCILED, effective, is_tiered
 from nebula.model import Offset
 
 TIMES_READ = 8
@@ -185,9 +185,10 @@ class CompactionConfig(NamedTuple):
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> CompactionConfig:
         """The values in force."""
+        is_held = bool(configs.get(UNRECONCILED)) and not configs.get("nebula.mirror")
         return cls(
             # A tiered topic may get the policy by a later default of the cluster. Its deleted keys would come back.
-            "compact" in effective(configs, "cleanup.policy").split(",") and not is_tiered(configs),
+            "compact" in effective(configs, "cleanup.policy").split(",") and not is_tiered(configs) and not is_held,
             float(effective(configs, "min.cleanable.dirty.ratio")),
             int(effective(configs, "min.compaction.lag.ms")),
             int(effective(configs, "delete.retention.ms")),

@@ -214,6 +214,9 @@ nebula.mirror string default= since=5
 nebula.mirror.promoted string default= since=6 shortcuts=both
   Set by `nebula mirror promote`: the id of the cluster that the topic has followed. A mirror of that cluster leaves the topic open, unless
   it is created with `--readopt`.
+nebula.schedules.unreconciled string default= since=6 shortcuts=both
+  Set on a schedule topic by a restore or a promotion, until its schedules have been compared with the records of its target. Nothing is
+  delivered meanwhile. `nebula schedule reconcile` finishes an interrupted comparison.
 errors.deadletterqueue.group.enable boolean default=false choices=true,false since=3 shortcuts=both
   Whether share groups may write their dead letters to the topic.
 confluent.key.schema.validation boolean default=false choices=true,false since=4
@@ -221,6 +224,7 @@ confluent.key.schema.validation boolean default=false choices=true,false since=4
 confluent.value.schema.validation boolean default=false choices=true,false since=4
   Whether each non-null value must refer to a schema of the subject TOPIC-value in the registry.
 """
+UNRECONCILED = "nebula.schedules.unreconciled"
 _FOR_TOOLS = """
 compression.gzip.level int default=-1 low=-1 high=9 since=1 shortcuts=both broker=compression.gzip.level broker_since=2
   The gzip level used when the leader compresses; -1 means the library's default.

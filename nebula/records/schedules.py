@@ -9,11 +9,20 @@ schedule's ID, and a tombstone cancels the schedule. The value and all headers b
     nebula.tombstone    optional: if present, the record to deliver has a null value
 
 Of headers with the same name, the last one counts.
+
+A delivery writes three things in one transaction. With them, `nebula.backup.schedule_reconciliation` can correct a partial copy of it.
+
+    a tombstone for each schedule   with the header nebula.delivered: the partition of its record, as decimal digits
+    the records, in the target      with the header nebula.id: the `delivery_id`
+    one more tombstone              with the header nebula.receipt: a `Receipt` as a JSON array
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import json
+from base64 import urlsafe_b64encode
+from collections.abc import Iterator, Mapping, Sequence
+from hashlib import blake2b
 from typing import NamedTuple
 
 from nebula.model import InvalidBatch, Offset
@@ -24,6 +33,9 @@ from nebula.records.record import HeaderPair, Record, read_records
 PREFIX = "__schedules."
 AT, KEY, PARTITION, TOMBSTONE = "nebula.at", "nebula.key", "nebula.partition", "nebula.tombstone"
 OWN_HEADERS = frozenset((AT, KEY, PARTITION, TOMBSTONE))
+DELIVERED, DELIVERY_ID, RECEIPT = "nebula.delivered", "nebula.id", "nebula.receipt"
+MAX_DELIVERY_RECORDS = 500
+"""The maximum number of records in one delivery."""
 MAX_TARGET_LENGTH = 249 - len(PREFIX)
 MAX_ID_BYTES = 255
 """The longest ID. The tombstones of one delivery must fit into a batch."""
@@ -69,21 +81,55 @@ class Schedule(NamedTuple):
     def of(cls, record: Record) -> Schedule:
         """Decode a record of a schedule topic that is not a tombstone. :raises InvalidBatch: it is not a valid schedule."""
         own = {name: content for name, content in record.headers if name in OWN_HEADERS}
-        due_ms = _due_ms(own.get(AT))
+        due_ms = due_time(own.get(AT))
         if due_ms == INVALID:
             raise InvalidBatch(NO_DUE_TIME)
         partition = own.get(PARTITION)
         if partition is not None and not (partition.isdigit() and len(partition) < 10):
             raise InvalidBatch(f"the header {PARTITION} must be the number of a partition in decimal digits")
-        headers = [header for header in record.headers if header[0] not in OWN_HEADERS]
+        headers = [header for header in record.headers if header[0] not in OWN_HEADERS and header[0] != DELIVERY_ID]
         value = None if TOMBSTONE in own else record.value
         return cls(due_ms, own.get(KEY), value, headers, None if partition is None else int(partition))
+
+
+def delivery_id(target: str, schedule_id: bytes, offset: Offset, due_ms: int) -> bytes:
+    """Twelve characters that identify one version of a schedule. With them, a record is still smaller than its schedule."""
+    identity = b"%s %d %d %s" % (target.encode(), offset, due_ms, schedule_id)
+    return urlsafe_b64encode(blake2b(identity, digest_size=9).digest())
+
+
+class Receipt(NamedTuple):
+    """The offsets that a delivery has written."""
+
+    topic_id: str
+    """The ID of the target."""
+    schedule_topic_id: str
+    first: Offset
+    """The offset of the first tombstone."""
+    tombstones: int
+    ends: dict[int, Offset]
+    """For each partition of the target that got records, the offset after them."""
+
+    def stored(self) -> tuple[bytes, None, list[HeaderPair]]:
+        """The key, value and headers of the record in the schedule topic. The key is not UTF-8, unlike the IDs of schedules."""
+        return b"\xffreceipt-%d" % self.first, None, [(RECEIPT, json.dumps(self, separators=(",", ":")).encode())]
+
+    @classmethod
+    def of(cls, headers: Mapping[str, bytes | None]) -> Receipt | None:
+        """Decode the headers of a tombstone; None if it is not a receipt."""
+        try:
+            topic_id, schedule_topic_id, first, tombstones, ends = json.loads(headers[RECEIPT] or b"")
+            offsets = {int(partition): int(end) for partition, end in ends.items()}
+            return cls(topic_id, schedule_topic_id, int(first), min(int(tombstones), MAX_DELIVERY_RECORDS), offsets)
+        except (KeyError, ValueError, TypeError, AttributeError):
+            return None
 
 
 NO_DUE_TIME = f"a schedule needs the header {AT} with its due time in milliseconds since 1970, in decimal digits"
 
 
-def _due_ms(header: bytes | None) -> int:
+def due_time(header: bytes | None) -> int:
+    """The value of the header `AT` in milliseconds, or `INVALID`."""
     due_ms = int(header) if header is not None and len(header) < 20 and header.isdigit() else INVALID
     return due_ms if DUE_MS.start <= due_ms < DUE_MS.stop else INVALID
 
@@ -95,7 +141,7 @@ def due_times(batch: memoryview, header: Header) -> Iterator[DueRow]:
     if columns is not None:
         return due_times_in(columns)
     return (
-        (each.offset, each.key or b"", CANCELLED if each.value is None else _due_ms(dict(each.headers).get(AT)))
+        (each.offset, each.key or b"", CANCELLED if each.value is None else due_time(dict(each.headers).get(AT)))
         for each in read_records(plain)
     )
 
@@ -112,5 +158,5 @@ def due_times_in(columns: RecordColumns) -> Iterator[DueRow]:
             at, first = header_ends[row + 1] - 1, header_ends[row]
             while at >= first and names[name_ends[at] : name_ends[at + 1]] != wanted:
                 at -= 1
-            due_ms = _due_ms(contents[content_ends[at] : content_ends[at + 1]]) if at >= first else INVALID
+            due_ms = due_time(contents[content_ends[at] : content_ends[at + 1]]) if at >= first else INVALID
         yield offset, keys[key_ends[row] : key_ends[row + 1]], due_ms

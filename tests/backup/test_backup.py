@@ -58,6 +58,7 @@ def put_back(client, place, wishes=None, told=unheard, configs=None):
     restoring.groups()
     restoring.access()
     restoring.open(wishes)
+    restoring.reconcile_schedules()
     return restoring
 
 

@@ -137,7 +137,9 @@ class ScheduleTopicTests(SynchronousTestCase):
         self.assertEqual((errors, values(self.client)), ([None] * 3, []))
         self.broker.advance(hours=2)
         (record,) = self.client.consume("jobs", until_end=True)
-        self.assertEqual((record.key, record.value, list(record.headers)), (b"ada", b"kept", [("h", b"1")]))
+        self.assertEqual(
+            (record.key, record.value, list(record.headers)), (b"ada", b"kept", [("h", b"1"), ("nebula.id", mock.ANY)])
+        )
 
     def test_the_command(self):
         """If this failed, an operator could not find or cancel a schedule, or a failing delivery would exit with status 0."""
@@ -254,11 +256,17 @@ class CopyTests(SynchronousTestCase):
         restoring = Restorer(ClusterAccess(other), place, catalog)
         restoring.check_topics(wishes[:1])
         self.assertIn(f"-t {SCHEDULES}", restoring.notes[0])
+        restoring.check_topics(wishes)
         restoring.topics(wishes, unheard)
         restoring.open(wishes[:1])
         new.advance(hours=2)
         self.assertEqual((status(other).state, status(other).due, values(other)), ("paused", 1, []))
+        self.assertEqual(nebula("schedule", "reconcile", "jobs", "-b", new.bootstrap).code, 1)
         restoring.open(wishes[1:])
+        new.advance(hours=1)
+        self.assertEqual((status(other).state, values(other)), ("failing", []))
+        self.assertIn("nebula schedule reconcile jobs", status(other).error)
+        self.assertEqual(nebula("schedule", "reconcile", "jobs", "-b", new.bootstrap).code, 0)
         eventually("the record is delivered", lambda: values(other) == ["v"])
 
     def test_a_rescue_publishes_only_pending_schedules(self):

@@ -123,8 +123,8 @@ class Contract:
             (
                 each.key,
                 each.value,
-                [header for header in each.headers if header[0] != "traceparent"],
-            )  # a traced client adds it
+                [header for header in each.headers if header[0] not in ("nebula.id", "traceparent")],
+            )  # the broker and a traced client add these
             for each in self.other.consume("out", until_end=True)
         ]
         self.assertEqual(delivered, [(None, b"first", []), (b"k", b"second", [("h", b"1")])])

@@ -30,7 +30,7 @@ CONFIGS_PER_ROUND = 200
 """The number of mirrored topics whose configs a periodic round compares. Each has some forty."""
 LOCAL_CONFIGS = re.compile(
     r"min\.insync\.replicas|unclean\.leader\..*|write\.caching|.*\.throttled\.replicas|remote\..*|local\.retention\..*"
-    r"|nebula\.(mirror|restoring|tier\..*)"
+    r"|nebula\.(mirror|restoring|schedules\.unreconciled|tier\..*)"
 )
 """Topic configs that each cluster has for itself: those about replication and tiering."""
 SET_FOR_TOPIC = 1

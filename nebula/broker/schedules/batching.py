@@ -13,7 +13,7 @@ from nebula.model import InvalidBatch, TopicPartition
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, Record, build_batch
-from nebula.records.schedules import Schedule
+from nebula.records.schedules import DELIVERED, DELIVERY_ID, Receipt, Schedule, delivery_id
 
 PlainRow = tuple[bytes | None, bytes | None, Sequence[HeaderPair], int]
 CheckBatch = Callable[[Topic, TopicPartition, bytearray], object]
@@ -38,7 +38,7 @@ class DeliveryPlan:
         by_partition: dict[int, list[DueRecord]] = {}
         for entry, record in records.items():
             try:
-                due = DueRecord(entry, record.key or b"", Schedule.of(record))
+                due = self._identified(entry, record.key or b"", Schedule.of(record))
                 by_partition.setdefault(self._partition(due), []).append(due)
             except InvalidBatch as invalid:
                 self._refuse(entry, record.key or b"", str(invalid))
@@ -49,6 +49,10 @@ class DeliveryPlan:
     @property
     def records(self) -> list[DueRecord]:
         return [due for groups in self.batches.values() for group in groups for due in group]
+
+    def _identified(self, entry: Entry, schedule_id: bytes, schedule: Schedule) -> DueRecord:
+        header = DELIVERY_ID, delivery_id(self.target.name, schedule_id, offset_of(entry), schedule.due_ms)
+        return DueRecord(entry, schedule_id, schedule._replace(headers=[*schedule.headers, header]))
 
     def _partition(self, due: DueRecord) -> int:
         schedule, count = due.schedule, len(self.target.partitions)
@@ -97,7 +101,15 @@ class DeliveryPlan:
 
     def tombstones(self, producer: ProducerEpoch) -> bytearray:
         """The batch that removes the records from the schedule topic."""
-        return _transactional([(due.schedule_id, None, (), self._now_ms) for due in self.records], producer, 0)
+        rows: list[PlainRow] = []
+        for partition, groups in self.batches.items():
+            headers = [(DELIVERED, b"%d" % partition)]
+            rows += [(due.schedule_id, None, headers, self._now_ms) for group in groups for due in group]
+        return _transactional(rows, producer, 0)
+
+    def receipt(self, receipt: Receipt, producer: ProducerEpoch) -> bytearray:
+        """The batch that follows the tombstones in the schedule topic."""
+        return _transactional([(*receipt.stored(), self._now_ms)], producer, receipt.tombstones)
 
 
 def _transactional(rows: Sequence[PlainRow], producer: ProducerEpoch, sequence: int) -> bytearray:

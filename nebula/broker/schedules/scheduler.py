@@ -19,14 +19,15 @@ from nebula.broker.schedules.log_reader import ScheduleReader
 from nebula.broker.schedules.transactions import DeliveryProducer, TransactionCalls
 from nebula.broker.schedules.types import Delivery, ListedSchedule, RecentDeliveries, ScheduleStatus
 from nebula.cluster.admission import Admission
+from nebula.cluster.configs import UNRECONCILED
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
 from nebula.levels import SCHEDULES
 from nebula.model import NebulaError, Offset
-from nebula.records.schedules import target_of
+from nebula.records.schedules import MAX_DELIVERY_RECORDS, Receipt, target_of
 from nebula.storage import CorruptLog
 
-MAX_RECORDS, MAX_BYTES = 500, 1 << 20
+MAX_BYTES = 1 << 20
 """The size of one delivery, which is prepared in a single reactor turn."""
 INTERVAL_S = 0.025
 """The minimum time between the starts of two deliveries, unless the first was full. Each costs several commits, whatever its size."""
@@ -66,7 +67,7 @@ class Scheduler:
         """The number of deliveries that this leader has tried to commit."""
         self._recent = deque[Delivery](maxlen=MAX_REMEMBERED)
         self._taken: Sequence[Entry] = ()
-        self._size = MAX_RECORDS
+        self._size = MAX_DELIVERY_RECORDS
         """The number of records in the next delivery. It shrinks while schedules are rewritten just as they are delivered."""
         self._failing: dict[int, str] = {}
         """The partitions whose last write failed, with the error. Their records wait with the refused ones."""
@@ -152,12 +153,21 @@ class Scheduler:
             return "the cluster's level is too low: run `nebula upgrade`"
         return f"{self.name} {Admission.of(topic.configs).refusal}" if topic.copies_offsets else ""
 
+    def _unreconciled(self) -> str:
+        """The advice for a copy that has not been compared with its target yet (rule 3); empty for any other topic."""
+        topic = self._cluster.topic(self.name)
+        if topic is None or not topic.configs.get(UNRECONCILED):
+            return ""
+        return f"a restore or promotion is unfinished. If its command has ended, run `nebula schedule reconcile {self.target}`"
+
     def _target_refusal(self) -> str:
-        """Why the target accepts no record; empty if it does."""
+        """Why no record may be written to the target; empty if they may."""
         target = self._cluster.topic(self.target)
         if target is None:
             return f"the topic {self.target} does not exist"
-        return f"{self.target} {Admission.of(target.configs).refusal}" if target.copies_offsets else ""
+        if target.copies_offsets:
+            return f"{self.target} {Admission.of(target.configs).refusal}"
+        return self._unreconciled()
 
     async def _idle(self, seconds: float | None) -> None:
         """Wait, unless the log has grown meanwhile."""
@@ -225,15 +235,19 @@ class Scheduler:
         if self._reader.position <= first or any(self.index.is_rewritten_before(entry, first) for entry in entries):
             self._size = max(1, len(entries) // 2)
             return await self._producer.end(commit=False)
-        self._size = min(MAX_RECORDS, 2 * self._size)
+        self._size = min(MAX_DELIVERY_RECORDS, 2 * self._size)
         written: dict[int, tuple[Offset, Offset]] = {}
         # A partition that fails again should do so before the others get records that are then aborted.
         for partitions in (plan.batches.keys() & self._failing.keys(), plan.batches.keys() - self._failing.keys()):
             if not await self._send(plan, sorted(partitions), producer, written):
                 return await self._producer.end(commit=False)
+        ends = {partition: end for partition, (_first, end) in written.items()}
+        topic = self._cluster.topic(self.name)
+        receipt = Receipt(plan.target.topic_id, topic.topic_id if topic else "", first, len(entries), ends)
+        last = await self._producer.append_here(self.replica, plan.receipt(receipt, producer))
         self._serial += 1
         records = [[partition, *offsets] for partition, offsets in written.items()]
-        self._recent.append({"tombstones": [first, first + len(entries)], "records": records})
+        self._recent.append({"tombstones": [first, last + 1], "records": records})
         await self._producer.end(commit=True)
         self.delivered += sum(map(self.index.is_current, entries))
         self._error = ""
@@ -268,7 +282,7 @@ class Scheduler:
     def _problem(self) -> str:
         """Why pending schedules are not delivered, although they should be; empty if nothing hinders them."""
         refusal = self._refusal if self.index.has_refused or self._taken else ""
-        return (self._target_refusal() if self.index.pending else "") or self._error or refusal
+        return (self._target_refusal() if self.index.pending else self._unreconciled()) or self._error or refusal
 
     def _log_problem(self) -> None:
         """Log when delivery begins to fail, and when it has recovered."""
