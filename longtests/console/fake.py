@@ -22,6 +22,11 @@ from nebula.broker.http.console.static import mount
 
 SCENES = ("three", "empty", "many", "dying", "broken", "chaos", "alice")
 
+SCHEDULES: Answer = {
+    "topic": "orders", "state": "running", "pending": 1, "due": 0, "late_s": 0.0, "next_due_ms": 4 * 10**12, "error": "",
+    "next": [{"id": "invoice-7", "due_ms": 4 * 10**12, "offset": 0}],
+}  # fmt: skip
+
 
 class Api(Resource):
     """Everything below /api of one scene."""
@@ -79,6 +84,8 @@ class Api(Resource):
                 return rights.answer(page, query, world.is_open)
             case ["tiers" | "mirrors" | "mirrored", *_name]:
                 return tiers_and_mirrors.response(parts)
+            case ["schedules", *topic]:
+                return SCHEDULES if topic else listed([SCHEDULES], query, "topic")
             case ["timeline"]:
                 return world.timeline()
             case ["chaos"]:

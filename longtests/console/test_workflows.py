@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+from datetime import timedelta
 from functools import cache
 
 from longtests.console.browser import BrowserTestCase, Looked
@@ -42,6 +43,25 @@ class WorkflowTests(BrowserTestCase):
     def register(self, subject: str, schema: str) -> bytes:
         """Returns the prefix of records that have this schema."""
         return b"\0" + broker().request(f"/subjects/{subject}/versions", {"schema": schema})["id"].to_bytes(4)
+
+    def test_schedules(self) -> None:
+        """Broken: an operator cannot see which scheduled records are pending or late, why, or what they contain."""
+        self.client.create_topic("reminders", 1)
+        self.addCleanup(self.client.delete_topic, "__schedules.reminders")
+        self.client.publish("reminders", "ada", "Please pay", at=timedelta(days=14), schedule_id="invoice-7")
+        self.client.publish("reminders", "bob", "Trial ends", partition=1, at=timedelta(minutes=-3), schedule_id="trial-9")
+        self.looked.go("#/schedules")
+        self.see("reminders has 1 scheduled record past due")
+        self.see("failing")
+        self.looked.check_view("schedules")
+        self.page.get_by_role("link", name="reminders", exact=True).click()
+        self.see("late by up to")
+        self.looked.go("#/topics/reminders/schedules")
+        self.see("Configs")
+        self.see("Records are waiting: schedule 'trial-9': reminders has no partition 1")
+        self.looked.check_view("schedules-topic")
+        self.page.get_by_role("link", name="invoice-7").click()
+        self.page.locator(".opened").get_by_text("Please pay").wait_for()
 
     def test_numbers(self) -> None:
         """Broken: an opened record shows other digits or another order than it has, or a number cannot be searched for."""

@@ -417,6 +417,7 @@ class World:
             "groups": groups,
             "configs": configs,
             "may_publish": True,
+            "has_schedules": name == "orders",
         }
 
     def group_row(self, name: str) -> Answer:

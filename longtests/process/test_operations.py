@@ -12,6 +12,8 @@ import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
+from datetime import timedelta
+from nebula.client import NebulaClient
 from confluent_kafka import Consumer, TopicPartition
 from prometheus_client.parser import text_string_to_metric_families
 from twisted.trial.unittest import SynchronousTestCase
@@ -120,9 +122,17 @@ class OperationsTests(ThreeNodes):
             return None
 
         self.assertEqual(eventually("the lag of the group", lag, 30), 60)
+        with NebulaClient(cluster.bootstrap) as client:
+            client.publish("busy", None, "later", at=timedelta(hours=1))
+        pending = "nebula_schedules_pending", ("busy",)
+        scheduling = eventually(
+            "the schedule is counted",
+            lambda: [rows for name in cluster.names if (rows := samples(cluster, name)).get(pending) == 1],
+        )
+        found |= {key: value for key, value in scheduling[0].items() if key[0].startswith("nebula_schedules_")}
         missing = {name for name in METRICS if not any(key[0].startswith(name) for key in found)}
         elsewhere = {name for name in METRICS if name.startswith("nebula_group_") and name != "nebula_group_rebalances"}
-        unused = ("nebula_tier_", "nebula_mirror_", "nebula_schedules_")
+        unused = ("nebula_tier_", "nebula_mirror_")
         elsewhere |= {name for name in METRICS if name.startswith(unused)}
         # Each partition has a leader, nothing is wrong, and the nodes have no certificates.
         self.assertEqual(

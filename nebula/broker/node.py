@@ -367,7 +367,7 @@ class NebulaNode(MultiService):
         readers = ConsoleUsers(self.broker.authorizer, self.broker.authenticator)
         self.rest = RestService(
             self.view, self.broker.authorizer, self.settings, self.broker.schemas, self.broker.topics, self.peers, self.broker.calls,
-            self.clock, self.calls.serve, self._thread, readers.reader, caller, self.identity,
+            self.clock, self.calls.serve, self._thread, readers.reader, caller, self.identity, self.schedules,
         )  # fmt: skip
         hide = not self.settings.console_values
         searcher = PartitionSearcher(self.replicas, self.searches, hide, self.rest.registry)
@@ -377,7 +377,7 @@ class NebulaNode(MultiService):
             wall_ms=self.broker.wall_ms,
             hand_over=self.replicas.hand_over, tell=lambda what, text: self.observer.events.emit("console", what, cause=text),
             past=memory.past, chaos=Chaos(lambda: self.breaker), tier_url=self.tiers.health.url, tier_status=self.tiers.status,
-            mirror_statuses=self.mirrors.status,
+            mirror_statuses=self.mirrors.status, schedules=self.schedules,
         )  # fmt: skip
         self._notes = Repeated(self.clock, lambda _late: memory.flush(), lambda: 1.0)
         self._beats = Repeated(self.clock, lambda _late: traffic.beat(), lambda: STEP_S)

@@ -7,7 +7,10 @@ import time
 from datetime import timedelta
 from pathlib import Path
 from unittest import mock
-from urllib.request import urlopen
+from base64 import b64encode
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+from tests.broker.http.responses import unlike
 
 from confluent_kafka import Producer
 from twisted.trial.unittest import SynchronousTestCase
@@ -49,6 +52,17 @@ def values(client, topic="jobs"):
 
 def status(client):
     return client.schedules("jobs")[0]
+
+
+def http(broker, method, path, body=None, user=None, tls=None):
+    """The status and the parsed body of a response."""
+    headers = {"authorization": "Basic " + b64encode(f"{user}:a long password".encode()).decode()} if user else {}
+    try:
+        response = urlopen(Request(broker.registry_url + path, body, headers, method=method), context=tls)
+    except HTTPError as refused:
+        response = refused
+    with response:
+        return response.status, json.load(response)
 
 
 def folder(case):
@@ -96,6 +110,11 @@ class PermissionTests(SynchronousTestCase):
             [(status(each).pending, len(status(each).next)) for each in (writer, reader)], [(1, 0), (1, 1)]
         )
         self.assertRaises(NotAuthorised, status, other)
+        for method, query, name in (("POST", "at=1s", "reader"), ("DELETE", "id=a", "reader"), ("GET", "", "other")):
+            self.assertEqual(http(broker, method, f"/topics/jobs/schedules?{query}", None, name, tls)[0], 403)
+        for path in ("/topics/jobs/schedules", "/api/schedules/jobs"):
+            listed = [len(http(broker, "GET", path, None, name, tls)[1]["next"]) for name in ("writer", "reader")]
+            self.assertEqual(listed, [0, 1])
         other.create_topic("other", 1)
         for path in ("scheduled/next/jobs/9", "scheduled/deliveries/jobs/0"):
             self.assertEqual(list(ClusterAccess(other).topic_report("other", path)), ["error"])
@@ -140,6 +159,32 @@ class ScheduleTopicTests(SynchronousTestCase):
         self.assertEqual(
             (record.key, record.value, list(record.headers)), (b"ada", b"kept", [("h", b"1"), ("nebula.id", mock.ANY)])
         )
+
+    def test_http(self):
+        """If this failed, a script could not schedule, replace, list or cancel records, or a mistyped time would deliver one early."""
+
+        def ask(method, query="", body=None, topic="jobs"):
+            return http(self.broker, method, f"/topics/{topic}/schedules?{query}", body)
+
+        two = b'{"value": "one"}\n{"value": "two"}'
+        for query in (
+            "", "at=60", "at=@60", "at=20260101", "at=soon", f"at={'9' * 30}w", "at=1h&id=", "at=1h&id=%FF", "at=1h&partition=1",
+            "at=1h&header=nebula.at=1", "at=1h&id=a&lines=true", "at=1h&delay=1",
+        ):  # fmt: skip
+            self.assertEqual(ask("POST", query, two)[0], 400, query)
+        self.assertEqual(ask("POST", "at=1h&lines=true", b'{"value": 1, "timestamp": 1800000000000}')[0], 400)
+        refused = ask("DELETE"), ask("PUT"), ask("DELETE", "id=a", topic="missing"), ask("GET", topic="missing")
+        self.assertEqual(([code for code, _body in refused], self.client.topics()), ([400, 405, 404, 404], ["jobs"]))
+        for offset, at in enumerate(("@4000000000", "@4000000000000", "2096-10-02T07:06:40Z")):
+            last = {"id": "a", "due_ms": 4_000_000_000_000, "offset": offset}
+            self.assertEqual(ask("POST", f"at={at}&id=a", b"later"), (200, last))
+        first, second = ask("POST", "at=1h&lines=true&key=k", two)[1]["records"]
+        self.assertEqual(ask("DELETE", f"id={first['id']}")[0], 200)
+        self.assertEqual(ask("GET")[1]["next"], [second, last])
+        self.assertEqual(unlike("schedules", http(self.broker, "GET", "/api/schedules")[1]), [])
+        self.assertEqual(values(self.client), [])
+        self.broker.advance(hours=2)
+        self.assertEqual([(each.key, each.value) for each in self.client.consume("jobs", until_end=True)], [(b"k", b"two")])
 
     def test_the_command(self):
         """If this failed, an operator could not find or cancel a schedule, or a failing delivery would exit with status 0."""

@@ -2,35 +2,31 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Annotated, Literal, TypedDict
 
 
 class ListedSchedule(TypedDict):
-    id: str
-    """The schedule's ID. Bytes that are not UTF-8 are shown as escape sequences."""
-    due_ms: int
-    """The due time, in milliseconds since 1970."""
-    offset: int
-    """The offset of its record in the schedule topic."""
+    """A pending schedule."""
+
+    id: Annotated[str, "its ID. Bytes that are not UTF-8 are shown as escape sequences"]
+    due_ms: Annotated[int, "the due time, in milliseconds since 1970"]
+    offset: Annotated[int, "the offset of its record in the schedule topic"]
 
 
 class ScheduleStatus(TypedDict):
-    topic: str
-    """The topic that the records are for."""
-    state: Literal["running", "failing", "paused", "loading", "unavailable"]
-    """`paused`: the schedule topic is a mirror or is being restored. `loading`: a new leader reads it. `unavailable`: it has no leader."""
-    pending: int | None
-    """The number of schedules that are neither delivered nor cancelled; null if unknown."""
-    due: int | None
-    """The number of pending schedules whose time has come; null if unknown."""
-    late_s: float | None
-    """Seconds since the oldest of those became due; 0 without any, null if unknown."""
-    next_due_ms: int | None
-    """The earliest due time of a pending schedule."""
-    error: str
-    """Why records are not delivered; empty if nothing hinders them."""
-    next: list[ListedSchedule]
-    """The schedules that are due first. Empty unless one topic was asked for, by a user who may read it."""
+    """The scheduled records of one topic."""
+
+    topic: Annotated[str, "the topic that the records are for"]
+    state: Annotated[
+        Literal["running", "failing", "paused", "loading", "unavailable"],
+        "`paused`: the schedule topic is a mirror or is being restored; `loading`: a new leader reads it; `unavailable`: it has no leader",
+    ]
+    pending: Annotated[int | None, "the number of schedules that are neither delivered nor cancelled"]
+    due: Annotated[int | None, "the number of pending schedules whose time has come"]
+    late_s: Annotated[float | None, "seconds since the oldest of those became due; 0 without any"]
+    next_due_ms: Annotated[int | None, "the earliest due time of a pending schedule"]
+    error: Annotated[str, "why records are not delivered; empty if nothing hinders them"]
+    next: Annotated[list[ListedSchedule], "the schedules that are due first, if one topic was asked for by a user who may read it"]
 
 
 class RecentDeliveries(TypedDict):

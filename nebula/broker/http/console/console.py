@@ -72,6 +72,8 @@ from nebula.broker.monitoring.types import Event
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.process.clock import within
 from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.http.console.schedules import ScheduleHandlers
+from nebula.broker.schedules.service import Schedules
 from nebula.broker.settings import NodeSettings
 from nebula.broker.tiers.service import TierStatus
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
@@ -116,6 +118,7 @@ class Console:
         tier_url: str,
         tier_status: Callable[[str], TierStatus],
         mirror_statuses: MirrorStatuses,
+        schedules: Schedules,
     ) -> None:
         """:param links: the links to the other nodes. :param hand_over: transfers this node's leaderships.
         :param tell: records an event: its type, and what was done by whom. :param past: returns this node's archive for a period."""
@@ -148,6 +151,7 @@ class Console:
             self._snapshot, events, links, self._ask_briefly, self._permissions_of, self._me, readers,
             lambda node, since, until: within(self._clock, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
             identity, turns, wall_ms, permissions, chaos, group_details, tier_handlers, mirror_statuses,
+            ScheduleHandlers(self._snapshot, schedules, settings.console_values),
         )  # fmt: skip
         self._followers = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(
@@ -367,6 +371,7 @@ class PathHandlers:
         group_details: GroupDetails,
         tiers: TierHandlers,
         mirror_statuses: MirrorStatuses,
+        schedules: ScheduleHandlers,
     ) -> None:
         """:param permissions_of: returns a reader's permissions. :param me: returns these and the connection details.
         :param past: fetches a node's history.
@@ -393,6 +398,7 @@ class PathHandlers:
                 query, lambda name: readers.sees(reader, Resource.TOPIC, name), pace()
             ),
             "tiers": lambda query, _reader: tiers.rows(query, pace()),
+            "schedules": schedules.rows,
             "mirrors": lambda query, _reader: mirrors(mirror_statuses, query),
             "mirrored": lambda query, _reader: mirrored(mirror_statuses, query),
             "groups": lambda query, reader: self._groups.rows(
@@ -412,6 +418,7 @@ class PathHandlers:
         }  # fmt: skip
         self._things: ApiDetailPages = {
             "topics": self._topic,
+            "schedules": schedules.one,
             "tiers": lambda name, _query, _reader: tiers.one(name),
             "groups": lambda name, query, _reader: self._groups.one(name, current=one(query, "current") == "1"),
         }

@@ -165,7 +165,7 @@ class ConsoleUsers:
 
         :raises BadRequest: the permission is missing.
         """
-        if len(path) == 2 and path[0] in ("topics", "tiers"):
+        if len(path) == 2 and path[0] in ("topics", "tiers", "schedules"):
             self.check(reader, Operation.DESCRIBE, Resource.TOPIC, path[1])
         elif len(path) == 2 and path[0] == "groups":
             self.check(reader, Operation.DESCRIBE, Resource.GROUP, path[1])

@@ -22,6 +22,7 @@ from nebula.broker.process.turns import Pace
 from nebula.cluster.config_units import in_words
 from nebula.cluster.configs import DEFINITIONS, Definition
 from nebula.cluster.topics import INTERNAL, Topic
+from nebula.records.schedules import schedule_topic
 
 STATES = get_args(PartitionState)
 
@@ -85,6 +86,7 @@ class TopicHandlers:
             "topic": name, "id": topic.topic_id, "internal": name in INTERNAL, "replicas": len(topic.partitions[0].goal),
             "state": worst(health), "partitions": [self._partition(topic, health) for health in health],
             "groups": readers.get(name, []), "configs": config_rows(DEFINITIONS, topic.configs, topic.own), "may_publish": False,
+            "has_schedules": schedule_topic(name) in snapshot.state.topics.topics,
         }  # fmt: skip
 
     def _partition(self, topic: Topic, health: PartitionHealth) -> TopicPartitionRow:

@@ -1,7 +1,8 @@
 """The HTTP APIs for programs, with the same authentication and ACLs as for Kafka clients.
 
-- `service`: authenticates a request and routes it to one of the two APIs.
+- `service`: authenticates a request and routes it to its API.
 - `registry`: Confluent's schema registry API, and the process that parses schemas for it.
 - `records`: publishing and reading. `table_process` converts records to Arrow, Parquet, CSV and NDJSON.
+- `schedules`: scheduling, listing and cancelling records.
 - `posted`: the records in a POST request.
 """

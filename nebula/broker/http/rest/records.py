@@ -49,6 +49,7 @@ from nebula.model import NebulaError, NodeName, Offset, TopicPartition
 from nebula.records.batch import walk
 from nebula.records.lines import format_line
 from nebula.records.record import Record, read_records
+from nebula.records.schedules import target_of
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.values import RESHAPED
 from nebula.tables import FORMATS
@@ -267,20 +268,23 @@ class HttpRecords:
     async def answer(self, call: HttpCall, caller: Caller, still: Callable[[], object]) -> HttpReply:
         """:param still: fails once the caller's credentials are no longer valid. :raises RecordRequestRefused: with the reason."""
         if len(call.path) != 3 or call.path[2] != "records":
-            raise RecordRequestRefused(404, "Records are at /topics/TOPIC/records.")
+            raise RecordRequestRefused(404, "Records are at /topics/TOPIC/records, and schedules at /topics/TOPIC/schedules.")
         if call.method not in ("GET", "POST"):
             raise RecordRequestRefused(
                 405, "Records are published with POST, and read with GET.", allow="GET, HEAD, POST"
             )
         name, posts = call.path[1], call.method == "POST"
-        _check_parameters(call)
-        operation = Operation.WRITE if posts else Operation.READ
+        check_parameters(call, PUBLISH_PARAMETERS if posts else READ_PARAMETERS)
+        self.admit(caller, Operation.WRITE if posts else Operation.READ, name)
+        return await (self._publish(call, name, caller) if posts else self._read(call, name, caller, still))
+
+    def admit(self, caller: Caller, operation: Operation, name: str) -> None:
+        """:raises RecordRequestRefused: the caller lacks this permission on a topic, or has exceeded its quota."""
         if not self._authorizer.may(caller, operation, Resource.TOPIC, name):
             raise RecordRequestRefused(403, self._authorizer.denied(caller, operation, Resource.TOPIC, name))
-        seconds = self._held(caller, "Produce" if posts else "Fetch")
+        seconds = self._held(caller, "Produce" if operation is Operation.WRITE else "Fetch")
         if seconds:
             raise RecordRequestRefused(429, f"The quota is exceeded. Retry in {seconds:.1f} s.", seconds)
-        return await (self._publish(call, name, caller) if posts else self._read(call, name, caller, still))
 
     # ── Kafka requests ──────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -341,7 +345,7 @@ class HttpRecords:
             _raise_unless_retriable(row, self._clock.seconds() > until)
             await pause(self._clock, AGAIN_S)
 
-    async def _topic(self, name: str, create: bool) -> Topic:
+    async def topic(self, name: str, create: bool) -> Topic:
         """:param create: it is made if it is not there."""
         cluster, until = self._cluster, self._clock.seconds() + RETRY_TIMEOUT_S
         try:
@@ -351,9 +355,9 @@ class HttpRecords:
         if cluster.topic(name) is None:
             await cluster.wait_for_controller()
         while (topic := cluster.topic(name)) is None:
-            if not create:
+            if not create or (target_of(name) and cluster.topic(target_of(name)) is None):
                 raise RecordRequestRefused(404, f"There is no topic {name}.")
-            refused = await self._topics.first_use(name)
+            refused = await (self._topics.first_schedule(name, False) if target_of(name) else self._topics.first_use(name))
             if isinstance(refused, TooManyPartitions) or self._clock.seconds() > until:
                 raise RecordRequestRefused(
                     503, f"The topic {name} cannot be created: {refused or 'the request timed out'}"
@@ -361,7 +365,7 @@ class HttpRecords:
             await cluster.wait_until(lambda: cluster.topic(name) is not None, 10 * AGAIN_S)
         return topic
 
-    def _may_create(self, name: str, caller: Caller) -> bool:
+    def may_create(self, name: str, caller: Caller) -> bool:
         """Whether publishing creates the topic automatically, as it would for a Kafka client."""
         resources = (Resource.CLUSTER, CLUSTER_NAME), (Resource.TOPIC, name)
         return self._authorizer.auto_create and any(
@@ -374,8 +378,14 @@ class HttpRecords:
         reading = partial(posted_records, call, self._clock.wall_ms())
         is_slow = may_have_lines(call) or "content-encoding" in call.headers
         posted: PostedBody = await self._in_thread(reading) if is_slow else reading()
+        topic = await self.topic(name, self.may_create(name, caller))
+        return await self.write(topic, posted, caller, lambda _, index, offset: {"partition": index, "offset": offset})
+
+    async def write(
+        self, topic: Topic, posted: PostedBody, caller: Caller, result: Callable[[int, int, Offset], dict[str, Any]]
+    ) -> HttpReply:
+        """Store records. `result` makes a record's part of the response from its index in the request, its partition and its offset."""
         records, many, notices = posted
-        topic = await self._topic(name, self._may_create(name, caller))
         if self._producers:
             producer = self._producers.pop()
         else:
@@ -388,16 +398,16 @@ class HttpRecords:
         self._turn += 1
         packing = partial(batches_of, records, topic, self._turn, producer)
         batches = await self._in_thread(packing) if many else packing()
-        offsets: list[dict[str, int] | None] = [None] * len(records)
+        offsets: list[dict[str, Any] | None] = [None] * len(records)
 
         async def send(index: int) -> None:
             for numbers, batch in batches[index]:
-                data = [{"name": name, "partition_data": [{"index": index, "records": batch}]}]
+                data = [{"name": topic.name, "partition_data": [{"index": index, "records": batch}]}]
                 body = {"transactional_id": None, "acks": -1, "timeout_ms": 4000, "topic_data": data}
                 leader = partial(self._leader, topic, index)
                 row = await self._call_with_retries(leader, "Produce", body, caller, "responses", "partition_responses")
                 for at, number in enumerate(numbers):
-                    offsets[number] = {"partition": index, "offset": row["base_offset"] + at}
+                    offsets[number] = result(number, index, row["base_offset"] + at)
 
         for sent, outcome in await _some_at_once([partial(send, index) for index in batches]):
             if not sent:  # the producer is not reused, because its sequence numbers are unknown
@@ -465,7 +475,7 @@ class HttpRecords:
     async def _topic_to_read(self, name: str, resumes: bool) -> Topic:
         """:param resumes: an `EventSource` has read this topic before. It should keep trying, because the topic may be created again."""
         try:
-            return await self._topic(name, False)
+            return await self.topic(name, False)
         except RecordRequestRefused as refused:
             if resumes and refused.status == 404:
                 raise RecordRequestRefused(503, f"The topic {name} was deleted.") from None
@@ -668,9 +678,8 @@ def topic_tag(topic: Topic) -> str:
     return sha256(topic.topic_id.encode()).hexdigest()[:8]
 
 
-def _check_parameters(call: HttpCall) -> None:
+def check_parameters(call: HttpCall, known: Sequence[str]) -> None:
     """:raises RecordRequestRefused: a parameter is unknown, or one that names something is not UTF-8."""
-    known = PUBLISH_PARAMETERS if call.method == "POST" else READ_PARAMETERS
     unknown = call.query.keys() - known
     if unknown and not (call.method == "POST" and flag(call, "ignore_unknown")):
         raise RecordRequestRefused(

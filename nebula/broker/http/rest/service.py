@@ -26,6 +26,8 @@ from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.environment import ServeCall
+from nebula.broker.http.rest.schedules import HttpSchedules
+from nebula.broker.schedules.service import Schedules
 from nebula.broker.settings import NodeSettings
 from nebula.levels import HTTP_DATA, HTTP_DATA_OPT_IN
 from nebula.model import NebulaError
@@ -54,6 +56,7 @@ class RestService:
         reader: Callable[[str, str], Caller],
         caller: Callable[[str, str], Caller],
         identity: Identity,
+        schedules: Schedules,
     ) -> None:
         """:param reader: authenticates an `Authorization` header from an address.
 
@@ -65,16 +68,20 @@ class RestService:
         self.registry = SchemaRegistry(
             schemas, cluster, topics, authorizer, peers, clock, serve, caller, partial(_run_in_thread, jobs(), False)
         )  # fmt: skip
+        in_thread = partial(_run_in_thread, jobs(), True)
         self._records = HttpRecords(
-            cluster, authorizer, calls.dispatch, peers, clock, serve, caller, partial(_run_in_thread, jobs(), True),
+            cluster, authorizer, calls.dispatch, peers, clock, serve, caller, in_thread,
             partial(_run_in_thread, jobs(), False), self.registry, topics,
         )  # fmt: skip
+        self._schedules = HttpSchedules(cluster, self._records, schedules, clock, in_thread)
 
     async def answer(self, call: HttpCall) -> HttpReply:
         records = call.path[0] == "topics"
         kind = _registry_media_type(call.headers.get("accept", ""))
         try:
             caller = self._admitted(call)
+            if records and call.path[2:] == ["schedules"]:
+                return await self._schedules.answer(call, caller)
             if records:
                 return await self._records.answer(call, caller, lambda: self._reader(*call.who))
             request = _registry_request(call)

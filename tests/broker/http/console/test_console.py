@@ -20,6 +20,7 @@ from nebula.broker.control.controller import ControllerUnreachable
 from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.http.console import search
 from nebula.broker.http.console.chaos import Chaos
+from nebula.broker.schedules.service import Schedules
 from nebula.broker.http.console.console import Console
 from nebula.broker.http.console.console_users import ConsoleUsers, CredentialsRequired
 from nebula.broker.http.console.event_archive import EventArchive, led_by
@@ -84,6 +85,7 @@ class ConsoleCase(SynchronousTestCase):
             wall_ms=node.broker.wall_ms, hand_over=node.replicas.hand_over, past=self.memory.past, chaos=Chaos(str),
             tell=lambda what, text: self.events.emit("console", what, cause=text), tier_url="",
             tier_status=lambda _topic: {"url": "", "partitions": []}, mirror_statuses=lambda: succeed([]),
+            schedules=Schedules(node.broker, node.peer_calls, node.broker.turns.clock),
         )  # fmt: skip
         if "login" not in self.settings:
             self.me = self.console.reader("", "127.0.0.1")

@@ -61,7 +61,7 @@ class PermissionTests(ConsoleCase):
     def test_tiers_and_mirrors(self) -> None:
         """If this failed, a user of one topic would learn the bucket, the mirrors' sources, or the offsets of other topics."""
         self.me = self.alice
-        for path in ("tiers", "tiers/other", "mirrors", "mirrored"):
+        for path in ("tiers", "tiers/other", "mirrors", "mirrored", "schedules", "schedules/other"):
             self.assertEqual(self.failureResultOf(self.fired(*path.split("/")), BadRequest).value.status, 403, path)
         own = self.failureResultOf(self.fired("tiers", "orders"), BadRequest).value
         self.assertEqual((own.status, str(own)), (404, "orders does not use tiered storage."))

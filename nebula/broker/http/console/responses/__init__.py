@@ -5,7 +5,7 @@ The broker's console returns these types, so that mypy holds it to them, and `ma
 - `lists`: the fields of all responses and all lists.
 - `cluster`: the overview, the nodes, what may be stopped, recent changes. `partitions`: current and past leaders.
 - `topics`, `groups`: lists, and one of each. `access`: users and ACLs. `records`: the lines of a search.
-- `tiers`, `mirrors`: tiered storage, and mirrors of other clusters.
+- `tiers`, `mirrors`: tiered storage, and mirrors of other clusters. `schedules`: scheduled records.
 - `changes`: the responses of actions, and injected faults.
 - `events`: streams of events and of changing responses, and errors.
 - `paths`: each path's response type and parameters.

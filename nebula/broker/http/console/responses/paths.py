@@ -19,6 +19,7 @@ from nebula.broker.http.console.responses.mirrors import MirroredResponse, Mirro
 from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, RaftResponse
 from nebula.broker.http.console.responses.tiers import TieredTopicResponse, TiersResponse
 from nebula.broker.http.console.responses.topics import TopicResponse, TopicsResponse
+from nebula.broker.http.console.responses.schedules import SchedulesResponse, TopicSchedulesResponse
 from nebula.broker.http.source import Query
 from nebula.broker.monitoring.types import StopResponse
 
@@ -45,6 +46,7 @@ class ApiPages(TypedDict):
     stop: Annotated[PageResponse[StopResponse], {"node": "a node that you plan to stop; may be repeated"}]
     nodes: PageResponse[NodesResponse]
     topics: Annotated[PageResponse[TopicsResponse], LIST | INTERNAL]
+    schedules: Annotated[PageResponse[SchedulesResponse], LIST]
     tiers: Annotated[PageResponse[TiersResponse], LIST]
     mirrors: Annotated[
         PageResponse[MirrorsResponse], {"brief": "`1`: only stopped and failing partitions, up to 30 of each mirror"}
@@ -88,6 +90,7 @@ class ApiDetailPages(TypedDict):
     """One topic or group."""
 
     topics: ItemResponse[TopicResponse]
+    schedules: ItemResponse[TopicSchedulesResponse]
     tiers: ItemResponse[TieredTopicResponse]
     groups: Annotated[
         ItemResponse[GroupResponse], {"current": "`1` measures the lag now, which reads a record of each partition"}

@@ -75,5 +75,6 @@ class TopicResponse(TypedDict):
     state: Annotated[PartitionState, "the worst state among its partitions"]
     partitions: Annotated[list[TopicPartitionRow], "sorted by number"]
     groups: Annotated[list[TopicReader], "the groups that consume it, limited to those that you may see"]
+    has_schedules: Annotated[bool, "whether it has a schedule topic"]
     may_publish: Annotated[bool, "whether you may publish to it from this console"]
     configs: Annotated[list[ConfigRow], "sorted by name"]

@@ -16,6 +16,7 @@ import { Topics } from "./topics.js";
 import { Window, Wrong, lazy, learn } from "./ui.js";
 
 const Schemas = lazy(() => import("./schemas.js").then((module) => module.Schemas));
+const Schedules = lazy(() => import("./schedules.js").then((module) => module.Schedules));
 const Tiers = lazy(() => import("./tiers.js").then((module) => module.Tiers));
 const Mirrors = lazy(() => import("./mirrors.js").then((module) => module.Mirrors));
 
@@ -29,6 +30,7 @@ const PAGES = [
   { page: "nodes", name: "Nodes", draw: Nodes, icon: "M4 5h16v5H4zM4 14h16v5H4zM7 7.5h1M7 16.5h1" },
   { page: "rights", name: "ACLs", draw: Acls, icon: "M8 15a4 4 0 1 1 3.5-6H21v4h-3v3h-3v-3h-3.5A4 4 0 0 1 8 15z" },
   { page: "chaos", name: "Chaos", draw: Chaos, icon: "M13 2 5 13.5h6L10 22l9-12.5h-6.5z" },
+  { page: "schedules", name: "Schedules", draw: Schedules, under: "topics" },
   { page: "tiers", name: "Tiered storage", draw: Tiers, under: "topics" },
   { page: "mirrors", name: "Mirrors", draw: Mirrors, under: "topics" },
 ];

@@ -11,6 +11,7 @@ import { useWatch } from "./store.js";
 import { Ask, Command, List, State, Table, Tabs, TopicTabs, HealthProblems, Who, Window, Wrong, NoRight, lazy } from "./ui.js";
 
 const Publish = lazy(() => import("./publish.js").then((module) => module.Publish));
+const TopicSchedules = lazy(() => import("./schedules.js").then((module) => module.TopicSchedules));
 const TopicTiers = lazy(() => import("./tiers.js").then((module) => module.TopicTiers));
 
 /** @type {import("./ui.js").Column[]} */
@@ -94,7 +95,7 @@ function entry({ open, tls, user }) {
   };
 }
 
-const TABS = [["records", "Records"], ["partitions", "Partitions"], ["tiers", "Tiers"], ["groups", "Groups"], ["settings", "Configs"]];
+const TABS = [["records", "Records"], ["partitions", "Partitions"], ["schedules", "Schedules"], ["tiers", "Tiers"], ["groups", "Groups"], ["settings", "Configs"]];
 
 /** @param {{name: string, tab: string, cluster: any}} props */
 function Topic({ name, tab, cluster }) {
@@ -113,10 +114,10 @@ function Topic({ name, tab, cluster }) {
   const source = config("nebula.mirror").split("/")[0];
   return html`<div class="title"><h1>${name}</h1><small>${plural(count_, "partition")} on ${plural(topic.replicas, "node")}, ${sum("records") === 1 ? "1 record" : `${short(sum("records"))} records`}, ${bytes(sum("bytes"))}${tiered ? " on disk" : ""}, ${short(sum("published_per_s"))} published/s</small>
       ${topic.state !== "ok" && html`<${State} is=${topic.state} />`}<span class="row" style="margin-left:auto">${publishes && html`<button type="button" class="main" onClick=${() => (setLike(null), setOpen("publish"))}>Publish</button>`}${writes && holdsDeadLetters(name) && html`<button type="button" onClick=${() => setOpen("resend")}>Send back…</button>`}<button type="button" onClick=${() => setOpen("copy")}>Copy as…</button></span></div>
-    ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
+    ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" || (kind === "schedule" && tab !== "schedules") ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
     ${source && html`<p class="note" style="margin-bottom:16px">This topic is a mirror of ${cluster.troubles ? html`<a href=${to(["mirrors", source])}>${source}</a>` : source}. It accepts producers once the mirror is promoted.</p>`}
-    <${Tabs} label=${name} at=${tab} tabs=${TABS.filter(([one]) => one !== "tiers" || tiered).map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
-    ${tab === "partitions" ? html`<${Partitions} topic=${topic} />` : tab === "tiers" ? html`<${TopicTiers} name=${name} cluster=${cluster} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
+    <${Tabs} label=${name} at=${tab} tabs=${TABS.filter(([one]) => (one !== "tiers" || tiered) && (one !== "schedules" || topic.has_schedules)).map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
+    ${tab === "partitions" ? html`<${Partitions} topic=${topic} />` : tab === "schedules" ? html`<${TopicSchedules} name=${name} />` : tab === "tiers" ? html`<${TopicTiers} name=${name} cluster=${cluster} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
       : html`<${Records} key=${name} topic=${name} partitions=${count_} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} resend=${writes ? () => setOpen("resend") : undefined} />`}
     ${open === "resend" && html`<${Resend} topic=${name} close=${() => setOpen("")} />`}
     ${open === "publish" && html`<${Publish} topic=${name} partitions=${count_} like=${like} close=${() => setOpen("")} />`}${open === "copy" && html`<${CopyAs} topic=${name} query=${query} close=${() => setOpen("")} />`}`;

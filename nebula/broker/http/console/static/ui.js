@@ -165,7 +165,7 @@ export const Sheet = ({ title, more, children }) =>
 export const Tabs = ({ label, at, tabs }) => html`<nav class="tabs" aria-label=${label}>${tabs.map(([tab, name, href]) => html`<a href=${href} aria-current=${tab === at ? "page" : null}>${name}</a>`)}</nav>`;
 
 /** The tabs of the lists under Topics. @param {{at: string}} props */
-export const TopicTabs = ({ at }) => html`<${Tabs} label="Views of topics" at=${at} tabs=${[["topics", "All", "#/topics"], ["tiers", "Tiered storage", "#/tiers"], ["mirrors", "Mirrors", "#/mirrors"]]} />`;
+export const TopicTabs = ({ at }) => html`<${Tabs} label="Views of topics" at=${at} tabs=${[["topics", "All", "#/topics"], ["schedules", "Schedules", "#/schedules"], ["tiers", "Tiered storage", "#/tiers"], ["mirrors", "Mirrors", "#/mirrors"]]} />`;
 
 /** A window over the page. Esc closes it. @param {{title: any, close: () => void, children?: any}} props */
 export function Window({ title, close, children }) {

@@ -1,0 +1,113 @@
+"""The endpoint /topics/TOPIC/schedules: schedules, lists and cancels records. It writes the schedule topic as any client does."""
+
+from __future__ import annotations
+
+from functools import partial
+from uuid import uuid4
+
+from nebula.broker.control.change_refusals import UnknownTopic
+from nebula.broker.control.view import ClusterView
+from nebula.broker.http.rest.posted import PostedBody, PostedRecord, checked_partition, posted_records, whole_number
+from nebula.broker.http.rest.records import PUBLISH_PARAMETERS, HttpRecords, check_parameters
+from nebula.broker.http.rest.registry import Aside
+from nebula.broker.http.source import HttpCall, HttpReply, RecordRequestRefused, json_reply
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.process.clock import DatedClock
+from nebula.broker.schedules.service import MAX_LISTED, Schedules
+from nebula.cluster.access.acls import Operation
+from nebula.cluster.schedules import validate_new
+from nebula.cluster.topics import BadTopicName
+from nebula.errors.client import InvalidArgument
+from nebula.levels import SCHEDULES
+from nebula.records.schedules import DUE_MS, MAX_ID_BYTES, OWN_HEADERS, Schedule, schedule_topic
+
+PARAMETERS = {"GET": ("limit",), "POST": ("at", "id", *PUBLISH_PARAMETERS), "DELETE": ("id",)}
+LISTED = 100
+TIME_FORMS = "a delay such as 10m (or ms, s, h, d, w), @SECONDS or @MILLISECONDS since 1970, or a date. In a URL, write + as %2B"
+
+
+class HttpSchedules:
+    def __init__(
+        self, cluster: ClusterView, records: HttpRecords, schedules: Schedules, clock: DatedClock, in_thread: Aside
+    ) -> None:
+        self._cluster, self._records, self._schedules = cluster, records, schedules
+        self._clock, self._in_thread = clock, in_thread
+
+    async def answer(self, call: HttpCall, caller: Caller) -> HttpReply:
+        """:raises RecordRequestRefused: with the reason."""
+        if call.method not in PARAMETERS:
+            text = "Schedules are created with POST, listed with GET, and cancelled with DELETE."
+            raise RecordRequestRefused(405, text, allow="GET, HEAD, POST, DELETE")
+        check_parameters(call, PARAMETERS[call.method])
+        target = call.path[1]
+        self._records.admit(caller, Operation.DESCRIBE if call.method == "GET" else Operation.WRITE, target)
+        if not self._cluster.finalized(SCHEDULES):
+            raise RecordRequestRefused(501, f"Scheduled records need cluster level {SCHEDULES}. Run `nebula upgrade`.")
+        try:
+            validate_new(schedule_topic(target), SCHEDULES)
+        except BadTopicName as wrong:
+            raise RecordRequestRefused(400, str(wrong)) from None
+        handler = {"GET": self._list, "POST": self._schedule, "DELETE": self._cancel}[call.method]
+        return await handler(call, target, caller)
+
+    async def _list(self, call: HttpCall, target: str, caller: Caller) -> HttpReply:
+        limit = whole_number("limit", call.query["limit"][-1]) if "limit" in call.query else LISTED
+        if limit > MAX_LISTED:
+            raise RecordRequestRefused(400, f"limit may be at most {MAX_LISTED}.")
+        try:
+            return json_reply(200, await self._schedules.status(target, limit, caller))
+        except UnknownTopic:
+            raise RecordRequestRefused(404, f"There is no topic {target}.") from None
+
+    async def _schedule(self, call: HttpCall, target: str, caller: Caller) -> HttpReply:
+        now_ms = self._clock.wall_ms()
+        due_ms = _due_ms(call, now_ms)
+        posted, ids, partition = await self._in_thread(partial(_posted_schedules, call, due_ms, now_ms))
+        checked_partition(partition, await self._records.topic(target, self._records.may_create(target, caller)))
+        topic = await self._records.topic(schedule_topic(target), create=True)
+        return await self._records.write(
+            topic, posted, caller, lambda number, _partition, offset: {"id": ids[number], "due_ms": due_ms, "offset": offset}
+        )
+
+    async def _cancel(self, call: HttpCall, target: str, caller: Caller) -> HttpReply:
+        schedule_id, name = _schedule_id(call), schedule_topic(target)
+        if self._cluster.topic(name) is None:
+            await self._records.topic(target, create=False)
+        tombstone = PostedRecord(schedule_id.encode(), None, (), self._clock.wall_ms(), 0)
+        topic = await self._records.topic(name, create=True)
+        return await self._records.write(topic, PostedBody([tombstone], False), caller, lambda *_: {"id": schedule_id})
+
+
+def _schedule_id(call: HttpCall) -> str:
+    schedule_id, *others = call.query.get("id", [""])
+    encoded = schedule_id.encode(errors="replace")
+    if others or not 0 < len(encoded) <= MAX_ID_BYTES or encoded.decode() != schedule_id:
+        raise RecordRequestRefused(400, f"Give the parameter id once, with 1 to {MAX_ID_BYTES} bytes of UTF-8.")
+    return schedule_id
+
+
+def _due_ms(call: HttpCall, now_ms: int) -> int:
+    from nebula.client.core.schedules import due_ms_of_text  # few nodes need the client
+
+    text = call.query.get("at", [""])[-1]
+    try:
+        return due_ms_of_text(text, now_ms)
+    except InvalidArgument:
+        raise RecordRequestRefused(400, f"at is {repr(text[:50]) if text else 'missing'}. It should be {TIME_FORMS}.") from None
+
+
+def _posted_schedules(call: HttpCall, due_ms: int, now_ms: int) -> tuple[PostedBody, list[str], int]:
+    """The records of a request as schedules, their IDs, and the highest partition that they name."""
+    posted = posted_records(call, -1)
+    if "id" in call.query and len(posted.records) != 1:
+        raise RecordRequestRefused(400, "id names one schedule. Omit it, or send one record.")
+    ids = [_schedule_id(call) if "id" in call.query else uuid4().hex for _ in posted.records]
+    schedules = []
+    for schedule_id, (key, value, headers, timestamp, partition) in zip(ids, posted.records, strict=True):
+        if timestamp != -1:
+            raise RecordRequestRefused(400, "A scheduled record has the time of its delivery. Omit its timestamp.")
+        if reserved := OWN_HEADERS.intersection(name for name, _content in headers):
+            raise RecordRequestRefused(400, f"The header {min(reserved)} is reserved in a scheduled record.")
+        stored = Schedule(due_ms, key, value, headers, partition).stored()
+        schedules.append(PostedRecord(schedule_id.encode(), *stored, now_ms, 0))
+    return posted._replace(records=schedules), ids, max((each.partition or 0 for each in posted.records), default=0)
