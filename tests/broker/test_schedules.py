@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 import time
+from base64 import b64encode
 from datetime import timedelta
 from pathlib import Path
 from unittest import mock
-from base64 import b64encode
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
-from tests.broker.http.responses import unlike
 
 from confluent_kafka import Producer
 from twisted.trial.unittest import SynchronousTestCase
@@ -39,6 +38,7 @@ from nebula.testing import Broker
 from nebula.testing.directories import new_directory, remove_directory
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import back_up, put_back, unheard
+from tests.broker.http.responses import unlike
 from tests.broker.mirrors.pair import Pair
 from tests.cli.running import nebula
 
@@ -184,7 +184,9 @@ class ScheduleTopicTests(SynchronousTestCase):
         self.assertEqual(unlike("schedules", http(self.broker, "GET", "/api/schedules")[1]), [])
         self.assertEqual(values(self.client), [])
         self.broker.advance(hours=2)
-        self.assertEqual([(each.key, each.value) for each in self.client.consume("jobs", until_end=True)], [(b"k", b"two")])
+        self.assertEqual(
+            [(each.key, each.value) for each in self.client.consume("jobs", until_end=True)], [(b"k", b"two")]
+        )
 
     def test_the_command(self):
         """If this failed, an operator could not find or cancel a schedule, or a failing delivery would exit with status 0."""

@@ -113,16 +113,24 @@ class LetterTests(SynchronousTestCase):
         self.assertEqual(len(list(self.client.consume("orders-dead", until_end=True))), 3)
 
     def test_tries_for_a_polled_record(self) -> None:
-        """If this failed, `tries` would be ignored, or the dead letter of a polled record would not name its group."""
+        """If this failed, `tries` would be ignored silently, or the dead letter of a polled record would not name its group."""
         self.client.create_topic("one", 1)
         self.client.publish("one", "k", "v", timestamp_ms=1_700_000_000_000)
         with self.client.consume("one", group="billing", protocol="consumer") as records:
             (record,) = records.poll(60.0)
-            self.assertRaisesRegex(InvalidArgument, "from poll", self.client.dead_letters, record, tries=5)
-            with self.client.dead_letters(record, tries=1):
+            with self.assertLogs("nebula") as logs, self.client.dead_letters(record, tries=5):
                 raise OSError("away")
+        self.assertIn("tries=5 has no effect", " ".join(logs.output))
         (headers,) = (dict(each.headers) for each in self.client.consume("one-dead", until_end=True))
         self.assertEqual((headers["dead.group"], headers["dead.timestamp"]), (b"billing", b"1700000000000"))
+
+    def test_a_letter_without_space_for_its_traceback(self) -> None:
+        """If this failed, a record near the size limit could not be dead-lettered, and would stop its consumer."""
+        self.client.create_topic("small", 1, configs={"max.message.bytes": 1500})
+        with self.client.dead_letters(next(self.client.consume("orders")), "small"):
+            raise ValueError("x" * 1000)
+        (letter,) = self.client.consume("small", until_end=True)
+        self.assertEqual(letter.headers[-1][0], "dead.error")
 
     def test_sent_back(self) -> None:
         """Broken: what was set aside by mistake would have to be copied by hand, or would come back twice or elsewhere."""

@@ -26,7 +26,9 @@ class ScheduleStatus(TypedDict):
     late_s: Annotated[float | None, "seconds since the oldest of those became due; 0 without any"]
     next_due_ms: Annotated[int | None, "the earliest due time of a pending schedule"]
     error: Annotated[str, "why records are not delivered; empty if nothing hinders them"]
-    next: Annotated[list[ListedSchedule], "the schedules that are due first, if one topic was asked for by a user who may read it"]
+    next: Annotated[
+        list[ListedSchedule], "the schedules that are due first, if one topic was asked for by a user who may read it"
+    ]
 
 
 class RecentDeliveries(TypedDict):

@@ -16,7 +16,7 @@ from nebula.client.core.group import GroupConsumer
 from nebula.client.core.offsets import fetch_batches
 from nebula.client.core.positions import whole
 from nebula.client.core.transactions import TransactionPhase
-from nebula.errors.client import ClientError, DeliveryError, InvalidArgument, NoSuchTopic, OffsetOutOfRange, TimedOut
+from nebula.errors.client import ClientError, DeliveryError, NoSuchTopic, OffsetOutOfRange, TimedOut
 from nebula.model import TopicPartition
 from nebula.records.letters import CLIENT_PREFIX, MAX_CLOCK_SKEW_MS, origin_of
 
@@ -61,15 +61,12 @@ class Rules(NamedTuple):
             if (pause := self.next_pause(position.tries, error)) is not None:
                 position.again, position.handed = True, position.handed - 1
         core.cluster.environment.warn(self.notice(record, error, pause))
+        if consumer is not None and position is None and (self.tries or 1) > 1:
+            core.cluster.environment.warn(
+                f"tries={self.tries} has no effect on a record from poll. For retries, use a loop or client.run"
+            )
         group = consumer.coordinator.group if isinstance(consumer, GroupConsumer) else None
         return self.letter(record, error, group) if pause is None else pause
-
-    def check(self, core: Core, record: Message) -> None:
-        """:raises InvalidArgument: `tries` asks for retries, which a record from `poll` cannot have."""
-        if self.tries is not None and self.tries > 1:
-            consumer, position = core.reader_of(record)
-            if consumer is not None and position is None:
-                raise InvalidArgument("a record from poll cannot be retried: omit tries, or use a loop or client.run")
 
     def next_pause(self, attempts: int, error: Exception) -> float | None:
         """Seconds before a record is tried again after so many attempts; None: it has been tried often enough."""
@@ -105,6 +102,11 @@ class Rules(NamedTuple):
             "value": record.value,
             "headers": (*record.headers, *added),
         }
+
+
+def without_traceback(letter: dict[str, Any]) -> dict[str, Any]:
+    """A result of `Rules.letter` for a topic that has no space for the traceback, which is its last header."""
+    return letter | {"headers": letter["headers"][:-1]}
 
 
 def is_outage(error: Exception) -> bool:

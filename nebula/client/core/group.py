@@ -314,6 +314,10 @@ class GroupConsumer(Consumer):
     def _lose(self) -> None:
         """Stop reading and committing all partitions: they belong to other members now."""
         gone = list(self.positions)
+        if gone and self.worker is not None:
+            self._cluster.environment.warn(
+                f"this worker of {self._name} has lost its partitions, so the records since its last commit are handled again"
+            )
         self._stable = False
         self._take_over([], {})
         self._notify_listener([], gone)

@@ -49,6 +49,7 @@ from nebula.broker.http.console.responses.partitions import HistoryResponse, Map
 from nebula.broker.http.console.responses.paths import ApiDetailPages, ApiPages, ItemResponse, PageResponse
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.console.responses.topics import TopicResponse
+from nebula.broker.http.console.schedules import ScheduleHandlers
 from nebula.broker.http.console.search import Search, asked
 from nebula.broker.http.console.tables import ROWS, BadRequest, moment, near, number, one, patch, table
 from nebula.broker.http.console.tiers import CALL as TIER_CALL
@@ -72,7 +73,6 @@ from nebula.broker.monitoring.types import Event
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.process.clock import within
 from nebula.broker.process.turns import Pace, Turns
-from nebula.broker.http.console.schedules import ScheduleHandlers
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.settings import NodeSettings
 from nebula.broker.tiers.service import TierStatus

@@ -268,7 +268,9 @@ class HttpRecords:
     async def answer(self, call: HttpCall, caller: Caller, still: Callable[[], object]) -> HttpReply:
         """:param still: fails once the caller's credentials are no longer valid. :raises RecordRequestRefused: with the reason."""
         if len(call.path) != 3 or call.path[2] != "records":
-            raise RecordRequestRefused(404, "Records are at /topics/TOPIC/records, and schedules at /topics/TOPIC/schedules.")
+            raise RecordRequestRefused(
+                404, "Records are at /topics/TOPIC/records, and schedules at /topics/TOPIC/schedules."
+            )
         if call.method not in ("GET", "POST"):
             raise RecordRequestRefused(
                 405, "Records are published with POST, and read with GET.", allow="GET, HEAD, POST"
@@ -357,7 +359,9 @@ class HttpRecords:
         while (topic := cluster.topic(name)) is None:
             if not create or (target_of(name) and cluster.topic(target_of(name)) is None):
                 raise RecordRequestRefused(404, f"There is no topic {name}.")
-            refused = await (self._topics.first_schedule(name, False) if target_of(name) else self._topics.first_use(name))
+            refused = await (
+                self._topics.first_schedule(name, False) if target_of(name) else self._topics.first_use(name)
+            )
             if isinstance(refused, TooManyPartitions) or self._clock.seconds() > until:
                 raise RecordRequestRefused(
                     503, f"The topic {name} cannot be created: {refused or 'the request timed out'}"

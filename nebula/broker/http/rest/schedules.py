@@ -19,11 +19,13 @@ from nebula.cluster.schedules import validate_new
 from nebula.cluster.topics import BadTopicName
 from nebula.errors.client import InvalidArgument
 from nebula.levels import SCHEDULES
-from nebula.records.schedules import DUE_MS, MAX_ID_BYTES, OWN_HEADERS, Schedule, schedule_topic
+from nebula.records.schedules import MAX_ID_BYTES, OWN_HEADERS, Schedule, schedule_topic
 
 PARAMETERS = {"GET": ("limit",), "POST": ("at", "id", *PUBLISH_PARAMETERS), "DELETE": ("id",)}
 LISTED = 100
-TIME_FORMS = "a delay such as 10m (or ms, s, h, d, w), @SECONDS or @MILLISECONDS since 1970, or a date. In a URL, write + as %2B"
+TIME_FORMS = (
+    "a delay such as 10m (or ms, s, h, d, w), @SECONDS or @MILLISECONDS since 1970, or a date. In a URL, write + as %2B"
+)
 
 
 class HttpSchedules:
@@ -66,7 +68,10 @@ class HttpSchedules:
         checked_partition(partition, await self._records.topic(target, self._records.may_create(target, caller)))
         topic = await self._records.topic(schedule_topic(target), create=True)
         return await self._records.write(
-            topic, posted, caller, lambda number, _partition, offset: {"id": ids[number], "due_ms": due_ms, "offset": offset}
+            topic,
+            posted,
+            caller,
+            lambda number, _partition, offset: {"id": ids[number], "due_ms": due_ms, "offset": offset},
         )
 
     async def _cancel(self, call: HttpCall, target: str, caller: Caller) -> HttpReply:
@@ -93,7 +98,9 @@ def _due_ms(call: HttpCall, now_ms: int) -> int:
     try:
         return due_ms_of_text(text, now_ms)
     except InvalidArgument:
-        raise RecordRequestRefused(400, f"at is {repr(text[:50]) if text else 'missing'}. It should be {TIME_FORMS}.") from None
+        raise RecordRequestRefused(
+            400, f"at is {repr(text[:50]) if text else 'missing'}. It should be {TIME_FORMS}."
+        ) from None
 
 
 def _posted_schedules(call: HttpCall, due_ms: int, now_ms: int) -> tuple[PostedBody, list[str], int]:

@@ -18,6 +18,7 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.http.rest.records import HttpRecords, RecordRequestRefused
 from nebula.broker.http.rest.registry import SchemaRegistry
+from nebula.broker.http.rest.schedules import HttpSchedules
 from nebula.broker.http.source import HttpCall, HttpReply
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.auth.authorizer import Authorizer
@@ -26,7 +27,6 @@ from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.environment import ServeCall
-from nebula.broker.http.rest.schedules import HttpSchedules
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.settings import NodeSettings
 from nebula.levels import HTTP_DATA, HTTP_DATA_OPT_IN

@@ -20,7 +20,6 @@ from nebula.broker.control.controller import ControllerUnreachable
 from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.http.console import search
 from nebula.broker.http.console.chaos import Chaos
-from nebula.broker.schedules.service import Schedules
 from nebula.broker.http.console.console import Console
 from nebula.broker.http.console.console_users import ConsoleUsers, CredentialsRequired
 from nebula.broker.http.console.event_archive import EventArchive, led_by
@@ -38,6 +37,7 @@ from nebula.broker.monitoring.node_status import about
 from nebula.broker.monitoring.observer import EventLog
 from nebula.broker.monitoring.traffic_history import TrafficHistory, TrafficSample, joined
 from nebula.broker.process.turns import Pace
+from nebula.broker.schedules.service import Schedules
 from nebula.cluster.access.acls import CLUSTER_NAME, AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header

@@ -17,9 +17,9 @@ from nebula.broker.http.console.responses.events import EventsResponse
 from nebula.broker.http.console.responses.groups import GroupResponse, GroupsResponse, TransactionsResponse
 from nebula.broker.http.console.responses.mirrors import MirroredResponse, MirrorsResponse
 from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, RaftResponse
+from nebula.broker.http.console.responses.schedules import SchedulesResponse, TopicSchedulesResponse
 from nebula.broker.http.console.responses.tiers import TieredTopicResponse, TiersResponse
 from nebula.broker.http.console.responses.topics import TopicResponse, TopicsResponse
-from nebula.broker.http.console.responses.schedules import SchedulesResponse, TopicSchedulesResponse
 from nebula.broker.http.source import Query
 from nebula.broker.monitoring.types import StopResponse
 
