@@ -29,6 +29,24 @@ with NebulaClient(bootstrap, session_timeout=15, heartbeat_interval=0.5, request
 """
 
 
+def handled(path):
+    """The process, key and number of each finished record, in order."""
+    return [tuple(map(int, line.split())) for line in path.read_text().splitlines()]
+
+
+def out_of_order(rows, excused):
+    """The records that overtook another of their key, or were repeated although the process that had finished them is not excused."""
+    following, handlers, wrong = {key: key for key in range(KEYS)}, {}, []
+    for process, key, number in rows:
+        if number not in handlers:
+            if number != following[key]:
+                wrong.append(f"record {number} came in place of {following[key]}")
+            following[key], handlers[number] = number + KEYS, process
+        elif handlers[number] not in excused:
+            wrong.append(f"process {process} repeated record {number} of process {handlers[number]}")
+    return wrong
+
+
 class WorkerTests(ThreeNodes):
     """Two workers of a consumer group and two of a queue, of which one is replaced in each round."""
 
@@ -39,12 +57,10 @@ class WorkerTests(ThreeNodes):
         self.addCleanup(worker.kill)
         return worker
 
-    def handled(self, protocol):
-        """The process, key and number of each finished record, in order."""
-        return [tuple(map(int, line.split())) for line in self.logs[protocol].read_text().splitlines()]
-
     def wait_for(self, protocol, count):
-        eventually(f"{count} records", lambda: len({row[2] for row in self.handled(protocol)}) >= count, 3 * START_S)
+        eventually(
+            f"{count} records", lambda: len({row[2] for row in handled(self.logs[protocol])}) >= count, 3 * START_S
+        )
 
     def test_deployments_during_failures(self):
         """If this failed, a deployment or a node's death would lose records, or break the order of a key."""
@@ -61,7 +77,7 @@ class WorkerTests(ThreeNodes):
             for protocol, running in workers.items():
                 eventually(
                     "the oldest worker works",
-                    lambda p=protocol, w=running[0]: w.pid in {r[0] for r in self.handled(p)},
+                    lambda p=protocol, w=running[0]: w.pid in {r[0] for r in handled(self.logs[p])},
                     START_S,
                 )
             self.wait_for("classic", numbers[50])
@@ -76,10 +92,4 @@ class WorkerTests(ThreeNodes):
             self.cluster.restart(victim)
         for protocol in workers:
             self.wait_for(protocol, ROUNDS * PER_ROUND)
-        following, first_handler = {key: key for key in range(KEYS)}, {}
-        for process, key, number in self.handled("classic"):
-            if number in first_handler:
-                self.assertIn(first_handler[number], killed, f"record {number} was repeated")
-            else:
-                self.assertEqual(number, following[key])
-                following[key], first_handler[number] = number + KEYS, process
+        self.assertEqual(out_of_order(handled(self.logs["classic"]), killed), [])

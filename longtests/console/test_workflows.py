@@ -49,7 +49,9 @@ class WorkflowTests(BrowserTestCase):
         self.client.create_topic("reminders", 1)
         self.addCleanup(self.client.delete_topic, "__schedules.reminders")
         self.client.publish("reminders", "ada", "Please pay", at=timedelta(days=14), schedule_id="invoice-7")
-        self.client.publish("reminders", "bob", "Trial ends", partition=1, at=timedelta(minutes=-3), schedule_id="trial-9")
+        self.client.publish(
+            "reminders", "bob", "Trial ends", partition=1, at=timedelta(minutes=-3), schedule_id="trial-9"
+        )
         self.looked.go("#/schedules")
         self.see("reminders has 1 scheduled record past due")
         self.see("failing")

@@ -10,16 +10,16 @@ import subprocess
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from datetime import timedelta
 from typing import Any
 
-from datetime import timedelta
-from nebula.client import NebulaClient
 from confluent_kafka import Consumer, TopicPartition
 from prometheus_client.parser import text_string_to_metric_families
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.process.world import ThreeNodes
 from nebula.broker.monitoring.metrics import METRICS
+from nebula.client import NebulaClient
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 
