@@ -136,8 +136,8 @@ class AlertTests(SynchronousTestCase):
                     found[f"{metric}{{{said}}}"] = f"{value:f}+0x{MINUTES}"
         return found
 
-    def fire(self, series: dict[str, str], expected: Iterable[str], among: str = "Nebula.*") -> None:
-        """These alerts fire, and no others."""
+    def fire(self, series: dict[str, str], expected: Iterable[str], among: str = "Nebula.*", **more: Any) -> None:
+        """These alerts fire, and no others. `more` has other fields of promtool's test."""
         names = sorted(expected)
         question = {
             "expr": f'group by (alertname) (ALERTS{{alertstate="firing",alertname=~"{among}"}})', "eval_time": f"{MINUTES}m",
@@ -147,6 +147,7 @@ class AlertTests(SynchronousTestCase):
             "interval": "1m",
             "input_series": [{"series": k, "values": v} for k, v in series.items()],
             "promql_expr_test": [question],
+            **more,
         }
         (self.folder / "alerts.yml").write_text(alert_rules())
         (self.folder / "test.yml").write_text(json.dumps({"rule_files": ["alerts.yml"], "tests": [test]}))
@@ -155,6 +156,23 @@ class AlertTests(SynchronousTestCase):
         )
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         self.fired.update(names)
+
+    def fire_stalled(self, well: dict[str, str], among: str) -> None:
+        """The alert for a stalled group names the time and the record. Real series would need five minutes."""
+        name, labels = "NebulaGroupStalled", '{job="nebula",instance="n1",group="billing",topic="orders",partition="7"}'
+        series = {
+            f"nebula_group_stalled_seconds{labels}": f"301+60x{MINUTES}",
+            f"nebula_group_stalled_offset{labels}": f"12345678+0x{MINUTES}",
+        }
+        texts = {
+            "summary": next(alert[-1] for alert in ALERTS if alert[0] == name),
+            "description": "The offset of billing in orders has not moved for 7m 1s."
+            " In partition 7, the next record is at offset 12345678.",
+        }
+        alerts = [{"exp_labels": {"group": "billing", "topic": "orders"}, "exp_annotations": texts}]
+        self.fire(
+            well | series, [name], among, alert_rule_test=[{"eval_time": "2m", "alertname": name, "exp_alerts": alerts}]
+        )
 
     def troubles(self) -> list[dict[str, Any]]:
         return list(json.loads(self.cluster.page("n1", "/api/cluster"))["troubles"])
@@ -183,9 +201,7 @@ class AlertTests(SynchronousTestCase):
         for alert, (metric, values) in MADE_UP.items():
             slow = [name for name in well if name.startswith(metric + "{") and ('le="' not in name or "Inf" in name)]
             self.fire(well | dict.fromkeys(slow, values.format(MINUTES)), [alert], but_load)
-        # A scrape has the series only after a round of lag measurement, which may not have run yet.
-        stalled = 'nebula_group_stalled_seconds{job="nebula",instance="n1",group="billing",topic="orders"}'
-        self.fire(well | {stalled: f"301+60x{MINUTES}"}, ["NebulaGroupStalled"], but_load)
+        self.fire_stalled(well, but_load)
         unfit = 'nebula_trouble{kind="fitness",about="n1",job="nebula",instance="n1"}'  # `test_fitness` has real ones
         self.fire(well | {unfit: f"1+0x{MINUTES}"}, ["NebulaNodeUnfit"], but_load)
 

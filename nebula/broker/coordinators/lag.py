@@ -155,6 +155,8 @@ class LagWatch:
             yield "nebula_group_lag_records", labels, row.records
             yield "nebula_group_lag_seconds", labels, row.seconds
             yield "nebula_group_stalled_seconds", labels, row.stalled_s
+            if row.stalled_s:
+                yield "nebula_group_stalled_offset", labels, max(row.committed, row.start)
 
     async def of_group(self, group: AnyGroup, assigned: Iterable[tuple[str, int]]) -> list[PartitionLag] | None:
         """Measure one group now, without its stalls; None unless all its partitions could be measured.

@@ -147,6 +147,11 @@ METRICS: dict[str, MetricInfo] = {
         ("group", "topic", "partition"),
         "How long a consumer group's committed offset has not moved although it has members and records are waiting; otherwise 0.",
     ),
+    "nebula_group_stalled_offset": MetricInfo(
+        "gauge",
+        ("group", "topic", "partition"),
+        "The offset of a consumer group's next record. Absent unless the group is stalled there.",
+    ),
     "nebula_group_rebalances": MetricInfo(
         "counter", ("cause",), "Rebalances of the groups that this node coordinates, by cause."
     ),
@@ -241,6 +246,7 @@ SUMMED: dict[str, Callable[[float, float], float] | None] = {
     "nebula_group_lag_records": add,
     "nebula_group_lag_seconds": max,
     "nebula_group_stalled_seconds": max,
+    "nebula_group_stalled_offset": None,
 }
 """How the values of a topic's partitions become one: added, the largest, or left out. With thousands of partitions these are most of the
 text."""

@@ -97,6 +97,10 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
           "If this grows, the group is consuming more slowly than producers are writing."),
     Panel("Stalled offsets", "s", ((f"max by (group, topic) (nebula_group_stalled_seconds{{{GROUP},{TOPIC}}})", "{{group}} {{topic}}"),),
           "Time for which a committed offset has not moved, although the group has members and records are waiting."),
+    Panel("Next record of stalled groups", "none", (
+        (f"max by (group, topic, partition) (nebula_group_stalled_offset{{{GROUP},{TOPIC}}}) or on () vector(0)",
+         "{{group}} {{topic}} {{partition}}"),
+    ), "The offset of the record that a stalled group has not finished."),
     Panel("Rebalances", "short", ((f"sum by (cause) (increase(nebula_group_rebalances_total{{{NODE}}}[$__rate_interval]))", "{{cause}}"),),
           "During a rebalance, some or all members of the group stop consuming."),
     Panel("Share group records by outcome", "cps", (

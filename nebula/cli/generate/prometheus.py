@@ -80,6 +80,13 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
      "A consumer group's offset has not moved for five minutes, although records are waiting. `nebula explain GROUP` names the record."),
 )  # fmt: skip
 """(name, expression, how long it must hold before the alert fires, what it means)."""
+DESCRIPTIONS = {
+    "NebulaGroupStalled": "The offset of {{ $labels.group }} in {{ $labels.topic }} has not moved for {{ humanizeDuration $value }}."
+    '{{ range printf "nebula_group_stalled_offset{group=%q,topic=%q} and nebula_group_stalled_seconds > 300"'
+    " $labels.group $labels.topic | query }}"
+    ' In partition {{ .Labels.partition }}, the next record is at offset {{ printf "%.0f" .Value }}.{{ end }}',
+}
+"""Templates with the figures of some alerts."""
 
 
 def scrape_config(
@@ -106,4 +113,6 @@ def alert_rules() -> str:
     for name, expression, holds, meaning in ALERTS:
         lines += [f"      - alert: {name}", f"        expr: {json.dumps(expression)}", f"        for: {holds}"]
         lines += ["        annotations:", f"          summary: {json.dumps(meaning)}"]
+        if name in DESCRIPTIONS:
+            lines.append(f"          description: {json.dumps(DESCRIPTIONS[name])}")
     return "\n".join(lines) + "\n"

@@ -67,6 +67,8 @@ class LagTests(test_health.StandIn):
         self.assertEqual(stalls(0), [0, 0], "it has no members")
         self.group.members = {"m": None}
         self.assertEqual([stalls(ROUND_S), stalls(170)], [[10, 0], [180, 0]])
+        offsets = [value for name, _labels, value in self.watch.samples() if name == "nebula_group_stalled_offset"]
+        self.assertEqual(offsets, [next(iter(self.watch.rows())).committed])
         self.assertEqual(
             _held_up(self.watch.rows(), self.watch.measured_ms),
             "the committed offset of t-0 has not moved for 3 minutes, since 1970-01-01 00:01:40 UTC, and the next record is at offset 4",
