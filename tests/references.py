@@ -23,12 +23,12 @@ from nebula.broker.kafka.apis.cluster import SUPPORTED
 from nebula.cluster.config_edits import CLUSTER
 from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.group_configs import GROUPS
-from nebula.records.schedules import OWN_HEADERS
+from nebula.records.schedules import DELIVERY_ID, OWN_HEADERS, RECEIPT
 
 ROOT = Path(__file__).resolve().parent.parent
 DOCS, NEBULA, SUITES = ROOT / "docs", ROOT / "nebula", (ROOT / "tests", ROOT / "longtests")
 
-NOT_MODULES = {*DEFINITIONS, *CLUSTER, *GROUPS, *SUPPORTED, *OWN_HEADERS}
+NOT_MODULES = {*DEFINITIONS, *CLUSTER, *GROUPS, *SUPPORTED, *OWN_HEADERS, DELIVERY_ID, RECEIPT}
 KINDS = "|".join(set(re.findall(r"^### (.+) rule \d", (DOCS / "rules.md").read_text(), re.M)))
 NUMBERS = r"(\d+(?:(?:, | and | to |-|–)\d+)*)"
 RULE = re.compile(rf"\b(?:({KINDS}) )?rules? {NUMBERS}(?: of `([^`]+)`)?", re.I)

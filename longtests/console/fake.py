@@ -85,7 +85,7 @@ class Api(Resource):
             case ["tiers" | "mirrors" | "mirrored", *_name]:
                 return tiers_and_mirrors.response(parts)
             case ["schedules", *topic]:
-                return SCHEDULES if topic else listed([SCHEDULES], query, "topic")
+                return {"status": SCHEDULES} if topic else listed([SCHEDULES], query, "topic")
             case ["timeline"]:
                 return world.timeline()
             case ["chaos"]:

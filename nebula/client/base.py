@@ -29,7 +29,7 @@ from nebula.client.core.arguments import REQUIRED, no_such_method
 from nebula.client.core.batches import Published
 from nebula.client.core.building import Message, RecordValue
 from nebula.client.core.consumer import DEFAULT_MAX_RECORDS, Consumer, one_by_one
-from nebula.client.core.dead_letters import PAUSE_S, without_traceback
+from nebula.client.core.dead_letters import PAUSE_S
 from nebula.client.core.group import GroupConsumer
 from nebula.client.core.schedules import When, scheduled, topic_for_schedules
 from nebula.client.core.share_group import ShareGroupConsumer
@@ -44,7 +44,6 @@ from nebula.errors.client import (
     InvalidArgument,
     MadeBeforeFork,
     NotAssigned,
-    RecordTooLarge,
     TransactionMisuse,
 )
 from nebula.errors.words import counted
@@ -346,17 +345,6 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
             return verdict is not None
 
         return checked(Block(self._host, None, end))
-
-    async def _publish_letter(self, letter: dict[str, Any]) -> None:
-        try:
-            await self._publish_as_program(letter)
-        except RecordTooLarge:
-            await self._publish_as_program(without_traceback(letter))
-
-    async def _publish_as_program(self, arguments: dict[str, Any]) -> None:
-        published = checked(self).publish(**arguments)  # a subclass may override it
-        if not self._host.blocks:
-            await published
 
     @call
     async def consume(

@@ -15,14 +15,21 @@ from nebula.client.checked_calls import WorkerOrder, call, checked, reading, rul
 from nebula.client.core.backlog import WorkItem
 from nebula.client.core.building import Message
 from nebula.client.core.client import Consume
-from nebula.client.core.dead_letters import PAUSE_S, Rules, is_outage
+from nebula.client.core.dead_letters import PAUSE_S, Rules, is_outage, without_traceback
 from nebula.client.core.feed import Feed, FeedOptions
 from nebula.client.core.instances import check_target
 from nebula.client.core.settings import AtLeastOne
 from nebula.client.core.values import MAX_TIMEOUT_S, refused
 from nebula.client.host import ClientHost
 from nebula.client.serialization.methods import SchemaMethods
-from nebula.errors.client import ClientClosed, ClientError, InvalidArgument, TransactionMisuse, UndecodableRecord
+from nebula.errors.client import (
+    ClientClosed,
+    ClientError,
+    InvalidArgument,
+    RecordTooLarge,
+    TransactionMisuse,
+    UndecodableRecord,
+)
 
 if TYPE_CHECKING:
     from nebula.client.checked_calls import ConsumeArguments
@@ -239,8 +246,16 @@ class HandlerPool:
 class WorkerMethods(SchemaMethods):
     """The part of `nebula.client.base.BaseClient` that runs handlers."""
 
-    def _publish_letter(self, letter: dict[str, Any]) -> Awaitable[Any]:
-        raise NotImplementedError
+    async def _publish_letter(self, letter: dict[str, Any]) -> None:
+        try:
+            await self._publish_as_program(letter)
+        except RecordTooLarge:
+            await self._publish_as_program(without_traceback(letter))
+
+    async def _publish_as_program(self, arguments: dict[str, Any]) -> None:
+        published = checked(self).publish(**arguments)  # a subclass may override it
+        if not self._host.blocks:
+            await published
 
     @call
     async def run(

@@ -112,9 +112,10 @@ class PermissionTests(SynchronousTestCase):
         self.assertRaises(NotAuthorised, status, other)
         for method, query, name in (("POST", "at=1s", "reader"), ("DELETE", "id=a", "reader"), ("GET", "", "other")):
             self.assertEqual(http(broker, method, f"/topics/jobs/schedules?{query}", None, name, tls)[0], 403)
-        for path in ("/topics/jobs/schedules", "/api/schedules/jobs"):
-            listed = [len(http(broker, "GET", path, None, name, tls)[1]["next"]) for name in ("writer", "reader")]
-            self.assertEqual(listed, [0, 1])
+        for name, count in (("writer", 0), ("reader", 1)):
+            listed = http(broker, "GET", "/topics/jobs/schedules", None, name, tls)[1]
+            self.assertEqual(len(listed["next"]), count)
+            self.assertEqual(http(broker, "GET", "/api/schedules/jobs", None, name, tls)[1]["status"], listed)
         other.create_topic("other", 1)
         for path in ("scheduled/next/jobs/9", "scheduled/deliveries/jobs/0"):
             self.assertEqual(list(ClusterAccess(other).topic_report("other", path)), ["error"])
@@ -260,7 +261,7 @@ class CopyTests(SynchronousTestCase):
                     catalog = back_up(client, place, ["jobs"]).catalog
                 self.assertEqual(values(client), ["before", "during"])
                 self.assertEqual((sorted(catalog.topics), catalog.incomplete), ([SCHEDULES, "jobs"], []))
-                put_back(new.client(), place)
+                self.assertEqual(put_back(new.client(), place).notes, [], "nothing had to be reconciled")
                 eventually("the schedules are loaded", lambda new=new: status(new.client()).state == "running")
                 new.advance(hours=6)
                 self.assertEqual(values(new.client()), ["before", "during", "pending"])

@@ -29,6 +29,6 @@ class ScheduleHandlers:
     async def one(self, name: str, _query: Query, reader: Caller) -> TopicSchedulesResponse:
         """:raises BadRequest: neither the topic nor its schedule topic exists."""
         try:
-            return await self._schedules.status(name, self._count, reader)
+            return {"status": await self._schedules.status(name, self._count, reader)}
         except UnknownTopic:
             raise no_topic(name, self._snapshot) from None

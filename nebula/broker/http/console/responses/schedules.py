@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 from nebula.broker.http.console.responses.lists import PageNumbers
 from nebula.broker.schedules.types import ScheduleStatus
@@ -14,5 +14,7 @@ class SchedulesResponse(PageNumbers):
     rows: Annotated[list[ScheduleStatus], "sorted by topic, unless `sort` is given"]
 
 
-class TopicSchedulesResponse(ScheduleStatus):
-    """The scheduled records of one topic, with the 100 that are due first."""
+class TopicSchedulesResponse(TypedDict):
+    """The scheduled records of one topic."""
+
+    status: Annotated[ScheduleStatus, "with the 100 schedules that are due first"]

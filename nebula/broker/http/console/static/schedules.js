@@ -8,12 +8,12 @@ import { useWatch } from "./store.js";
 import { Command, HealthProblems, List, State, Table, TopicTabs, Wrong } from "./ui.js";
 
 /** @type {Record<string, string>} */
-const SIGNS = { running: "ok", failing: "bad", paused: "note", loading: "warn", unavailable: "bad" };
+const SIGNS = { running: "ok", late: "warn", failing: "bad", paused: "note", loading: "warn", unavailable: "bad" };
 /** Seconds of lateness from which a running topic is shown as late. */
 const LATE_S = 5;
 
 /** @param {any} row */
-const state = (row) => (row.state === "running" && row.late_s >= LATE_S ? html`<${State} is="warn">late</${State}>` : html`<${State} is=${SIGNS[row.state]}>${row.state}</${State}>`);
+const state = (row) => (row.state === "running" && row.late_s >= LATE_S ? "late" : row.state);
 /** @param {number | null} ms */
 const moment = (ms) => (ms == null ? "–" : clock(ms / 1000));
 
@@ -24,7 +24,7 @@ const Example = ({ topic, children }) => html`<p>${children} To schedule one wit
 /** @type {import("./ui.js").Column[]} */
 const TOPICS = [
   { key: "topic", name: "Topic", show: (row) => html`<a class="name" href=${to(["schedules", row.topic])}>${row.topic}</a>` },
-  { key: "state", name: "State", show: state },
+  { key: "state", name: "State", show: (row) => html`<${State} is=${SIGNS[state(row)]}>${state(row)}</${State}>` },
   { key: "pending", name: "Pending", num: count },
   { key: "due", name: "Due", num: count, wide: true },
   { key: "late_s", name: "Late by", num: span },
@@ -33,8 +33,9 @@ const TOPICS = [
 
 /** A tab of a topic's page. @param {{name: string}} props */
 export function TopicSchedules({ name }) {
-  const { value: topic, error } = useWatch(`/api/schedules/${encodeURIComponent(name)}`);
+  const { value, error } = useWatch(`/api/schedules/${encodeURIComponent(name)}`);
   if (error) return html`<${Wrong} error=${error} />`;
+  const topic = value?.status;
   if (!topic) return html`<p class="empty">Loading…</p>`;
   if (topic.pending === 0 && !topic.error) return html`<div class="empty"><${Example} topic=${name}>No record is scheduled for this topic.</${Example}></div>`;
   const link = (row) => to(["topics", `__schedules.${name}`], { partition: "0", offset: row.offset, order: "oldest", open: `0/${row.offset}` });
