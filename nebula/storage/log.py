@@ -484,7 +484,12 @@ class Compaction:
     # ── a pass ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def candidates(self, commit: Position) -> list[Segment]:
-        """The segments that may be compacted, oldest first: sealed, committed, durable, checkpointed, and out of the journal."""
+        """The segments that may be compacted, oldest first: sealed, committed, durable, checkpointed, and out of the journal.
+
+        There are none while the previous pass's end is being written. The next pass would write the same file, on another thread.
+        """
+        if self._checkpoints.is_renewing:
+            return []
         limit = min(commit, self._durability.persisted, self._checkpoints.written)
         limit = min(limit, self._chain.replayed_from)
         return [segment for segment in self._chain.rows[:-1] if segment.end <= limit]
