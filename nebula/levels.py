@@ -84,7 +84,7 @@ BLANK_REPLICA_CHECK: Level = FIFTH
 JOIN_TOKEN_COMMANDS: Level = FIFTH
 """Join tokens are controller commands."""
 TRANSACTION_PARTITIONS: Level = SIXTH
-"""The peer call that verifies a transaction's batch and returns all partitions of the transaction."""
+"""The peer calls that return a permit for all partitions of a transaction, and that recall it."""
 NODE_STATUS: Level = SIXTH
 """Nodes probe their links, exchange their fitness, and relay calls. Nothing is stored, so two nodes that support it use it at once."""
 CHECKED_MIRRORS: Level = SIXTH

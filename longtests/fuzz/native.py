@@ -19,6 +19,7 @@ from nebula.native import reference
 from tests.fuzzing.inputs import mutated
 from tests.native.test_fast_path import compare_appends, compare_fetches, compare_publishes
 from tests.native.test_functions import loaded, some_run
+from tests.native.test_transactions import compare_transactions
 
 
 def damaged(rng: random.Random, data: bytearray) -> bytearray:
@@ -52,6 +53,7 @@ def compare(extension: Any, rng: random.Random, seed: int) -> None:
     compare_publishes(extension, rng)
     compare_appends(extension, rng)
     compare_fetches(extension, rng)
+    compare_transactions(extension, rng, 15)
     for name, (found, expected) in pairs.items():
         assert found == expected, f"{name}, input {seed}: {bytes(run).hex()}"
 

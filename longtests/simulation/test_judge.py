@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, ExitStack
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators.transaction_coordinators import PendingMarkers
+from nebula.broker.coordinators.transaction_markers import PendingMarkers
 from nebula.cluster.shares import partition
 from tests.mutants.catchers import alarm
 from tests.mutants.mutation import edited

@@ -23,7 +23,20 @@ from typing import NamedTuple
 from nebula.levels import FIRST, NEWEST, Level
 from nebula.model import Buffer, DecodeError, NebulaError, Offset, Position
 from nebula.native import remember
-from nebula.native.reference import BATCH, IN_TRANSACTION, OVERHEAD, PRODUCER, SEQUENCES, Producers, note
+from nebula.native.boundary import NEVER, UnstableTransaction
+from nebula.native.reference import (
+    BATCH,
+    BEGIN,
+    COMMIT,
+    IN_TRANSACTION,
+    OVERHEAD,
+    PRODUCER,
+    SEQUENCES,
+    TRANSACTION_EVENT,
+    Producers,
+    note,
+    note_marker,
+)
 from nebula.records.batch import Header
 from nebula.records.control import TransactionEnd
 
@@ -35,8 +48,6 @@ MAX_BYTES = 8 << 20
 of them has at most 4 MB, which are copied in two milliseconds. Above the limit the longest silent producers are forgotten."""
 EVICTION_BYTES = MAX_BYTES // 8
 """Bytes freed at once when the memory is full. Freeing less would cost a full scan for every new producer."""
-NO_SEQUENCE = -1
-"""The last sequence number of a producer that has written nothing in its epoch: it begins at 0."""
 TRANSACTIONS = -2
 """In a snapshot, the producer id of the rows that hold the transactions."""
 ROW_BATCHES = 255
@@ -202,31 +213,16 @@ class ProducerState:
         """Record an appended batch that ends at `end`. `ended` is its content if it is a transaction marker."""
         number = header.producer_id
         if ended is not None:
-            self._end_transaction(header, end, ended)
+            self.transactions.end(number, end.offset - 1, ended)
+            self.grow(note_marker(self.rows, number, header.producer_epoch, header.max_timestamp, end.offset, end.term))
         if number < 0 or header.is_control:
             return
-        self.grow(note(
-            self.rows, number, header.producer_epoch, header.base_sequence, header.last_offset_delta,
-            header.max_timestamp, end.offset, end.term,
-        ))  # fmt: skip
         if header.is_transactional:
             self.transactions.add(number, end.offset - header.width)
-            self._flag(number, IN_TRANSACTION)
-
-    def _end_transaction(self, header: Header, end: Position, ended: TransactionEnd) -> None:
-        """A higher epoch than the producer's fences it: the next batch comes in that epoch, and is its first."""
-        number = header.producer_id
-        self.transactions.end(number, end.offset - 1, ended)
-        known = self.rows.get(number)
-        if known is not None and header.producer_epoch <= (epoch := PRODUCER.unpack_from(known)[1]):
-            count = (len(known) - PRODUCER.size) // BATCH.size
-            self.rows[number] = PRODUCER.pack(number, epoch, header.max_timestamp, count) + known[PRODUCER.size :]
-            return
-        row = PRODUCER.pack(number, header.producer_epoch, header.max_timestamp, 1)
-        row += BATCH.pack(NO_SEQUENCE, NO_SEQUENCE, end.offset, end.term)
-        self.rows.pop(number, None)  # back as the last
-        self.rows[number] = row
-        self.grow(len(row) - len(known) if known is not None else len(row) + OVERHEAD)
+        self.grow(note(
+            self.rows, number, header.producer_epoch, header.base_sequence, header.last_offset_delta,
+            header.max_timestamp, end.offset, end.term, header.is_transactional,
+        ))  # fmt: skip
 
     def _flag(self, number: int, flag: int) -> None:
         """Mark in a producer's row whether it has a transaction open."""
@@ -251,7 +247,17 @@ class ProducerState:
 
     def append_all(self, batches: Buffer) -> None:
         """Remember all of these stamped batches."""
-        self.grow(remember(batches, self.rows))
+        self.rows_changed(*remember(batches, self.rows))
+
+    def rows_changed(self, grown: int, events: bytes) -> None:
+        """Account for batches that `remember` or the fast path has recorded in `rows`."""
+        transactions = self.transactions
+        for number, offset, coordinator_epoch, kind in TRANSACTION_EVENT.iter_unpack(events):
+            if kind == BEGIN:
+                transactions.add(number, offset)
+            else:
+                transactions.end(number, offset, TransactionEnd(kind == COMMIT, coordinator_epoch))
+        self.grow(grown)  # last, because producers with an open transaction are not evicted
 
     def grow(self, by: int) -> None:
         """Account for `rows` growing by `by` bytes, and evict the longest-idle producers if it is now too large."""
@@ -495,6 +501,12 @@ class PartitionTransactions:
         """Return the first offset of a transaction whose end is not known to be committed, or `limit` if that is lower."""
         first = next(iter(self.open.values()), limit)
         return min(limit, first, *[began for _, began in self._ended])
+
+    def unstable(self, high: Offset, log_start: Offset) -> list[UnstableTransaction]:
+        """The transactions without a marker before `high`. None of them counts as beginning before `log_start`."""
+        self.commit(high)
+        found = [UnstableTransaction(number, max(first, log_start), NEVER) for number, first in self.open.items()]
+        return found + [UnstableTransaction(-1, max(first, log_start), marker) for marker, first in self._ended]
 
     def commit(self, high: Offset) -> None:
         """The log is committed up to `high`: ends before it are certain."""

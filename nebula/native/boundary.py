@@ -6,6 +6,7 @@ Offsets are positions in the partition's term; a position of an earlier term is 
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from nebula.model import GroupID, Offset, Term
@@ -77,6 +78,8 @@ class Attachment(NamedTuple):
     producers: dict[int, bytes]
     """The replica's own producer state, which the fast path changes in place."""
     peers: list[PeerState]
+    last_ends: Mapping[int, tuple[int, Offset]] | None = None
+    """The coordinator epoch and the offset of each producer's last marker, as far as Python has taken the progress."""
 
 
 class Submission(NamedTuple):
@@ -94,8 +97,7 @@ class ReadableLog(NamedTuple):
 
     segment: ActiveSegment
     commit: Offset
-    first_unstable: Offset
-    """The first offset of a transaction without a committed end, or `NEVER`."""
+    unstable: list[UnstableTransaction]
     aborted_until: Offset
     """No record from this offset on belongs to an aborted transaction."""
 
@@ -105,7 +107,6 @@ class PartitionProgress(NamedTuple):
 
     end_offset: Offset
     nbytes: int
-    batches: int
     newest_ms: int
     last_position: int
     last_crc: int
@@ -115,8 +116,10 @@ class PartitionProgress(NamedTuple):
     marks: list[tuple[int, Offset, int]]
     """New entries of the segment's index: file position, offset, and the largest timestamp before it."""
     producers_grown: int
-    unrecorded: bytes
-    """See `ReplicaProducers.followed`."""
+    transaction_events: bytes
+    """See `reference.remember`."""
+    awaited_markers: list[AwaitedMarker]
+    """Requested markers that are not committed yet. Python waits for them from now on."""
     persisted: Offset
     is_deferred: bool
     """Whether the fast path sees to the sync of these batches (`deferred.c`)."""
@@ -126,9 +129,56 @@ class PartitionProgress(NamedTuple):
     write_errno: int
     unwritten: bytearray | None
     """The batches that a leader has accepted and replicated, and could not write."""
+    produced_batches: int
+    produced_records: int
+    produced_bytes: int
+    """The traffic that the fast path has accepted from clients."""
     fetches: int
     fetched_records: int
     fetched_bytes: int
+
+
+# ── transactions ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class TransactionPermit(NamedTuple):
+    """The partitions in which a producer may begin its transaction without a request to its coordinator."""
+
+    name: bytes
+    """The transactional ID."""
+    epoch: int
+    groups: dict[GroupID, int]
+    """For each partition, 1 once it has accepted a batch under this permit, and 0 before. The fast path sets that too."""
+
+
+class UnstableTransaction(NamedTuple):
+    """A transaction without a committed marker in a partition."""
+
+    producer_id: int
+    """Needed only while the transaction is open."""
+    first_offset: Offset
+    marker_offset: Offset
+    """`NEVER` while the transaction is open."""
+
+
+class MarkerRequest(NamedTuple):
+    """A transaction marker for an attached leader. The first turn of a wait checks and appends it."""
+
+    number: int
+    group: GroupID
+    batch: bytes
+    """The marker, without its offset and term."""
+
+
+class AwaitedMarker(NamedTuple):
+    number: int
+    end_offset: Offset
+
+
+class MarkerResult(NamedTuple):
+    number: int
+    is_committed: bool
+    """False if the marker was declined, and not appended."""
 
 
 # ── connections ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -283,6 +333,11 @@ class WaitLimits(NamedTuple):
     """How much of what is not synced may wait in the fast path for the next frame."""
     journal: JournalLease | None = None
     submissions: list[Submission] | None = None
+    markers: list[MarkerRequest] | None = None
+    permits: dict[int, TransactionPermit] | None = None
+    """By producer ID."""
+    decompress: Callable[[int, bytes], bytes | None] | None = None
+    """Decompresses records with a codec, or returns None to leave their batch to Python. It must use none of the node's state."""
 
 
 class WaitReport(NamedTuple):
@@ -296,6 +351,7 @@ class WaitReport(NamedTuple):
     """Partitions whose progress Python has to take now."""
     leftovers: list[tuple[int, int, Any]]
     """Kind, descriptor and payload."""
+    markers: list[MarkerResult]
     heard: list[tuple[int, float]]
     """Senders, and when their last frames arrived."""
     produce_times: list[tuple[float, int]]

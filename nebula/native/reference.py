@@ -84,21 +84,55 @@ OVERHEAD = 150
 """Bytes that Python needs for one more entry of a dictionary: the number, the bytes object, its place in the table."""
 Producers = dict[int, bytes]
 """Producer id → `PRODUCER` and its last batches, oldest first. The longest silent producer stands first."""
+NO_SEQUENCE = -1
+"""The last sequence number of a producer that has written nothing in its epoch: it begins at 0."""
+TRANSACTION_EVENT = struct.Struct(">qqiB")
+"""A transaction's first batch or its marker: producer id, offset, the marker's coordinator epoch, and the kind."""
+ABORT, COMMIT, BEGIN = range(3)
+"""The kinds of transaction events."""
+_MARKER_TAIL = struct.Struct(">?3xix")
+"""The end of a marker: whether it commits, and its coordinator epoch."""
 
 
-def remember(run: Buffer, producers: Producers) -> int:
-    """Note the numbered batches of `run` in `producers`. They are whole and stamped. Returns by how many bytes that has grown."""
-    at, grown, unpack = 0, 0, _HEADER.unpack_from
+def remember(run: Buffer, producers: Producers) -> tuple[int, bytes]:
+    """Note the whole, stamped batches of `run` in `producers`. Return by how many bytes that has grown, and the transaction events."""
+    at, grown, events, unpack = 0, 0, bytearray(), _HEADER.unpack_from
     while at < len(run):
         base, length, term, _, _, attributes, delta, _, last_ms, number, epoch, first, _ = unpack(run, at)
+        at, end, is_transactional = at + _LENGTH_FROM + length, base + delta + 1, bool(attributes & _TRANSACTIONAL)
         if number >= 0 and not attributes & _CONTROL:
-            grown += note(producers, number, epoch, first, delta, last_ms, base + delta + 1, term)
-        at += _LENGTH_FROM + length
-    return grown
+            if is_transactional and not (number in producers and producers[number][PRODUCER.size - 1] & IN_TRANSACTION):
+                events += TRANSACTION_EVENT.pack(number, base, 0, BEGIN)
+            grown += note(producers, number, epoch, first, delta, last_ms, end, term, is_transactional)
+        elif number >= 0 and is_transactional:
+            is_commit, coordinator_epoch = _MARKER_TAIL.unpack_from(run, at - _MARKER_TAIL.size)
+            events += TRANSACTION_EVENT.pack(number, base, coordinator_epoch, COMMIT if is_commit else ABORT)
+            grown += note_marker(producers, number, epoch, last_ms, end, term)
+    return grown, bytes(events)
+
+
+def note_marker(producers: Producers, number: int, epoch: int, last_ms: int, end: Offset, term: Term) -> int:
+    """Note a transaction marker, like `note`. A higher epoch fences the producer: its next batch is the first of that epoch."""
+    known = producers.get(number)
+    if known is not None and epoch <= (known_epoch := PRODUCER.unpack_from(known)[1]):
+        count = (len(known) - PRODUCER.size) // BATCH.size
+        producers[number] = PRODUCER.pack(number, known_epoch, last_ms, count) + known[PRODUCER.size :]
+        return 0
+    producers.pop(number, None)  # back in below, as the last
+    row = producers[number] = PRODUCER.pack(number, epoch, last_ms, 1) + BATCH.pack(NO_SEQUENCE, NO_SEQUENCE, end, term)
+    return len(row) - len(known) if known is not None else len(row) + OVERHEAD
 
 
 def note(
-    producers: Producers, number: int, epoch: int, first: int, delta: int, last_ms: int, end: Offset, term: Term
+    producers: Producers,
+    number: int,
+    epoch: int,
+    first: int,
+    delta: int,
+    last_ms: int,
+    end: Offset,
+    term: Term,
+    is_transactional: bool = False,
 ) -> int:
     """Note one batch, with the fields of its header and where it ends. Returns by how many bytes `producers` has grown."""
     known = producers.pop(number, None)  # back in below, as the last
@@ -106,7 +140,7 @@ def note(
     if known is not None and epoch <= PRODUCER.unpack_from(known)[1]:
         older = known[max(PRODUCER.size, len(known) - (KEPT - 1) * BATCH.size) :]
     row = producers[number] = b"".join((
-        PRODUCER.pack(number, epoch, last_ms, len(older) // BATCH.size + 1),
+        PRODUCER.pack(number, epoch, last_ms, len(older) // BATCH.size + 1 + IN_TRANSACTION * is_transactional),
         older,
         BATCH.pack(first, (first + delta) % SEQUENCES, end, term),
     ))  # fmt: skip

@@ -495,8 +495,8 @@ class LogReader:
 
     # ── by offset ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _batches_from(self, offset: Offset) -> Iterator[tuple[int, FoundBatch]]:
-        """(segment's number, batch) of each batch, from the one that has `offset` on, with markers."""
+    def _batches_from(self, offset: Offset, *, check: bool = False) -> Iterator[tuple[int, FoundBatch]]:
+        """(segment's number, batch) of each batch, from the one that has `offset` on, with markers. `check` tests CRCs too."""
         rows, known = self._chain.rows, self._chain.cursors.get(("offset", offset))
         first = max(0, bisect_right(rows, offset, key=lambda s: s.base.offset) - 1)
         for number in range(first, len(rows)):
@@ -505,12 +505,12 @@ class LogReader:
             at, end = mark.at, mark.position
             if known is not None and known[0] == segment.base and known[1] >= at:
                 at, end = known[1:]
-            for batch in walk(file, at, end, segment.size):
+            for batch in walk(file, at, end, segment.size, check=check):
                 end = batch.end
                 if end.offset > offset:
                     yield number, batch
             if end != segment.end:
-                self._chain.report_corruption(f"the segment at {segment.base} is truncated at {end}")
+                self._chain.report_corruption(f"the segment at {segment.base} is corrupt or truncated at {end}")
 
     def read_records_at(self, offset: Offset, max_bytes: int, below: Offset) -> list[Buffer]:
         """Whole batches, from the one that has `offset` on, up to the offset `below`. A read stops before a marker.
@@ -563,8 +563,11 @@ class LogReader:
         return (batch.header for _, batch in self._batches_from(offset))
 
     def producers_from(self, offset: Offset) -> Iterator[tuple[Header, TransactionEnd | None]]:
-        """Headers of the batches that have producers, from the one that has `offset` on, and what the ends of transactions say."""
-        for number, batch in self._batches_from(offset):
+        """Headers of the batches that have producers, from the one that has `offset` on, and what the ends of transactions say.
+
+        A wrong header could reveal aborted records, so the batches are verified. Only a log without another replica is taken as it is.
+        """
+        for number, batch in self._batches_from(offset, check=not self._outline.is_alone):
             if batch.header.producer_id >= 0:
                 yield batch.header, transaction_end(self._chain.view(number).file, batch)
 

@@ -39,13 +39,14 @@ from nebula.storage.cut_off_segments import CutOffSegments
 from nebula.storage.disk import Disk, Syncable
 from nebula.storage.durability import Durability, SyncMark
 from nebula.storage.ended_transactions import EndedTransactions
+from nebula.storage.expired_batches import expired_batches
 from nebula.storage.layout import LogLayout, SegmentFiles
 from nebula.storage.outline import Outline, Outlined
 from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan, RewrittenSegment
 from nebula.storage.scrub import ScrubResult, scrub
 from nebula.storage.sealed import Sealed
-from nebula.storage.segment import CorruptLog, OpenSegment, Segment, transaction_end, walk
+from nebula.storage.segment import CorruptLog, OpenSegment, Segment, walk
 from nebula.storage.small_files import (
     REPLICATED,
     Cleaning,
@@ -602,14 +603,14 @@ class LogStart:
             found = segment.base
         return max(found, self._outline.start.position)
 
-    def producers_before(self, position: Position) -> Iterator[tuple[Header, TransactionEnd | None]]:
-        """Headers of the batches from the log's start up to `position`, and what the ends of transactions say, read with new descriptors.
+    def producers_before(self, position: Position) -> Iterator[Buffer]:
+        """The batches from the log's start up to `position`, as `expired_batches` yields them, read with new descriptors.
 
         It may run on another thread, because these segments do not change.
         :raises FileNotFoundError: they were deleted meanwhile. :raises CorruptLog: a chain is broken.
         """
         rows = [segment for segment in self._chain.rows if segment.base < position]
-        return _headers(self._files, rows, self._outline.start.position)
+        return expired_batches(self._files, rows, self._outline.start.position)
 
     # ── moving ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -666,20 +667,3 @@ class LogStart:
             start = encode_start(self._files.generation, self._outline.start)
             self._files.disk.replace_file(self._files.layout.start, start)
             self._moving = False
-
-
-def _headers(
-    files: SegmentFiles, rows: list[Segment], start: Position
-) -> Iterator[tuple[Header, TransactionEnd | None]]:
-    for segment in rows:
-        file = files.disk.open(files.segment(segment.base))
-        try:
-            end = segment.base
-            for batch in walk(file, 0, segment.base, segment.size):
-                end = batch.end
-                if end > start:
-                    yield batch.header, transaction_end(file, batch)
-            if end != segment.end:
-                raise CorruptLog(f"the segment at {segment.base} is truncated at {end}")
-        finally:
-            file.close()

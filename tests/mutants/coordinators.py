@@ -5,12 +5,14 @@ from __future__ import annotations
 from nebula.broker.coordinators.led_share_partitions import LedSharePartition
 from nebula.broker.coordinators.share_queue import ShareQueue
 from nebula.broker.coordinators.share_states import ShareStateShard
-from nebula.broker.coordinators.transaction_coordinators import MarkerWriter, TransactionCoordinators
+from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
+from nebula.broker.coordinators.transaction_markers import MarkerWriter
 from nebula.broker.coordinators.transaction_shard import TransactionShard
 from nebula.broker.coordinators.verified_partitions import VerifiedPartitions
 from nebula.broker.kafka.apis.share_fetch import ShareFetchAttempts
 from nebula.broker.kafka.connection import RefusedBatches
 from nebula.client.core.transactions import ClientTransactions
+from nebula.cluster.transactions.delegation import Delegation
 from tests.mutants.catchers import Test
 from tests.mutants.mutation import Mutant
 
@@ -46,20 +48,44 @@ COORDINATORS = (
            TransactionCoordinators._change, "written = not done.called", "written = True",
            (Test(f"{COSTS}.ReservationTests.test_a_replaced_coordinator"),)),
     Mutant("a replaced coordinator adds a reserved partition for a producer that keeps its epoch",
-           TransactionCoordinators.end, "if next_epoch:", "if True:",
+           TransactionCoordinators.end, "if next_epoch else", "if True else",
            (Test(f"{COSTS}.ReservationTests.test_an_epoch_that_stays"),)),
     Mutant("a verified partition stays so after a marker",
-           MarkerWriter._append, "self._ending(producer_id)", "pass",
+           MarkerWriter._append, "self._ending(producer_id, epoch)", "pass",
            (Test(f"{COSTS}.VerificationTests.test_a_marker_ends_it"),)),
     Mutant("a verified partition stays so after a leader change",
-           VerifiedPartitions.leader_changed, "self._by_producer.clear()", "pass",
+           VerifiedPartitions.leader_changed, "self.permits.clear()", "pass",
            (Test(f"{COSTS}.VerificationTests.test_a_leader_change_ends_it"),)),
     Mutant("a verified partition accepts any epoch",
-           VerifiedPartitions.of, " and (known.name, known.epoch) == (name, asker.epoch)", "",
+           VerifiedPartitions.of, " and (known.name, known.epoch) == (_encoded(name), asker.epoch)", "",
            (Test(f"{COSTS}.VerificationTests.test_another_epoch"),)),
     Mutant("a partition counts as verified though the common request was refused",
            TransactionCoordinators._enter_all, "return False", "return True",
            (Test(f"{COSTS}.VerificationTests.test_one_partition_was_not_added"),)),
+    Mutant("a permit outlives a marker of the fast path",
+           MarkerWriter._request, "self._ending(producer_id, epoch)", "pass",
+           (Test(f"{COSTS}.ClusterTests.test_python_handles_one_batch_for_each_leader"),)),
+    Mutant("a permit's use is not recorded",
+           VerifiedPartitions.use, "dict.fromkeys(used, 1)", "",
+           (Test(f"{COSTS}.DelegationTests.test_only_used_partitions_get_markers"),)),
+    Mutant("a permit outlives its recall",
+           VerifiedPartitions.recall, "self.forget(producer_id)", "pass",
+           (Test(f"{COSTS}.DelegationTests.test_a_recall_ends_the_permit"),)),
+    Mutant("a forgotten permit counts as unused",
+           Delegation.unused, "None in responses", "False",
+           (Test(f"{COSTS}.DelegationTests.test_a_forgotten_permit_counts_as_used"),)),
+    Mutant("a node gets a second permit",
+           Delegation.grant, " or node in self.holders", " or (node in self.holders and self.holders.remove(node))",
+           (Test(f"{COSTS}.DelegationTests.test_a_forgotten_permit_counts_as_used"),)),
+    Mutant("a permit is given during the recall",
+           Delegation.grant, "self.is_recalled or ", "",
+           (Test(f"{COSTS}.DelegationTests.test_a_silent_node_counts_as_a_user"),)),
+    Mutant("an added partition is removed with an unused permit",
+           TransactionCoordinators._add_all, "keep_delegated(name, partitions)", "rows",
+           (Test(f"{COSTS}.DelegationTests.test_an_added_partition_stays"),)),
+    Mutant("a verified partition is removed with an unused permit",
+           TransactionCoordinators.verify, "(name, shard.rows[name].partitions)", "(name, ())",
+           (Test(f"{COSTS}.DelegationTests.test_verified_partitions_stay"),)),
     Mutant("a queue misses new records in a partition that it has stopped watching",
            LedSharePartition._unwatch, "self._watching = False", "pass",
            (Test(f"{QUEUES}.WakeTests.test_after_a_time_without_members"),)),

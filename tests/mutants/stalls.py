@@ -21,7 +21,7 @@ STALLS = (
            LeaderAnnouncements.tick, "self.announce_all(name)", "pass",
            _by("CutLinkTests.test_an_announcement_that_its_relay_has_lost_is_repeated")),
     Mutant("a call to a leader has the usual timeout",
-           links.call_leader, "within(clock, LEADER_CALL_S,", "within(clock, 60.0,",
+           links.call_leader, "within(clock, seconds,", "within(clock, 60.0,",
            _by("CutLinkTests.test_a_transaction_does_not_wait_for_an_isolated_node")),
     Mutant("one report decides that a replica is behind",
            ReportRounds._go_on, "is_first and", "False and",

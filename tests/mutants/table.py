@@ -10,7 +10,8 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumed_offsets import ConsumedOffsets
 from nebula.broker.coordinators.consumer_groups import GroupShard
 from nebula.broker.coordinators.shard import Shard
-from nebula.broker.coordinators.transaction_coordinators import MarkerSender, TransactionCoordinators
+from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
+from nebula.broker.coordinators.transaction_markers import MarkerSender
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka.apis.fetch import FetchAttempts
 from nebula.broker.kafka.auth.scram import ScramExchange
@@ -367,7 +368,7 @@ PRODUCERS = (
            FetchHandover.take_back, "session.epoch = released.session_epoch", "pass",
            (Test(f"{FETCHES}.test_equal_responses"),)),
     Mutant("the fast path serves open transactions to read_committed consumers",
-           ReplicaProducers.unstable_offsets, "transactions.first_undecided(NEVER)", "NEVER",
+           PartitionTransactions.unstable, "return found + ", "return ",
            (Test(f"{FETCHES}.test_transactions"),)),
     Mutant("nobody syncs what the fast path has left to Python",
            Chain.grew, "self._unsynced.wrote(file, segment, segment.size - nbytes)", "pass",

@@ -6,7 +6,7 @@ import random
 from typing import Any
 
 from nebula import wire
-from nebula.native.boundary import NEVER, FetcherSetup, FetchPosition, ReadableLog, TopicGrant
+from nebula.native.boundary import FetcherSetup, FetchPosition, ReadableLog, TopicGrant
 from nebula.records.batch import stamp
 from nebula.records.control import marker
 from nebula.records.record import build_batch
@@ -73,7 +73,7 @@ def _consumer(extension: Any, by_id: bool, session_id: int, corrupt_at: int | No
     for group in range(PARTITIONS):
         harness.files[group] = bytes(segment)
         active = harness.segment(group, 2, BATCHES)._replace(base_term=0)
-        extension.set_readable(harness.handle, ReadableLog(active, COMMIT, NEVER, 0))
+        extension.set_readable(harness.handle, ReadableLog(active, COMMIT, [], 0))
     name = TOPIC_ID if by_id else b"t"
     grants = {b"\0" * by_id + name: TopicGrant(name, tuple(range(PARTITIONS)))}
     positions = [FetchPosition(name, 0, -1, -1, COMMIT, 1 << 20, COMMIT, 0, 0, 0, 0)]

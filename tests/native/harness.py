@@ -88,6 +88,7 @@ class Harness:
         limits: BatchLimits | None,
         producers: dict[int, bytes] | None = None,
         log_start: int = 0,
+        **fields: Any,
     ) -> None:
         """Attach a leader without followers if it has `limits`, and otherwise a follower."""
         attachment = Attachment(
@@ -102,7 +103,7 @@ class Harness:
             producers={} if producers is None else producers,
             peers=[PeerState(LEADER, OUTBOUND)] if limits is None else [],
         )
-        assert self.extension.attach(self.handle, attachment)
+        assert self.extension.attach(self.handle, attachment._replace(**fields))
         self.extension.set_commit(self.handle, group, term, 0, end, NEVER)
 
     def connect(self, fd: int, kind: int = CLIENT, **setup: Any) -> None:
@@ -113,9 +114,9 @@ class Harness:
         self.connect(INBOUND, INBOUND_PEER, sender=LEADER)
         self.connect(OUTBOUND, OUTBOUND_PEER)
 
-    def run(self, turns: Iterable[dict[int, bytes]], journal: JournalLease | None = None) -> WaitReport:
+    def run(self, turns: Iterable[dict[int, bytes]], journal: JournalLease | None = None, **fields: Any) -> WaitReport:
         """Run turns until Python is needed. A sync may take a second."""
-        limits = WaitLimits(NOW, 1000, 1 << 30, 10**6, journal=journal)
+        limits = WaitLimits(NOW, 1000, 1 << 30, 10**6, journal=journal, **fields)
         return WaitReport._make(self.extension.simulate(self.handle, limits, self, iter(turns)))
 
     def progress(self, group: int) -> PartitionProgress:

@@ -33,6 +33,7 @@ from tests.native.harness import ANY_BATCH, INBOUND, OUTBOUND, Harness, framed, 
 from tests.native.model import take
 from tests.native.publishes import NOW, TOPICS, WRAPPING, Producer, open_runs, stream
 from tests.native.test_functions import compiled_extension, some_run
+from tests.native.test_transactions import compare_transactions
 
 JOURNAL = 999
 LEASE = JournalLease(JOURNAL, 0, 1 << 20, 40, 77, ENTRY.pack(*range(8)), 256 << 10, 32 << 10)
@@ -182,7 +183,7 @@ class FastPathTests(SynchronousTestCase):
         self.assertGreater(len(run.producers), 5)
         for functions in (reference, compiled_extension()):
             known = open_runs(random.Random(0), 0.0)[b"alerts"][0].producers
-            self.assertEqual(functions.remember(bytes(run.data[6:]), known), run.grown)
+            self.assertEqual(functions.remember(bytes(run.data[6:]), known), (run.grown, b""))
             self.assertEqual(list(known.items()), list(run.producers.items()))
             self.assertRaises((ValueError, struct.error), functions.remember, b"x" * 30, known)
 
@@ -201,7 +202,7 @@ class FastPathTests(SynchronousTestCase):
 
         def blocks(seeds: range) -> int:
             for rng in map(random.Random, seeds):
-                for compare in (compare_publishes, compare_appends, compare_fetches):
+                for compare in (compare_publishes, compare_appends, compare_fetches, compare_transactions):
                     compare(compiled_extension(), rng)
             gc.collect()
             # The type cache keeps the names of the methods that C has called. Python 3.14 warns about the older function.
@@ -234,7 +235,7 @@ class FastPathTests(SynchronousTestCase):
             run = Run((b"".join(batches),), Position(3, offset), sum(map(len, batches)))
             leftovers = harness.run([{INBOUND: framed(raft_frame((9, Append(3, place, run, place, 0))))}]).leftovers
             progress = harness.progress(9)
-            found.followed(progress.unrecorded)
+            found.state.rows_changed(progress.producers_grown, progress.transaction_events)
             expected.wrote(entries_of(run, place))
             self.assertEqual(
                 (progress.persisted, leftovers, found.state.encode()), (offset, [], expected.state.encode())

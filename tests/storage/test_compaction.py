@@ -18,7 +18,7 @@ from nebula.storage import CorruptLog, NebulaLog, rewriting
 from nebula.storage.rewriting import ENTRY_BYTES, RewritingSteps, make_map, rewrite
 from tests.interop.shared import spoiled
 from tests.simulator.disk import SimulatedFile
-from tests.storage.world import PATH, PowerCut, StoppableDisk, content, create, mark, reopen, settle, voters
+from tests.storage.world import PATH, ByHand, PowerCut, StoppableDisk, content, create, mark, reopen, settle, voters
 
 HIGH = 1 << 40
 NOW = 1000
@@ -117,6 +117,17 @@ class PassTests(SynchronousTestCase):
         self.assertLess(len(self.disk.files()), files // 2)
         again = reopen(self.disk, 400)
         self.assertEqual((content(again), again.quarantine), (content(self.log), None))
+
+    def test_no_pass_begins_while_the_last_end_is_written(self) -> None:
+        """If this failed, two threads would replace the file `cleaning` at once, which stops the node."""
+        background = ByHand()
+        log = create(StoppableDisk(), 400, background=background)
+        fill(log)
+        background.run()
+        compact(log)
+        self.assertEqual(log.compaction.candidates(log.end()), [])
+        background.run()
+        self.assertEqual(log.compaction.candidates(log.end()), list(log.rows()[:-1]))
 
     def test_records_that_cannot_be_read_stay(self) -> None:
         """If this failed, one batch of a broken client would stop every replica for good, once the topic is compacted."""

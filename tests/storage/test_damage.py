@@ -85,6 +85,11 @@ class FlippedBitTests(SynchronousTestCase):
                 self.assertRaises(CorruptLog, replicate_all, log, served, max_bytes)
                 self.assertTrue(joined(self.entries).startswith(b"".join(served)), at)
 
+    def test_producer_state(self) -> None:
+        """If this failed, a flipped header would change which transactions are open or aborted, and which batches are retries."""
+        for log, _at in self.each_flip():
+            self.assertRaises(CorruptLog, list, log.producers_from(0))
+
     def test_searches_by_time(self) -> None:
         """If this failed, a flipped timestamp would send a consumer to a wrong offset."""
         for log, at in self.each_flip():

@@ -51,14 +51,16 @@ class Links(Protocol):
         """Resend the hello on all connections, because its content has changed."""
 
 
-def call_leader(links: Links, clock: Clock, name: NodeName, method: str, params: Any) -> Deferred[Any]:
+def call_leader(
+    links: Links, clock: Clock, name: NodeName, method: str, params: Any, seconds: float = LEADER_CALL_S
+) -> Deferred[Any]:
     """Like `Links.call`, for a request that a client waits for, and that the caller repeats at the partition's next leader."""
 
     def overdue(failure: Failure) -> None:
         failure.trap(TimeoutError)
-        raise NebulaError(f"{name} did not respond within {LEADER_CALL_S:.0f} s")
+        raise NebulaError(f"{name} did not respond within {seconds:.0f} s")
 
-    return within(clock, LEADER_CALL_S, links.call(name, method, params)).addErrback(overdue)
+    return within(clock, seconds, links.call(name, method, params)).addErrback(overdue)
 
 
 class Addresses(Protocol):

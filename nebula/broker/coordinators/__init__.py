@@ -8,7 +8,8 @@ it when it loses leadership.
   (`Shard.take_up`) and handles the loss of leadership (`Shard.abandon`).
 - `consumer_groups`: the groups that this node coordinates; the entry point of the group APIs.
 - `transaction_coordinators`: the state machine of transactional IDs (`nebula.cluster.transactions`); the entry point of
-  the transaction APIs. It sends transaction markers to partition leaders, and writes them to this node's partitions.
+  the transaction APIs.
+- `transaction_markers`: sends transaction markers to partition leaders, and writes them to this node's partitions.
 - `transaction_shard`: one shard of transactional IDs, and which of their changes are logged.
 - `verified_partitions`: what coordinators have told this node about open transactions.
 - `coalescing`: one commit or peer call for many concurrent requests.

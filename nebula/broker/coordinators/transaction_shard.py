@@ -15,12 +15,15 @@ from nebula.broker.replicas.replica import Replica
 from nebula.cluster.transactions import (
     ProducerEpoch,
     Transaction,
+    TransactionPartition,
     TransactionRefused,
     TransactionStatus,
     transitions,
 )
 from nebula.cluster.transactions import records as formats
+from nebula.cluster.transactions.delegation import Delegation, is_worthwhile
 from nebula.cluster.transactions.reservations import MAX_TRANSACTION_PARTITIONS, Partitions, reserve
+from nebula.model import NodeName
 from nebula.wire import errors
 
 ROW, PARTITION = 900, 150
@@ -43,6 +46,8 @@ class Reservation(NamedTuple):
     until: float
     next_producer: ProducerEpoch | None = None
     """The producer and epoch that the ID's latest EndTxn of KIP-890 has returned."""
+    used: int = 0
+    """The number of partitions in the transaction that it ended."""
 
 
 class TransactionShard(Shard):
@@ -58,6 +63,7 @@ class TransactionShard(Shard):
         self._clock = clock
         self._topic_size = size
         self._reservations: dict[str, Reservation] = {}
+        self.delegations: dict[str, Delegation] = {}
         self._unwritten: list[KeyedRow] = []
         """Records of complete transactions. They go in front of the next record."""
         self.rows: dict[str, Transaction] = {}
@@ -89,6 +95,8 @@ class TransactionShard(Shard):
         self.nbytes -= _size(name, before)
         self.ending.discard(name)
         until = self.ongoing.pop(name, None)
+        if row is None or row.status is not TransactionStatus.ONGOING:
+            self.delegations.pop(name, None)
         if row is not None:
             self.rows[name] = row
             self.nbytes += _size(name, row)
@@ -147,10 +155,34 @@ class TransactionShard(Shard):
 
         return self._store(name, row, replace(row, partitions=reserved)).addCallback(stored)
 
-    def note_next_epoch(self, name: str, producer: ProducerEpoch) -> None:
-        """Record that a producer has ended a transaction by KIP-890's protocol, and continues as `producer`."""
+    def delegate(self, name: str, producer: ProducerEpoch, node: NodeName) -> Partitions:
+        """The partitions of a permit for `node`; none if it gets no permit (`nebula.cluster.transactions.delegation`)."""
+        row, reservation = self.rows.get(name), self._reservations.get(name)
+        if row is None or reservation is None or name in self._changing or name not in self.ongoing:
+            return frozenset()
+        if not (row.producer == producer == reservation.next_producer):
+            return frozenset()
+        if name not in self.delegations:
+            if not is_worthwhile(reservation.used, len(reservation.partitions)):
+                return frozenset()
+            self.delegations[name] = Delegation(producer, set(reservation.partitions - row.partitions))
+            self._keep(name, replace(row, partitions=row.partitions | reservation.partitions))
+        return self.rows[name].partitions if self.delegations[name].grant(node) else frozenset()
+
+    def keep_delegated(self, name: str, partitions: Iterable[TransactionPartition]) -> None:
+        """Record that a request relies on these partitions being in the transaction."""
+        if name in self.delegations:
+            self.delegations[name].keep(partitions)
+
+    def remove_unused(self, name: str, delegation: Delegation, unused: set[TransactionPartition]) -> None:
+        """Remove delegated partitions from their transaction, if that is still open."""
+        if self.delegations.get(name) is delegation and name not in self._changing:
+            self._keep(name, replace(self.rows[name], partitions=self.rows[name].partitions - unused))
+
+    def note_end(self, name: str, next_producer: ProducerEpoch | None, used: int) -> None:
+        """Record the end of a transaction with `used` partitions. With KIP-890's protocol, its producer continues as `next_producer`."""
         if name in self._reservations:
-            self._reservations[name] = self._reservations[name]._replace(next_producer=producer)
+            self._reservations[name] = self._reservations[name]._replace(next_producer=next_producer, used=used)
 
     def ends_in_next_epoch(self, name: str, producer: ProducerEpoch) -> bool:
         """Whether the markers of this producer's transaction will have a higher epoch, whichever coordinator sends them."""

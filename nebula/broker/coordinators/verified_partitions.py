@@ -1,59 +1,97 @@
 """VerifiedPartitions: the partitions of open transactions, as their coordinators have reported them to this node.
 
-A partition's leader verifies a transaction's first batch with the coordinator. In the older protocol the response lists all partitions of
-the transaction, so that their first batches need no request of their own.
+A partition's leader verifies a transaction's first batch with the coordinator. The response can list all partitions of the transaction:
+always in the older protocol, and after a delegation in KIP-890's (`nebula.cluster.transactions.delegation`). The list is a *permit*: the
+first batches of these partitions need no request of their own, and the fast path accepts them.
 
-A listed partition gets a marker after the coordinator's response, and a batch may precede that marker. So a list is valid only while no
+A listed partition gets a marker after the coordinator's response, and a batch may precede that marker. So a permit is valid only while no
 marker can have been written since its request was sent: it is dropped when this node writes one for the producer, and when any partition
 changes its leader, because another leader may have written one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
-from typing import NamedTuple
+from collections.abc import Awaitable, Callable, Collection, Iterable
 
 from nebula.broker.replicas.replica import Replica, ReplicaListener
+from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.transactions import ProducerEpoch, TransactionPartition
-from nebula.model import Term, Voter
-
-
-class Verification(NamedTuple):
-    """A coordinator's response about one transaction. `partitions` is empty while the request is in flight."""
-
-    name: str
-    epoch: int
-    partitions: set[TransactionPartition]
+from nebula.model import GroupID, Term, Voter
+from nebula.native.boundary import TransactionPermit
 
 
 class VerifiedPartitions(ReplicaListener):
-    """Has at most one entry for each open transaction that includes a partition led by this node."""
+    """Has at most one permit for each open transaction that includes a partition led by this node."""
 
-    def __init__(self) -> None:
-        self._by_producer: dict[int, Verification] = {}
+    def __init__(self, replicas: Replicas) -> None:
+        self._replicas = replicas
+        self.permits: dict[int, TransactionPermit] = {}
+        """By producer ID, and shared with the fast path. A permit has no groups while its request is in flight."""
+        self._awaited_delegations: set[ProducerEpoch] = set()
 
-    def of(self, name: str, asker: ProducerEpoch) -> Collection[TransactionPartition]:
-        """The partitions that may accept a batch of this producer without asking its coordinator."""
-        known = self._by_producer.get(asker.producer_id)
-        return known.partitions if known is not None and (known.name, known.epoch) == (name, asker.epoch) else ()
+    def of(self, name: str, asker: ProducerEpoch) -> dict[GroupID, int]:
+        """The groups of this producer's permit; empty if it has none."""
+        known = self.permits.get(asker.producer_id)
+        return known.groups if known is not None and (known.name, known.epoch) == (_encoded(name), asker.epoch) else {}
+
+    def use(self, name: str, asker: ProducerEpoch, partitions: Collection[TransactionPartition]) -> bool:
+        """Return whether all these partitions may accept a batch of this producer, and if so, record that they do."""
+        permitted = self.of(name, asker)
+        used = [group for group in self._groups(partitions) if group in permitted]
+        if len(used) < len(partitions):
+            return False
+        permitted.update(dict.fromkeys(used, 1))
+        return True
+
+    def _groups(self, partitions: Iterable[TransactionPartition]) -> list[GroupID]:
+        found = map(self._replicas.by_name.get, partitions)  # type: ignore[arg-type]  # equal as tuples
+        return [replica.group for replica in found if replica is not None]
 
     async def learn(
-        self, name: str, asker: ProducerEpoch, ask: Callable[[], Awaitable[Collection[TransactionPartition]]]
+        self,
+        name: str,
+        asker: ProducerEpoch,
+        ask: Callable[[], Awaitable[Collection[TransactionPartition]]],
+        *,
+        is_delegation: bool,
     ) -> None:
-        """Remember the result of `ask`, unless it is outdated when it arrives."""
-        entry = self._by_producer[asker.producer_id] = Verification(name, asker.epoch, set())
+        """Make a permit of the result of `ask`, unless it is outdated when it arrives."""
+        permit = self.permits[asker.producer_id] = TransactionPermit(_encoded(name), asker.epoch, {})
+        self._awaited_delegations.discard(asker)
+        if is_delegation:
+            self._awaited_delegations.add(asker)
         try:
-            entry.partitions.update(await ask())
+            permit.groups.update(dict.fromkeys(self._groups(await ask()), 0))
         finally:
-            if not entry.partitions and self._by_producer.get(asker.producer_id) is entry:
-                del self._by_producer[asker.producer_id]
+            self._awaited_delegations.discard(asker)
+            if not permit.groups and self.permits.get(asker.producer_id) is permit:
+                del self.permits[asker.producer_id]
+
+    def recall(self, name: str, producer_id: int, epoch: int) -> list[TransactionPartition] | None:
+        """Drop a producer's permit, and return the partitions that have used it. None means that they are not known."""
+        groups = self.of(name, ProducerEpoch(producer_id, epoch))
+        if not groups:
+            return None
+        self.forget(producer_id)
+        return [tp for group, is_used in groups.items() if is_used and (tp := self._replicas.groups[group].tp)]
+
+    def ending(self, producer_id: int, epoch: int) -> None:
+        """Drop a producer's permit, because a marker is about to end its transaction.
+
+        With KIP-890, a marker has the epoch of the producer's next transaction, whose delegation is granted only after the marker.
+        """
+        if (producer_id, epoch) not in self._awaited_delegations:
+            self.forget(producer_id)
 
     def forget(self, producer_id: int) -> None:
-        """Drop a producer's list, because a marker is about to end its transaction."""
-        self._by_producer.pop(producer_id, None)
+        self.permits.pop(producer_id, None)
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
-        self._by_producer.clear()
+        self.permits.clear()
 
     def closing(self, replica: Replica) -> None:
-        self._by_producer.clear()
+        self.permits.clear()
+
+
+def _encoded(name: str) -> bytes:
+    return name.encode(errors="surrogatepass")

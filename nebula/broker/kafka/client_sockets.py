@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from nebula import wire
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.connection import Caller, KafkaConnection
+from nebula.broker.kafka.connection import Caller, KafkaConnection, header_of
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Session
 from nebula.broker.kafka.quotas import ClientQuotas
@@ -89,10 +89,18 @@ class ClientSockets:
 
     def offer(self, connection: RespondingConnection) -> None:
         """Let the fast path handle the next requests of a client whose produce request or fetch Python has handled."""
-        if connection.writable.skipped:
+        if connection.writable.skipped and not self._has_new_permit(connection.writable):
             connection.writable.skipped -= 1
         elif self._fast_path is not None:
             self._fast_path.offer(connection, partial(self._attach, self._fast_path, connection))
+
+    def _has_new_permit(self, writable: WritableTopics) -> bool:
+        """Whether the fast path may now accept the first batches of this client's transaction. True once for each permit."""
+        permit = self._fast_path.permits.get(writable.producer_id) if self._fast_path is not None else None
+        if permit is None or not permit.groups or permit is writable.permit:
+            return False
+        writable.permit = permit
+        return True
 
     def _attach(self, fast_path: FastPath, connection: RespondingConnection) -> None:
         writable = connection.writable
@@ -263,6 +271,8 @@ class WritableTopics:
         "caller",
         "identity",
         "is_fetching",
+        "permit",
+        "producer_id",
         "skipped",
     )
 
@@ -276,6 +286,9 @@ class WritableTopics:
         """The holder of the grants."""
         self.is_fetching = False
         """Whether the connection was offered to the fast path after a fetch request."""
+        self.producer_id = -1
+        self.permit: object = None
+        """The producer of the request that was last considered for a grant, and the permit with which it was last offered."""
         self.skipped = 0
         self.backoff = 0
         """The number of requests until the connection is next offered to the fast path, and the previous such interval."""
@@ -378,6 +391,8 @@ class ProduceShortcut:
             known = fast_path.partitions.topic(topic.name)
             if not known.accepts_produce:
                 return False
+            if transaction and (header := header_of(data["partition_data"][0]["records"])):
+                connection.writable.producer_id = header.producer_id
             grants[TopicGrant.key(name, topic_id)] = TopicGrant(name.encode() or topic_id, known.groups)
         return len(grants) > count
 

@@ -100,6 +100,7 @@ class ServiceHost:
         self.identity, self.cluster, self.replicas, self.peers = identity, cluster, replicas, peers
         self.settings, self.reactor, self.wall_ms = settings, reactor, wall_ms
         self.turns = Turns(reactor)
+        self._fast_path = fast_path
         self._coordinate(clock, rng, jobs(), rebalanced)
         self.topics = TopicCreation(cluster, settings, rng)
         self._set_up_security(trust, jobs)
@@ -108,7 +109,6 @@ class ServiceHost:
         self.produce_shortcut = ProduceShortcut(cluster, replicas, self.authorizer, self.quotas, self.wall_ms)
         sessions = Sessions(random.SystemRandom(), time.monotonic)
         self.fetches = FetchHandover(cluster, replicas, self.authorizer, self.quotas, sessions, settings.rack)
-        self._fast_path = fast_path
         self.backlog = PublishQueues(reactor)
         self.topic_metadata = TopicMetadataCache(cluster, replicas)
         self.share_sessions = ShareSessions(self._session_ended)
@@ -167,7 +167,7 @@ class ServiceHost:
         )  # fmt: skip
         self.groups = Coordinators(shards, cluster, replicas)
         cluster.listen(self.groups)
-        self.transactions = TransactionCoordinators(cluster, replicas, self.peers, clock, self.groups)
+        self.transactions = TransactionCoordinators(cluster, replicas, self.peers, clock, self.groups, self._fast_path)
         self.shares = LedSharePartitions(
             states, cluster, clock, self.turns, lambda led, span: self.letters.write(led, span)
         )

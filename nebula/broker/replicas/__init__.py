@@ -8,7 +8,7 @@ of all replicas, in an order that must not change.
 - `replicas`: all replicas of this node. `replica_files`: their files. `activity`: which of them have traffic. `early_messages`: messages
   for replicas that do not exist yet.
 - `drain`: the writes and sends of one reactor turn. `fast_path`: the C extension serves partitions in steady state while Python waits.
-  `attached_replicas`: the replicas on the fast path, and their progress.
+  `attached_replicas`: the replicas on the fast path, and their progress. `requested_markers`: the transaction markers that it appends.
 - `dormancy`: thousands of idle groups that cost nothing. `election_queue`: how they find a new leader. `presence`: node heartbeats.
   `steady`: groups that stay dormant while records flow. `confirmation`: whether this node still leads them. `rounds`: visits all
   replicas, a few at a time.

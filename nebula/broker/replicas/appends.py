@@ -12,11 +12,9 @@ from twisted.internet.defer import Deferred
 from nebula.cluster.producers import ProducerState
 from nebula.levels import FinalizedLevel
 from nebula.model import DecodeError, NebulaError, NotLeading, Offset, Position
-from nebula.native.boundary import NEVER
 from nebula.raft import RaftNode
 from nebula.raft.leader import Leader
-from nebula.records.batch import ATTRIBUTES_AT, NO_PRODUCER, PRODUCER_AT, TRANSACTIONAL, read_header
-from nebula.records.control import read_end
+from nebula.records.batch import NO_PRODUCER, PRODUCER_AT
 from nebula.records.entries import DATA, TRANSACTION_END, Entry, StartRecord
 from nebula.storage import NebulaLog
 
@@ -165,7 +163,6 @@ class LogStartAgreement:
                 done.errback(NotLeading("the partition's leader has changed"))
 
 
-END_SIZE = 78
 MARKS = 8
 """The number of marks per expiration period. A producer therefore expires up to an eighth of that period late."""
 
@@ -195,19 +192,9 @@ class ReplicaProducers:
         for entry in entries:
             if entry.end <= self.end or entry.kind not in (DATA, TRANSACTION_END):
                 continue
-            if entry.followed is None and entry.data[ATTRIBUTES_AT] & TRANSACTIONAL:
-                ended = read_end(entry.data) if entry.kind == TRANSACTION_END else None
-                self.state.append(read_header(entry.data), entry.end, ended)
-            elif entry.followed.numbered if entry.followed is not None else entry.data[PRODUCER_AT] != NO_PRODUCER:
+            if entry.followed.numbered if entry.followed is not None else entry.data[PRODUCER_AT] != NO_PRODUCER:
                 self.state.append_all(entry.data)
         self.end = entries[-1].end
-
-    def followed(self, batches: bytes) -> None:
-        """Record batches that the fast path has written to a follower's log, given the first `END_SIZE` bytes of each."""
-        for at in range(0, len(batches), END_SIZE):
-            header = read_header(batches, at)
-            ended = read_end(batches[at : at + END_SIZE]) if header.is_control else None
-            self.state.append(header, Position(header.leader_epoch, header.end_offset), ended)
 
     def last_stable(self, high: Offset) -> Offset:
         """The last stable offset: the first that belongs to a transaction without a committed end, or else `high`, the high watermark.
@@ -216,14 +203,6 @@ class ReplicaProducers:
         """
         transactions = self.state.transactions
         return max(transactions.first_unstable(high), min(self._log.log_start, high)) if transactions else high
-
-    def unstable_offsets(self, high: Offset) -> tuple[Offset, Offset]:
-        """Return the limit of the last stable offset while no transaction begins or ends, and the offset after the last aborted one."""
-        transactions = self.state.transactions
-        if not transactions:
-            return NEVER, 0
-        transactions.commit(high)
-        return max(transactions.first_undecided(NEVER), self._log.log_start), transactions.aborted.end
 
     def expire(self, now: float, after: float, high: Offset = 0) -> None:
         """Forget the producers that sent nothing for `after` seconds, and the transaction state that the high watermark has made final.

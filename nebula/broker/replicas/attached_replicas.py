@@ -3,7 +3,7 @@
 A replica in steady state is *attached*: the C extension appends to its log, replicates and commits. A leader is also *readable* once a
 consumer on the fast path fetches from it, and stays so while it is detached.
 
-Batches that Python accepts for an attached leader, such as markers and offset commits, are *submitted*: they wait in Raft's tail, and the
+Batches that Python accepts for an attached leader, such as offset commits, are *submitted*: they wait in Raft's tail, and the
 next wait replicates and writes them with all others. If the replica is detached before that, the drain does.
 
 Progress is taken lazily. After a wait the replicas that have changed are only marked as stale, and each is refreshed when Python next
@@ -25,6 +25,7 @@ from nebula.broker.disk.files import RealFile
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.requested_markers import RequestedMarkers
 from nebula.cluster.configs import allows_shortcut
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.model import GroupID, InvariantBroken, Offset, Position, Term, Voter
@@ -33,6 +34,7 @@ from nebula.native.boundary import (
     ActiveSegment,
     Attachment,
     BatchLimits,
+    MarkerResult,
     PartitionProgress,
     PeerState,
     ReadableLog,
@@ -125,8 +127,7 @@ class AttachedReplicas:
         self._follow_ups: list[tuple[AttachedReplica, PartitionProgress]] = []
         self.submitted: dict[GroupID, Replica] = {}
         """Attached leaders whose pending entries go to the next wait."""
-        self._counted: dict[GroupID, tuple[int, int, int]] = {}
-        """The records, bytes and batches of each leader's submission, which its traffic counters include already."""
+        self.markers = RequestedMarkers()
         self._next_refresh = 0.0
         self.submissions = 0
         self.attachments = 0
@@ -253,12 +254,8 @@ class AttachedReplicas:
         return list(map(self._submission, submitted.values()))
 
     def _submission(self, replica: Replica) -> Submission:
-        raft = replica.raft
-        start, capacity = raft.tail.base, _capacity(replica) - raft.tail.pending_bytes
-        entries = take_pending(raft)
-        batches = b"".join([entry.data for entry in entries])
-        self._counted[replica.group] = entries[-1].end.offset - start.offset, len(batches), len(entries)
-        return Submission(replica.group, batches, capacity)
+        capacity = _capacity(replica) - replica.raft.tail.pending_bytes
+        return Submission(replica.group, b"".join([entry.data for entry in take_pending(replica.raft)]), capacity)
 
     def _report_commit(self, replica: Replica) -> None:
         raft = replica.raft
@@ -274,8 +271,9 @@ class AttachedReplicas:
             self._extension.set_unreadable(self._handle, replica.group)
             return
         high = replica.high_watermark
-        first_unstable, aborted_until = replica.producers.unstable_offsets(high)
-        log = ReadableLog(self._segment(replica, file), high, first_unstable, aborted_until)
+        transactions = replica.producers.state.transactions
+        unstable = transactions.unstable(high, replica.log.log_start) if transactions else []
+        log = ReadableLog(self._segment(replica, file), high, unstable, transactions.aborted.end)
         self._extension.set_readable(self._handle, log)
 
     def _segment(self, replica: Replica, file: RealFile) -> ActiveSegment:
@@ -339,6 +337,7 @@ class AttachedReplicas:
             round=lead.round if lead is not None else 0,
             producers=replica.producers.state.rows,
             peers=peers,
+            last_ends=replica.producers.state.transactions.last_ends,
         )
         if self._extension.attach(self._handle, attachment):
             self.attachments += 1
@@ -446,21 +445,20 @@ class AttachedReplicas:
     def _apply(self, attached: AttachedReplica, progress: PartitionProgress) -> None:
         replica, followers = attached.replica, attached.followers
         raft = replica.raft
-        start, persisted = raft.tail.base, raft.persisted_end
+        persisted = raft.persisted_end
         unwritten = _as_run(progress.unwritten, raft.term) if progress.unwritten else None
         replies = [(followers[sender], match, heartbeat_round) for sender, match, heartbeat_round in progress.replies]
         offsets = progress.end_offset, progress.nbytes, progress.persisted, progress.commit
         apply_progress(raft, OffloadedProgress(*offsets, followers.values(), replies, unwritten))
-        if progress.producers_grown:
-            replica.producers.state.grow(progress.producers_grown)
-        if progress.unrecorded:
-            replica.producers.followed(progress.unrecorded)
-        records, nbytes, batches = self._counted.pop(replica.group, (0, 0, 0))
+        if progress.producers_grown or progress.transaction_events:
+            replica.producers.state.rows_changed(progress.producers_grown, progress.transaction_events)
+        if progress.awaited_markers:
+            self.markers.take_over(replica, progress.awaited_markers)
+            self._commit_changed[replica.group] = replica
+        if progress.produced_batches:
+            replica.produced.add(progress.produced_records, progress.produced_bytes, progress.produced_batches)
         if progress.nbytes:
             self._record_appends(attached, progress)
-            if raft.lead is not None:
-                records = progress.end_offset - start.offset - records
-                replica.produced.add(records, progress.nbytes - nbytes, progress.batches - batches)
         if progress.journaled_size:
             self._record_frames(replica, progress)
         if raft.persisted_end > persisted and not replica.caching:
@@ -525,6 +523,13 @@ class AttachedReplicas:
                 self._drain.call_replica(attached.replica, self._follow_up, attached, progress)
             except Exception:
                 self.log.failure("a callback that waited for a commit has failed")
+
+    def settle_markers(self, results: Iterable[MarkerResult]) -> None:
+        for result in results:
+            try:
+                self.markers.settle(result)
+            except Exception:
+                self.log.failure("a callback that waited for a marker has failed")
 
     def _follow_up(self, attached: AttachedReplica, progress: PartitionProgress) -> None:
         replica = attached.replica

@@ -32,13 +32,17 @@ from nebula.native.boundary import (
     Endpoint,
     JournalLease,
     Released,
+    TransactionPermit,
     WaitLimits,
     WaitReport,
 )
+from nebula.records.compression import decompress
 from nebula.storage.journal_format import ENTRY
 
 MAX_DEFERRED_BYTES = 1 << 20
 """The fast path keeps a copy of so many bytes for the next frame. Python syncs the partitions of any further ones."""
+MAX_COMPRESSION_RATIO, MAX_DECOMPRESSED_BYTES = 64, 4 << 20
+"""The fast path checks the keys in a compressed batch up to these limits, which bound the length of a turn."""
 BACKLOG_WAIT_S = 0.002
 """The longest wait while replicas are waiting to be attached."""
 
@@ -104,6 +108,8 @@ class FastPath:
         """Set by the Kafka server, which knows the cluster's state."""
         self.rules: object = None
         """How far the cluster's state was applied, and whether ACLs were checked, when the clients' grants were last withdrawn."""
+        self.permits: dict[int, TransactionPermit] = {}
+        """Set by the transaction coordinators, which also keep it current."""
         self.clients: dict[int, AttachableConnection] = {}
         self._connections: dict[int, tuple[AttachableConnection, Callable[[Released], None] | None]] = {}
         self._offered: dict[AttachableConnection, Callable[[], object]] = {}
@@ -307,8 +313,9 @@ class FastPath:
         lease = self._drain.journal.lease()
         deferrable = MAX_DEFERRED_BYTES if self._drain.journal.is_open else 0
         limits = WaitLimits(
-            self._wall_ms(), *self._syncs.in_place(), deferrable, lease, self.partitions.take_submissions()
-        )
+            self._wall_ms(), *self._syncs.in_place(), deferrable, lease, self.partitions.take_submissions(),
+            self.partitions.markers.take(), self.permits, _decompress,
+        )  # fmt: skip
         self._take_report(WaitReport._make(wait(self._handle, limits, *args)), lease)
 
     def _take_report(self, report: WaitReport, lease: JournalLease | None) -> None:
@@ -331,6 +338,8 @@ class FastPath:
             self._drain.deferred()
         if report.urgent or report.leftovers or error is not None:
             self._take_over(report, error)
+        if report.markers and error is None:
+            self.partitions.settle_markers(report.markers)
         if report.journal_frames:
             self._drain.journal.checkpoint_if_half_full()
 
@@ -357,3 +366,10 @@ class FastPath:
                 connection.tls_failed(payload)
         for connection, received in returned:
             connection.returned(received)
+
+
+def _decompress(codec: int, records: bytes) -> bytes | None:
+    try:
+        return decompress(codec, records, min(MAX_COMPRESSION_RATIO * len(records), MAX_DECOMPRESSED_BYTES))
+    except Exception:  # Python meets the same error when it handles the request, and refuses only that
+        return None

@@ -105,7 +105,7 @@ class Members:
     @property
     def changing_in_marker(self) -> bool:
         """Whether this replica is holding the election for a membership change, or waits for the commit of its marker."""
-        return self._raft.changing_in_marker
+        return (self._node if self._node.lead is None else self._raft).changing_in_marker  # no refresh of a follower
 
     def transfer(self, to: Voter) -> None:
         """Hand leadership to `to` once it has everything; given up after an election timeout."""

@@ -20,8 +20,8 @@ from nebula.records.entries import StartRecord
 from nebula.storage import CorruptLog
 from nebula.storage.disk import is_full
 
-HEADERS = 500
-"""Headers read in one step: about a millisecond."""
+STEP_BYTES, MIN_RUN_BYTES = 1 << 20, 16 << 10
+"""The bytes that are read in one step, which takes about a millisecond, and the least that one read counts for."""
 
 Guard = Callable[..., object]
 """`Drain.call_replica`: calls into a replica, and stops the replica if the call finds corruption."""
@@ -130,10 +130,12 @@ def fold_producers(replica: Replica, position: Position) -> Job[bytes]:
     batches, level = replica.log.beginning.producers_before(position), replica.producers.level.now
 
     def job() -> Job[bytes]:
-        state = ProducerState.decode(before)
-        for count, (header, ended) in enumerate(batches):
-            state.append(header, Position(header.leader_epoch, header.end_offset), ended)
-            if count % HEADERS == 0:
+        state, nbytes = ProducerState.decode(before), STEP_BYTES
+        for run in batches:
+            state.append_all(run)
+            nbytes += max(len(run), MIN_RUN_BYTES)
+            if nbytes >= STEP_BYTES:
+                nbytes = 0
                 yield
         state.keep(known)
         state.transactions.aborted.forget(position.offset)

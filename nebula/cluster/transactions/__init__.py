@@ -14,6 +14,7 @@ Clients use one of two protocol versions, and each keeps its own whatever the cl
 producer keeps its epoch over many transactions. In the newer one (KIP-890) each end gives it the next epoch, so that a
 late batch of one transaction cannot enter the next.
 
+- `delegation`: how partition leaders add partitions without a request for each.
 - `records`: the records of that topic.
 - `reservations`: how an open transaction gains partitions without a record for each.
 - `transitions`: one row as a value, and what each request makes of it, or why it is refused.

@@ -43,14 +43,14 @@ bool batch_continues_log(const uint8_t *batch, int64_t available, int64_t offset
            && batch[BATCH_MAGIC] == CURRENT_MAGIC && batch_offset_count(batch) > 0 && batch_has_valid_crc(batch);
 }
 
-bool batch_has_keys(const uint8_t *batch, int64_t oldest_ms) {
+static bool records_have_keys(const uint8_t *batch, struct iovec data, int64_t oldest_ms) {
     int64_t base_ms = batch_base_timestamp(batch);
-    if (batch_attributes(batch) & ATTRIBUTE_COMPRESSION || base_ms < 0 || batch_max_timestamp(batch) < base_ms) {
+    if (base_ms < 0 || batch_max_timestamp(batch) < base_ms) {
         return false;
     }
     int64_t span_ms = batch_max_timestamp(batch) - base_ms;
     int64_t largest_delta = -1;
-    Reader records = reader_of(batch + BATCH_HEADER_SIZE, (size_t)batch_size(batch) - BATCH_HEADER_SIZE);
+    Reader records = reader_of(data.iov_base, data.iov_len);
     for (int32_t left = batch_record_count(batch); left > 0; left--) {
         int64_t length = read_varint(&records);
         const uint8_t *start = read_bytes(&records, length);
@@ -68,6 +68,21 @@ bool batch_has_keys(const uint8_t *batch, int64_t oldest_ms) {
         largest_delta = MAX_OF(largest_delta, delta);
     }
     return is_read_completely(&records) && largest_delta == span_ms;
+}
+
+bool batch_has_keys(const uint8_t *batch, int64_t oldest_ms, PyObject *decompress) {
+    struct iovec data = part_of(batch + BATCH_HEADER_SIZE, (size_t)batch_size(batch) - BATCH_HEADER_SIZE);
+    int codec = batch_attributes(batch) & ATTRIBUTE_COMPRESSION;
+    if (!codec) {
+        return records_have_keys(batch, data, oldest_ms);
+    }
+    if (decompress == Py_None || PyErr_Occurred()) {
+        return false;
+    }
+    PyObject *plain = PyObject_CallFunction(decompress, "iN", codec, new_bytes(data.iov_base, data.iov_len));
+    bool has_keys = plain && plain != Py_None && as_bytes(plain, &data) && records_have_keys(batch, data, oldest_ms);
+    Py_DecRef(plain);
+    return has_keys;
 }
 
 static PyObject *follow(const uint8_t *data, Py_ssize_t size, int64_t offset, int64_t term, int64_t mark_interval) {

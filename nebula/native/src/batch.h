@@ -82,6 +82,15 @@ int64_t batch_newest_timestamp(const uint8_t *batch);
 bool batch_has_valid_crc(const uint8_t *batch);
 bool batch_is_transaction_marker(const uint8_t *batch);
 
+/* Fields of a whole transaction marker, counted from its end: compaction may lengthen the timestamp before them. */
+static inline bool marker_is_commit(const uint8_t *marker) {
+    return marker[batch_size(marker) - 9];
+}
+
+static inline int32_t marker_coordinator_epoch(const uint8_t *marker) {
+    return load_i32(marker + batch_size(marker) - 5);
+}
+
 /* Whether the header's term may follow `term`: only a term marker has a higher one. The checksum does not cover it. */
 static inline bool batch_continues_term(const uint8_t *batch, int64_t term) {
     if (batch_offset_count(batch) > 0) {
@@ -93,9 +102,9 @@ static inline bool batch_continues_term(const uint8_t *batch, int64_t term) {
 /* Whether the `available` bytes begin with a whole, valid batch that continues a log at `offset` in `term`. */
 bool batch_continues_log(const uint8_t *batch, int64_t available, int64_t offset, int64_t term);
 
-/* Whether every record of a whole, uncompressed batch has a key and a timestamp from `oldest_ms` on, and the header has
-   the largest timestamp. Compacted topics require this (nebula/cluster/admission.py). */
-bool batch_has_keys(const uint8_t *batch, int64_t oldest_ms);
+/* Whether every record of a whole batch has a key and a timestamp from `oldest_ms` on, and the header has the largest
+   timestamp. Compacted topics require this (nebula/cluster/admission.py). `decompress` is that of WaitLimits. */
+bool batch_has_keys(const uint8_t *batch, int64_t oldest_ms, PyObject *decompress);
 
 PYTHON_FUNCTION(follow);
 PYTHON_FUNCTION(verify);

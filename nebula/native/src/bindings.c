@@ -26,17 +26,12 @@ static void free_fast_path(PyObject *capsule) {
     }
     partitions_free(fp);
     void *allocations[] = {
-        fp->connections.items,      fp->with_pending_acks.items,
-        fp->waiting_fetchers.items, fp->woken_fetchers.items,
-        fp->deferred.items,         fp->changed.items,
-        fp->appended.items,         fp->urgent.items,
-        fp->journal.table.data,     fp->journal.head.data,
-        fp->journal.parts.items,    fp->heard.items,
-        fp->in_turn.items,          fp->to_sync.items,
-        fp->sending.items,          fp->produce_topics.items,
-        fp->produce_batches.items,  fp->deferred_messages.items,
-        fp->gathered.data,          fp->fetch_response.data,
-        fp->tls_buffer.data,        fp,
+        fp->connections.items,     fp->with_pending_acks.items, fp->waiting_fetchers.items, fp->woken_fetchers.items,
+        fp->deferred.items,        fp->changed.items,           fp->appended.items,         fp->urgent.items,
+        fp->journal.table.data,    fp->journal.head.data,       fp->journal.parts.items,    fp->heard.items,
+        fp->in_turn.items,         fp->to_sync.items,           fp->sending.items,          fp->produce_topics.items,
+        fp->produce_batches.items, fp->deferred_messages.items, fp->gathered.data,          fp->fetch_response.data,
+        fp->tls_buffer.data,       fp->marker_batches.data,     fp->marker_results.items,   fp,
     };
     for (size_t i = 0; i < LENGTH(allocations); i++) {
         free(allocations[i]);
@@ -55,6 +50,8 @@ PYTHON_FUNCTION(new_fast_path) {
 static void attach(Partition *partition, const Attachment *attachment, const BatchLimits *admission) {
     clear_reference(&partition->producers);
     partition->producers = new_reference(attachment->producers);
+    clear_reference(&partition->last_ends);
+    partition->last_ends = new_reference(attachment->last_ends);
     partition->is_attached = true;
     partition->is_leader = admission != NULL;
     partition->admission = admission ? *admission : (BatchLimits){0};
@@ -162,8 +159,7 @@ PYTHON_FUNCTION(set_readable) {
     }
     Partition *partition = partition_with_segment(fp, &segment);
     if (partition) {
-        partition->is_readable = true;
-        partition->first_unstable = log.first_unstable;
+        partition->is_readable = transactions_set_unstable(partition, log.unstable);
         partition->aborted_until = log.aborted_until;
         partition_set_commit(fp, partition, log.commit);
         fetch_wake_readers(fp, partition);

@@ -38,39 +38,66 @@
     X(int64_t, write_caching) \
     X(int64_t, round)         \
     X(PyObject *, producers)  \
-    X(PyObject *, peers)
+    X(PyObject *, peers)      \
+    X(PyObject *, last_ends)
 
 #define Submission_FIELDS(X) \
     X(int64_t, group)        \
     X(PyObject *, batches)   \
     X(int64_t, capacity)
 
-#define ReadableLog_FIELDS(X)  \
-    X(PyObject *, segment)     \
-    X(int64_t, commit)         \
-    X(int64_t, first_unstable) \
+#define ReadableLog_FIELDS(X) \
+    X(PyObject *, segment)    \
+    X(int64_t, commit)        \
+    X(PyObject *, unstable)   \
     X(int64_t, aborted_until)
 
-#define PartitionProgress_FIELDS(X) \
-    X(int64_t, end_offset)          \
-    X(int64_t, nbytes)              \
-    X(int64_t, batches)             \
-    X(int64_t, newest_ms)           \
-    X(int64_t, last_position)       \
-    X(int64_t, last_crc)            \
-    X(int64_t, journaled_size)      \
-    X(PyObject *, marks)            \
-    X(int64_t, producers_grown)     \
-    X(PyObject *, unrecorded)       \
-    X(int64_t, persisted)           \
-    X(int64_t, is_deferred)         \
-    X(int64_t, commit)              \
-    X(PyObject *, replies)          \
-    X(int64_t, write_errno)         \
-    X(PyObject *, unwritten)        \
-    X(int64_t, fetches)             \
-    X(int64_t, fetched_records)     \
+#define PartitionProgress_FIELDS(X)   \
+    X(int64_t, end_offset)            \
+    X(int64_t, nbytes)                \
+    X(int64_t, newest_ms)             \
+    X(int64_t, last_position)         \
+    X(int64_t, last_crc)              \
+    X(int64_t, journaled_size)        \
+    X(PyObject *, marks)              \
+    X(int64_t, producers_grown)       \
+    X(PyObject *, transaction_events) \
+    X(PyObject *, awaited_markers)    \
+    X(int64_t, persisted)             \
+    X(int64_t, is_deferred)           \
+    X(int64_t, commit)                \
+    X(PyObject *, replies)            \
+    X(int64_t, write_errno)           \
+    X(PyObject *, unwritten)          \
+    X(int64_t, produced_batches)      \
+    X(int64_t, produced_records)      \
+    X(int64_t, produced_bytes)        \
+    X(int64_t, fetches)               \
+    X(int64_t, fetched_records)       \
     X(int64_t, fetched_bytes)
+
+#define TransactionPermit_FIELDS(X) \
+    X(PyObject *, name)             \
+    X(int64_t, epoch)               \
+    X(PyObject *, groups)
+
+#define UnstableTransaction_FIELDS(X) \
+    X(int64_t, producer_id)           \
+    X(int64_t, first_offset)          \
+    X(int64_t, marker_offset)
+
+#define MarkerRequest_FIELDS(X) \
+    X(int64_t, number)          \
+    X(int64_t, group)           \
+    X(PyObject *, batch)
+
+#define AwaitedMarker_FIELDS(X) \
+    X(int64_t, number)          \
+    X(int64_t, end_offset)
+
+#define MarkerResult_FIELDS(X) \
+    X(int64_t, number)         \
+    X(int64_t, is_committed)
 
 #define Endpoint_FIELDS(X)   \
     X(int64_t, fd)           \
@@ -157,13 +184,17 @@
     X(int64_t, min_sync_bytes)     \
     X(int64_t, max_deferred_bytes) \
     X(PyObject *, journal)         \
-    X(PyObject *, submissions)
+    X(PyObject *, submissions)     \
+    X(PyObject *, markers)         \
+    X(PyObject *, permits)         \
+    X(PyObject *, decompress)
 
 #define WaitReport_FIELDS(X)     \
     X(PyObject *, changed)       \
     X(PyObject *, appended)      \
     X(PyObject *, urgent)        \
     X(PyObject *, leftovers)     \
+    X(PyObject *, markers)       \
     X(PyObject *, heard)         \
     X(PyObject *, produce_times) \
     X(PyObject *, fetch_times)   \
@@ -185,25 +216,30 @@
     X(int64_t, ERR_clear_error) \
     X(int64_t, ERR_get_error)
 
-#define BOUNDARY_TYPES(X) \
-    X(PeerState)          \
-    X(ActiveSegment)      \
-    X(BatchLimits)        \
-    X(Attachment)         \
-    X(Submission)         \
-    X(ReadableLog)        \
-    X(PartitionProgress)  \
-    X(Endpoint)           \
-    X(ConnectionSetup)    \
-    X(TopicGrant)         \
-    X(FetchPosition)      \
-    X(FetcherSetup)       \
-    X(PendingAck)         \
-    X(Released)           \
-    X(JournalLease)       \
-    X(DeferredEntries)    \
-    X(WaitLimits)         \
-    X(WaitReport)         \
+#define BOUNDARY_TYPES(X)  \
+    X(PeerState)           \
+    X(ActiveSegment)       \
+    X(BatchLimits)         \
+    X(Attachment)          \
+    X(Submission)          \
+    X(ReadableLog)         \
+    X(PartitionProgress)   \
+    X(TransactionPermit)   \
+    X(UnstableTransaction) \
+    X(MarkerRequest)       \
+    X(AwaitedMarker)       \
+    X(MarkerResult)        \
+    X(Endpoint)            \
+    X(ConnectionSetup)     \
+    X(TopicGrant)          \
+    X(FetchPosition)       \
+    X(FetcherSetup)        \
+    X(PendingAck)          \
+    X(Released)            \
+    X(JournalLease)        \
+    X(DeferredEntries)     \
+    X(WaitLimits)          \
+    X(WaitReport)          \
     X(TlsFunctions)
 
 /* Declares the struct and two functions for each type.

@@ -10,7 +10,7 @@
        fetch.c       Fetch requests and sessions          fetch_response.c  when and what a fetch gets
        fetch_read.c  reading a segment for a fetch        bindings.c        the functions that Python calls
        linux_io.c    system calls and the event loop      simulated_io.c    the same for the simulator
-       deferred.c    batches that a thread syncs
+       deferred.c    batches that a thread syncs          transactions.c    first batches, markers, stable offsets
 
    Invariants:
 
@@ -84,14 +84,17 @@ typedef struct {
 /* What has happened to a partition since Python last took its progress. */
 typedef struct {
     int64_t nbytes;
-    int64_t batches;
     int64_t journaled_size; /* frames of the journal hold the segment up to here; 0 if none was written */
     int64_t producers_grown;
     VECTOR(IndexMark) marks;
-    Buffer unrecorded;      /* TRANSACTION_MARKER_SIZE bytes of each batch whose producer Python has to record */
+    Buffer transaction_events;
+    VECTOR(AwaitedMarker) awaited_markers;
     bool is_left_to_python; /* Python has to sync some of these bytes */
     int write_errno;
     PyObject *unwritten;
+    int64_t produced_batches;
+    int64_t produced_records;
+    int64_t produced_bytes;
     int64_t fetches;
     int64_t fetched_records;
     int64_t fetched_bytes;
@@ -121,6 +124,7 @@ typedef struct Partition {
     bool write_caching;
     BatchLimits admission;
     PyObject *producers;
+    PyObject *last_ends;
     int64_t next_offset; /* includes the batches accepted in this turn */
     int64_t capacity;    /* bytes that may still be accepted */
     int64_t newest_ms;
@@ -135,6 +139,7 @@ typedef struct Partition {
 
     /* While it is readable, attached or not. */
     bool is_readable;
+    VECTOR(UnstableTransaction) unstable;
     int64_t first_unstable;
     int64_t aborted_until;
     Cursor latest_read;
@@ -283,6 +288,8 @@ struct FastPath {
     Partitions appended;
     Partitions urgent;
     Connections heard;
+    Buffer marker_batches;
+    VECTOR(MarkerResult) marker_results;
     Histogram produce_times;
     Histogram fetch_times;
     Histogram sync_times;
@@ -322,6 +329,10 @@ void partition_mark_changed(FastPath *fp, Partition *partition);
 /* Python has to take the progress as soon as it runs. */
 void partition_mark_urgent(FastPath *fp, Partition *partition);
 void partition_join_turn(FastPath *fp, Partition *partition);
+/* Gives a batch the leader's next offset and its term. */
+void partition_stamp(const Partition *partition, uint8_t *batch);
+/* Adds a stamped batch to the state of its producer. */
+void partition_record_producer(FastPath *fp, Partition *partition, const uint8_t *batch);
 /* Adds stamped batches to the turn. They must stay where they are until it ends. */
 void partition_accept(FastPath *fp, Partition *partition, struct iovec batches, int64_t end_offset);
 /* Appends whole batches to the segment. On a full disk the partition is detached; any other error is fatal. */
@@ -365,6 +376,23 @@ bool produce_take_request(FastPath *fp, Connection *connection, Reader request);
 void produce_send_responses(FastPath *fp);
 /* Returns a list of PendingAck and forgets them. */
 PyObject *produce_release(FastPath *fp, Connection *connection);
+
+/* transactions.c */
+
+/* Whether a permit for the transactional id `name` covers this first batch. */
+bool transactions_may_begin(const FastPath *fp, const Partition *partition, struct iovec name, const uint8_t *batch);
+/* Uses that permit for the stamped batch. */
+void transactions_begin(const FastPath *fp, Partition *partition, const uint8_t *batch);
+/* Takes Python's list of UnstableTransaction. Returns false with an exception. */
+bool transactions_set_unstable(Partition *partition, PyObject *list);
+/* Recomputes `first_unstable` for the partition's commit. */
+void transactions_update_stable(Partition *partition);
+/* Adds the markers that Python has requested to the wait's first turn. */
+void transactions_take_markers(FastPath *fp);
+void transactions_report_committed(FastPath *fp, Partition *partition);
+/* These return lists of MarkerResult and of AwaitedMarker. */
+PyObject *transactions_take_results(FastPath *fp);
+PyObject *transactions_list_awaited(const Unreported *unreported);
 
 /* replication.c */
 

@@ -1,6 +1,8 @@
 /* The partitions that the fast path knows: their table, their segments and commits, and their progress for Python. */
 #include "fetch.h"
 
+#include "producers.h"
+
 #include <errno.h>
 
 enum {
@@ -8,6 +10,7 @@ enum {
     /* After so many bytes Python takes the progress: a leader's, to check the followers' windows. */
     MAX_UNREPORTED_LEADER_BYTES = 1 << 20,
     MAX_UNREPORTED_FOLLOWER_BYTES = 8 << 20,
+    MAX_UNREPORTED_EVENT_BYTES = 8 << 10,
 };
 
 static Partition **slot_of(FastPath *fp, int64_t group) {
@@ -44,9 +47,12 @@ static void free_slot(Partition **slot) {
     Partition *partition = *slot;
     *slot = partition->next;
     clear_reference(&partition->producers);
+    clear_reference(&partition->last_ends);
     clear_reference(&partition->unreported.unwritten);
     free(partition->unreported.marks.items);
-    free(partition->unreported.unrecorded.data);
+    free(partition->unreported.transaction_events.data);
+    free(partition->unreported.awaited_markers.items);
+    free(partition->unstable.items);
     free(partition->deferred.batches.data);
     free(partition->batches.items);
     free(partition->readers.items);
@@ -94,6 +100,20 @@ void partition_join_turn(FastPath *fp, Partition *partition) {
     }
 }
 
+void partition_stamp(const Partition *partition, uint8_t *batch) {
+    store_i64(batch + BATCH_BASE_OFFSET, partition->next_offset);
+    store_i32(batch + BATCH_LEADER_EPOCH, partition->segment.term);
+}
+
+void partition_record_producer(FastPath *fp, Partition *partition, const uint8_t *batch) {
+    Unreported *unreported = &partition->unreported;
+    unreported->producers_grown += producers_record(partition->producers, batch, &unreported->transaction_events);
+    if (unreported->transaction_events.size >= MAX_UNREPORTED_EVENT_BYTES) {
+        partition_mark_urgent(fp, partition);
+        fp->needs_python = true;
+    }
+}
+
 void partition_accept(FastPath *fp, Partition *partition, struct iovec batches, int64_t end_offset) {
     partition_join_turn(fp, partition);
     VECTOR_PUSH(partition->batches, batches);
@@ -115,7 +135,6 @@ static void account_for_batch(Partition *partition, const uint8_t *batch) {
     }
     partition->last_position = segment->size;
     partition->last_crc = load_u32(batch + BATCH_CRC);
-    partition->unreported.batches++;
     partition->unreported.nbytes += batch_size(batch);
     segment->size += batch_size(batch);
     segment->end_offset = batch_end_offset(batch);
@@ -154,6 +173,7 @@ void partition_set_commit(FastPath *fp, Partition *partition, int64_t commit) {
     if (commit > partition->commit) {
         partition->commit = commit;
         fp->acks_may_be_due |= partition->pending_acks > 0;
+        transactions_update_stable(partition);
         fetch_wake_readers(fp, partition);
     }
 }
@@ -165,6 +185,7 @@ void partition_commit(FastPath *fp, Partition *partition, int64_t commit) {
         fp->needs_python = true;
     }
     partition_set_commit(fp, partition, commit);
+    transactions_report_committed(fp, partition);
 }
 
 /* All of these offsets are of the leader's own term (acknowledgement rule 1). */
@@ -234,26 +255,30 @@ PyObject *partition_take_progress(Partition *partition) {
     PyObject *progress = pack_PartitionProgress((PartitionProgress){
         .end_offset = partition->segment.end_offset,
         .nbytes = taken.nbytes,
-        .batches = taken.batches,
         .newest_ms = partition->newest_ms,
         .last_position = partition->last_position,
         .last_crc = partition->last_crc,
         .journaled_size = taken.journaled_size,
         .marks = list_marks(&taken),
         .producers_grown = taken.producers_grown,
-        .unrecorded = new_bytes(taken.unrecorded.data, taken.unrecorded.size),
+        .transaction_events = new_bytes(taken.transaction_events.data, taken.transaction_events.size),
+        .awaited_markers = transactions_list_awaited(&taken),
         .persisted = partition->persisted,
         .is_deferred = deferred_reaches_end(partition),
         .commit = partition->commit,
         .replies = take_replies(partition),
         .write_errno = taken.write_errno,
         .unwritten = taken.unwritten ? taken.unwritten : new_reference(Py_None),
+        .produced_batches = taken.produced_batches,
+        .produced_records = taken.produced_records,
+        .produced_bytes = taken.produced_bytes,
         .fetches = taken.fetches,
         .fetched_records = taken.fetched_records,
         .fetched_bytes = taken.fetched_bytes,
     });
     free(taken.marks.items);
-    free(taken.unrecorded.data);
+    free(taken.transaction_events.data);
+    free(taken.awaited_markers.items);
     return progress;
 }
 

@@ -20,7 +20,7 @@ typedef struct {
     bool flexible;
     int32_t correlation_id;
     struct iovec identity; /* the bytes from the client id to the transactional id */
-    bool is_transactional;
+    struct iovec transactional_id;
     bool has_response; /* acks is not 0 */
     int64_t allowance;
     bool lacks_grant;
@@ -46,8 +46,8 @@ static bool read_request_header(ProduceRequest *request) {
     if (size < -1 || is_overlong_null) {
         return false;
     }
-    read_bytes(reader, MAX_OF(size, 0));
-    request->is_transactional = size > 0;
+    size = MAX_OF(size, 0);
+    request->transactional_id = part_of(read_bytes(reader, size), (size_t)size);
     request->identity = part_of(identity, (size_t)(reader->at - identity));
     int16_t acks = read_i16(reader);
     read_i32(reader); /* timeout */
@@ -62,12 +62,22 @@ static bool has_ordinary_header(const uint8_t *batch, int64_t size) {
            && count <= MAX_RECORDS && count <= MAX_RECORDS_PER_BYTE * size && batch_record_count(batch) == count;
 }
 
-/* The first batch of a transaction is left to Python, which asks the coordinator. */
-static bool continues_producer(const ProduceRequest *request, PyObject *producers, const uint8_t *batch) {
-    if (batch_is_transactional(batch) && !(request->is_transactional && producers_in_transaction(producers, batch))) {
+static bool begins_transaction(const Partition *partition, const uint8_t *batch) {
+    return batch_is_transactional(batch) && !producers_in_transaction(partition->producers, batch);
+}
+
+/* Without a permit, the first batch of a transaction is left to Python, which asks the coordinator. */
+static bool continues_producer(const FastPath *fp, const ProduceRequest *request, const Partition *partition,
+                               const uint8_t *batch) {
+    if (batch_is_transactional(batch) && !request->transactional_id.iov_len) {
         return false;
     }
-    return batch_producer_id(batch) < 0 || (batch_base_sequence(batch) >= 0 && producers_is_next(producers, batch));
+    if (begins_transaction(partition, batch)
+        && !transactions_may_begin(fp, partition, request->transactional_id, batch)) {
+        return false;
+    }
+    return batch_producer_id(batch) < 0
+           || (batch_base_sequence(batch) >= 0 && producers_is_next(partition->producers, batch));
 }
 
 static int64_t wall_ms(const FastPath *fp) {
@@ -77,7 +87,7 @@ static int64_t wall_ms(const FastPath *fp) {
 static bool is_admitted(const FastPath *fp, const BatchLimits *admission, const uint8_t *batch) {
     if (admission->sets_append_time) { /* the producer's timestamps do not matter */
         return batch_size(batch) <= admission->max_batch_bytes && batch_has_valid_crc(batch)
-               && (!admission->requires_keys || batch_has_keys(batch, 0));
+               && (!admission->requires_keys || batch_has_keys(batch, 0, fp->limits.decompress));
     }
     int64_t now_ms = wall_ms(fp);
     int64_t oldest_ms = now_ms - admission->max_age_ms;
@@ -85,7 +95,7 @@ static bool is_admitted(const FastPath *fp, const BatchLimits *admission, const 
     int64_t max_ms = batch_max_timestamp(batch);
     return batch_size(batch) <= admission->max_batch_bytes && max_ms >= 0 && oldest_ms <= base_ms && base_ms <= max_ms
            && max_ms - now_ms <= admission->max_ahead_ms && batch_has_valid_crc(batch)
-           && (!admission->requires_keys || batch_has_keys(batch, oldest_ms));
+           && (!admission->requires_keys || batch_has_keys(batch, oldest_ms, fp->limits.decompress));
 }
 
 static bool read_partition(FastPath *fp, ProduceRequest *request, const TopicGrant *grant) {
@@ -102,7 +112,7 @@ static bool read_partition(FastPath *fp, ProduceRequest *request, const TopicGra
     partition->request_number = fp->request_number;
     request->allowance -= size;
     if (size < BATCH_HEADER_SIZE || size > partition->capacity || request->allowance < 0
-        || !has_ordinary_header(batch, size) || !continues_producer(request, partition->producers, batch)
+        || !has_ordinary_header(batch, size) || !continues_producer(fp, request, partition, batch)
         || !is_admitted(fp, &partition->admission, batch)) {
         return false;
     }
@@ -159,15 +169,17 @@ static void set_append_time(uint8_t *batch, int64_t now_ms) {
 static void accept_batch(FastPath *fp, const ProduceBatch *accepted) {
     Partition *partition = accepted->partition;
     uint8_t *batch = accepted->batch;
-    store_i64(batch + BATCH_BASE_OFFSET, partition->next_offset);
-    store_i32(batch + BATCH_LEADER_EPOCH, partition->segment.term);
+    partition_stamp(partition, batch);
     if (partition->admission.sets_append_time) {
         set_append_time(batch, wall_ms(fp));
     }
-    if (batch_producer_id(batch) >= 0) {
-        partition->unreported.producers_grown +=
-            producers_record(partition->producers, batch, batch_is_transactional(batch));
+    if (begins_transaction(partition, batch)) {
+        transactions_begin(fp, partition, batch);
     }
+    partition_record_producer(fp, partition, batch);
+    partition->unreported.produced_batches++;
+    partition->unreported.produced_records += batch_offset_count(batch);
+    partition->unreported.produced_bytes += (int64_t)accepted->size;
     partition_accept(fp, partition, part_of(batch, accepted->size), batch_end_offset(batch));
 }
 

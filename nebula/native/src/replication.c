@@ -2,8 +2,6 @@
    `nebula/broker/network/peers.py` that of the frames. */
 #include "fast_path.h"
 
-#include "producers.h"
-
 enum {
     FRAME_RAFT = 'R',
     FRAME_BEAT = 'B'
@@ -39,37 +37,11 @@ enum {
     REPLY_FIELDS
 };
 
-enum {
-    MAX_UNRECORDED_BATCHES = 256
-};
-
 _Static_assert(FRAME_LENGTH_SIZE + MESSAGE_HEADER_SIZE + 8 * APPEND_FIELDS <= RAFT_HEADER_CAPACITY, "raft_header");
 
 static void read_fields(Reader *reader, int64_t *fields, size_t count) {
     for (size_t i = 0; i < count; i++) {
         fields[i] = read_i64(reader);
-    }
-}
-
-/* Only Python knows which transactions are open. So it records a batch that begins or ends one, and all later batches
-   until it has done so. */
-static void record_producer(FastPath *fp, Partition *partition, const uint8_t *batch) {
-    bool is_transactional = batch_is_transactional(batch);
-    if (!is_transactional && batch_producer_id(batch) < 0) {
-        return;
-    }
-    Buffer *unrecorded = &partition->unreported.unrecorded;
-    if (!unrecorded->size && !batch_is_control(batch)
-        && (!is_transactional || producers_in_transaction(partition->producers, batch))) {
-        partition->unreported.producers_grown += producers_record(partition->producers, batch, is_transactional);
-        return;
-    }
-    uint8_t *copy = buffer_extend(unrecorded, TRANSACTION_MARKER_SIZE);
-    memset(copy, 0, TRANSACTION_MARKER_SIZE);
-    memcpy(copy, batch, batch_is_control(batch) ? TRANSACTION_MARKER_SIZE : BATCH_HEADER_SIZE);
-    if (unrecorded->size >= MAX_UNRECORDED_BATCHES * TRANSACTION_MARKER_SIZE) {
-        partition_mark_urgent(fp, partition);
-        fp->needs_python = true;
     }
 }
 
@@ -106,7 +78,7 @@ static bool take_append(FastPath *fp, Partition *partition, Reader body) {
         return false;
     }
     for (int64_t at = 0; at < size; at += batch_size(body.at + at)) {
-        record_producer(fp, partition, body.at + at);
+        partition_record_producer(fp, partition, body.at + at);
     }
     partition_accept(fp, partition, batches, end_offset);
     partition->round = MAX_OF(partition->round, fields[APPEND_ROUND]);

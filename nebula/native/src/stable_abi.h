@@ -99,6 +99,7 @@ extern int PyModule_AddIntConstant(PyObject *, const char *, long);
 extern int PyObject_GetBuffer(PyObject *, Py_buffer *, int);
 extern void PyBuffer_Release(Py_buffer *);
 extern int PyObject_IsTrue(PyObject *);
+extern PyObject *PyObject_CallFunction(PyObject *, const char *, ...);
 extern PyObject *PyObject_CallMethod(PyObject *, const char *, const char *, ...);
 extern PyObject *PyIter_Next(PyObject *);
 extern PyObject *PyLong_FromLongLong(long long);

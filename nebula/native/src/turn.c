@@ -151,6 +151,7 @@ bool wait_begin(FastPath *fp, const IoOps *io, PyObject *limits) {
     deferred_acknowledge(fp);
     send_responses(fp); /* those that Python's commits and syncs have made due */
     take_submissions(fp);
+    transactions_take_markers(fp);
     return true;
 }
 
@@ -189,6 +190,7 @@ PyObject *wait_end(FastPath *fp) {
         .appended = take_groups(&fp->appended),
         .urgent = take_groups(&fp->urgent),
         .leftovers = leftovers,
+        .markers = transactions_take_results(fp),
         .heard = take_heard(&fp->heard),
         .produce_times = take_histogram(&fp->produce_times),
         .fetch_times = take_histogram(&fp->fetch_times),

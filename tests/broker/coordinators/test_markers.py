@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators.transaction_coordinators import MARKERS_CALL
+from nebula.broker.coordinators.transaction_markers import MARKERS_CALL
 from nebula.broker.network.outgoing_calls import PeerGone
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions import ProducerEpoch, TransactionStatus

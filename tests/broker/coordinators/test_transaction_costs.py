@@ -3,16 +3,28 @@
 from __future__ import annotations
 
 from collections import Counter
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula import native
 from nebula.broker.coordinators import transaction_coordinators
 from nebula.broker.coordinators.coalescing import Coalescer
-from nebula.broker.coordinators.transaction_coordinators import ENTER_CALL, LATE_S, MARKERS_CALL, VERIFY_CALL
+from nebula.broker.coordinators.transaction_coordinators import (
+    DELEGATE_CALL,
+    ENTER_CALL,
+    LATE_S,
+    RECALL_CALL,
+    RECALL_S,
+    VERIFY_CALL,
+)
+from nebula.broker.coordinators.transaction_markers import MARKERS_CALL
 from nebula.broker.coordinators.transaction_shard import RESERVATION_S, TransactionShard
 from nebula.broker.network.peer_calls import PeerCalls
+from nebula.broker.replicas.replica import Appends
+from nebula.cluster.transactions.delegation import MIN_PARTITIONS
 from nebula.cluster.transactions.reservations import ALWAYS_RESERVED, reserve
 from nebula.levels import NEWEST
 from nebula.model import NotLeading, TopicPartition
@@ -21,6 +33,8 @@ from nebula.records.record import build_batch
 from nebula.testing.history.transactions import RecordedTransactions
 from nebula.wire import errors
 from tests.broker.kafka.test_transactions import NAME, TransactionTestCase
+from tests.native.test_functions import compiled_extension
+from tests.simulator.cluster import reactor
 from tests.simulator.cluster.scene import Scene
 from tests.simulator.cluster.transactors import ADD, END, PRODUCE, TOPIC, Transactor
 
@@ -87,7 +101,9 @@ class ClusterTests(SynchronousTestCase):
         def cost(producer: Producer, *, together: bool) -> list[int]:
             counts.clear()
             scene.do(producer.transact(together=together))
-            return [counts[name] for name in ("commits", ENTER_CALL, VERIFY_CALL, MARKERS_CALL)]
+            return [
+                counts[name] for name in ("commits", ENTER_CALL, VERIFY_CALL, DELEGATE_CALL, RECALL_CALL, MARKERS_CALL)
+            ]
 
         self.patch(TransactionShard, "write", written)
         self.patch(PeerCalls, "answer", answered)
@@ -98,12 +114,31 @@ class ClusterTests(SynchronousTestCase):
             for producer in (older, newer):
                 scene.do(producer._take_over(), producer.transact(together=False))
             # The third commit is the record of the complete transaction, which no request waits for.
-            self.assertEqual(cost(older, together=True), [3, 0, 2, 2])
-            self.assertEqual(cost(older, together=False), [3, 0, 2, 2])
-            self.assertEqual(cost(newer, together=True), [3, 2, 0, 2])
-            self.assertEqual(cost(newer, together=False), [3, WIDE * 2 // 3, 0, 2])  # one call for each request
+            for together in (True, False):
+                self.assertEqual(cost(older, together=together), [3, 0, 2, 0, 0, 2])
+            for together in (True, False):
+                self.assertEqual(cost(newer, together=together), [3, 0, 0, 2, 2 * (not together), 2])
             self.patch(transaction_coordinators, "TRANSACTION_PARTITIONS", NEWEST + 1)  # as beside a node of 0.3.0
-            self.assertEqual(cost(older, together=True), [3, 2, 0, 2])
+            self.assertEqual(cost(older, together=True), [3, 2, 0, 0, 0, 2])
+            self.assertEqual(cost(newer, together=False), [3, WIDE * 2 // 3, 0, 0, 0, 2])  # one call for each request
+
+    def test_python_handles_one_batch_for_each_leader(self) -> None:
+        """If this failed, Python would append each partition's first batch and its marker, or a permit would outlive its markers."""
+        self.patch(native, "EXTENSION", compiled_extension())
+        self.patch(reactor, "WITH_FAST_PATH", 1.0)
+        self.patch(reactor, "UNREST", (0.0,))
+        with Scene() as scene:
+            scene.do(scene.admin.create_topic(TOPIC, WIDE, 3))
+            scene.heal()
+            paths = [member.node.peers.fast_path for member in scene.members.values()]
+            for newer in (False, True):
+                producer = Producer(scene, f"p{newer}", newer, RecordedTransactions())
+                scene.do(producer._take_over(), *(producer.transact(together=False) for _ in range(4)))
+                before, patch = sum(path.produces for path in paths), self.patch(Appends, "end_transaction", None)
+                scene.do(producer.transact(together=False))
+                patch.restore()
+                self.assertEqual(sum(path.produces for path in paths) - before, WIDE - 3, newer)
+                self.assertEqual([path.permits for path in paths], [{}] * 3)
 
 
 class WideTestCase(TransactionTestCase):
@@ -218,6 +253,78 @@ class ReservationTests(WideTestCase):
         self.assertEqual(len(reserve(many, one, frozenset(), lambda _topic: 3000)), 3000)
 
 
+class DelegationTests(WideTestCase):
+    """A producer whose previous transaction had the first `MIN_PARTITIONS` partitions, and whose next one has begun in partition 0."""
+
+    newer = True
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.assertEqual({*map(self.first, range(MIN_PARTITIONS)), self.end(), self.first(0)}, {0})
+        self.coordinators = self.node.transactions
+
+    def newly_used(self) -> list[int]:
+        return self.used()[MIN_PARTITIONS:]
+
+    def delegate(self, node: str) -> int:
+        """Ask for a permit, and return its size."""
+        return len(self.coordinators.shard(NAME).delegate(NAME, (self.number, self.epoch), node))
+
+    def test_only_used_partitions_get_markers(self) -> None:
+        """If this failed, each partition would cost a request to the coordinator, or get a marker without having records."""
+        self.patch(self.coordinators, "enter", None)
+        self.assertEqual((self.first(9), self.first(11), self.end()), (0, 0, 0))
+        self.assertEqual((self.newly_used(), self.read(9), self.read(11)), ([9, 11], [b"a"], [b"a"]))
+
+    def test_a_recall_ends_the_permit(self) -> None:
+        """If this failed, a batch that arrives during the decision would open a transaction that nobody ends."""
+        self.assertEqual(self.first(9), 0)
+        self.assertEqual(self.coordinators._verified.recall(NAME, self.number, self.epoch), [("t", 9)])
+        self.assertEqual(self.coordinators._verified.permits, {})
+
+    def test_a_forgotten_permit_counts_as_used(self) -> None:
+        """If this failed, a leader change or a restart would leave a partition without its marker."""
+        self.assertEqual(self.first(9), 0)
+        self.coordinators._verified.permits.clear()
+        self.assertEqual((self.first(10), self.end(), self.read(9), self.read(10)), (0, 0, [b"a"], [b"a"]))
+
+    def test_a_silent_node_counts_as_a_user(self) -> None:
+        """If this failed, a node that hangs would block commits, or its partitions would get no markers."""
+        self.patch(self.coordinators, "_links", SimpleNamespace(call=lambda *_request: Deferred()))
+        self.assertEqual(self.delegate("n2"), WIDE)
+        ended = self.node.ask("EndTxn", 5, {**self.producer, "committed": True})
+        self.assertEqual(self.delegate("n3"), 0)
+        self.node.step_on(RECALL_S)
+        self.settle()
+        self.assertEqual((self.successResultOf(ended)["error_code"], self.used()), (0, [*range(WIDE)]))
+
+    def test_an_added_partition_stays(self) -> None:
+        """If this failed, a leader without a permit would accept a batch that gets no marker."""
+        self.assertEqual((self.add(9), self.end(), self.newly_used()), ([0], 0, [9]))
+
+    def test_verified_partitions_stay(self) -> None:
+        """If this failed, a permit of the older protocol would name partitions that get no marker."""
+        self.coordinators._answer(NAME, self.number, self.epoch, [("t", 0)])
+        self.assertEqual((self.end(), self.used()), (0, [*range(WIDE)]))
+
+    def test_a_fenced_producer_is_aborted_everywhere(self) -> None:
+        """If this failed, a transaction that its producer does not end would stay open in the delegated partitions."""
+        self.assertEqual(self.first(9), 0)
+        self.init()
+        self.settle()
+        self.assertEqual(self.node.replicas.by_name["t", 9].producers.state.transactions.open, {})
+        self.assertEqual((self.read(9), self.first(10)), ([], errors.INVALID_PRODUCER_EPOCH))
+
+    def test_the_next_coordinator_ends_it(self) -> None:
+        """If this failed, a failover would leave the delegated partitions without markers."""
+        self.fail_over()
+        self.assertEqual((self.first(9), self.end(), self.read(9)), (0, 0, [b"a"]))
+
+    def test_no_permit_after_a_small_transaction(self) -> None:
+        """If this failed, small transactions would pay for recalls."""
+        self.assertEqual((self.end(), self.first(0), self.delegate("n2")), (0, 0, 0))
+
+
 class VerificationTests(WideTestCase):
     """In the older protocol, one verification serves all partitions of a transaction."""
 
@@ -230,7 +337,7 @@ class VerificationTests(WideTestCase):
         """If this failed, a late batch would follow a marker that another leader wrote, and open a transaction that nobody ends."""
         self.add(0, 1)
         self.first(0)
-        self.patch(self.node.transactions.markers, "_ending", lambda _producer_id: None)  # as if others wrote them
+        self.patch(self.node.transactions.markers, "_ending", lambda *_marker: None)  # as if others wrote them
         self.end()
         replica = self.node.replicas.by_name["t", 1]
         replica.step_down()

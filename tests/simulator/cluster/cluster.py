@@ -140,6 +140,7 @@ class SimulatedCluster:
                 patched.enter_context(
                     mock.patch("nebula.broker.disk.commit.SLOW_FLUSH_S", 0.0015)
                 )  # more worlds defer syncs
+                patched.enter_context(mock.patch("nebula.cluster.transactions.delegation.MIN_PARTITIONS", 2))
                 for module in MEASURING:
                     patched.enter_context(mock.patch.object(module, "perf_counter", lambda: self.clock.now))
                 wall_ms = lambda _client: int((EPOCH_S + self.clock.now) * 1000)  # noqa: E731

@@ -115,7 +115,7 @@ class SimulatedReactor:
         """A real reactor waits in the fast path after every event. Here it does so only if there is something to do."""
         if (
             self.fast_path is not None
-            and (self.fast_path.partitions.submitted or self._has_synced)
+            and (self.fast_path.partitions.submitted or self.fast_path.partitions.markers.queued or self._has_synced)
             and not self._is_due
         ):
             self._is_due = True
