@@ -4,13 +4,18 @@
 
 Three nodes and the load generator run on this machine. The topic has replication factor 3, and a record is acknowledged after fsync.
 A load is PARTITIONS:RATE[:GROUPS]: four producers send RATE records per second together, or with 0 as many as are accepted. Each group
-has four members, or two if there are several groups, and commits its offsets every second.
+has four members, or two if there are several groups, and commits its offsets every second. A load can also be the name of a shape
+in `peers/traffic/shapes.py`, such as transactions or a queue, and `--loads shapes` runs all of them:
+
+    python benchmarks/traffic.py --systems nebula,nats --loads shapes
+    python benchmarks/traffic.py --systems nebula,limit --loads retention --warm-up 30 --seconds 1800 --rounds 1
 
 Each measurement has a new cluster. The systems take turns within a round, and the table has the medians of the rounds. A measurement
 counts only if every record was acknowledged and consumed, and no node has ended. "cores" is the CPU time of the three nodes together.
 
 Systems: `limit` is a C program that does only what a durable, replicated log cannot leave out; `kafka` has flush.messages=1, and
-`kafka-nosync` Kafka's default; `tls` is Nebula with TLS, SCRAM and ACLs; `python` is Nebula without the fast path.
+`kafka-nosync` Kafka's default; `tls` is Nebula with TLS, SCRAM and ACLs; `python` is Nebula without the fast path; `nats` is
+NATS JetStream with fsync, for queues. A system skips the shapes that it cannot run.
 """
 
 from __future__ import annotations
@@ -23,44 +28,37 @@ import shutil
 import signal
 import sys
 import tempfile
-from contextlib import closing
+from contextlib import closing, nullcontext
 from itertools import product
 from pathlib import Path
 from statistics import median
-from typing import NamedTuple
 
 from peers.loads import NoFigure
 from peers.network import on_equal_terms, tcp
 from peers.systems import MissingProgram
 from peers.traffic.clusters import SYSTEMS, TOPIC, start_cluster
 from peers.traffic.generators import CLIENTS, Plan, Result, command_of, generate
+from peers.traffic.shapes import COPIES, PRODUCERS, Load, parse_loads
+from peers.traffic.streams import copying, streams_classpath
 
 from nebula.testing.watched import NodeEnded
 
 LOADS = "16:2000,100:2000,1000:2000,16:2000:8,100:20000,100:0"
-PRODUCERS = 4
-HEADINGS = ("records/s", "ack p50", "ack p99", "e2e p50", "e2e p99", "cores", "generator", "MB")
-DECIMALS = (0, 1, 1, 1, 1, 2, 2, 0)
-
-
-class Load(NamedTuple):
-    partitions: int
-    rate: int
-    groups: int = 1
-
-    @classmethod
-    def parse(cls, text: str) -> Load:
-        fields = text.split(":")
-        if len(fields) not in (2, 3) or not all(map(str.isdecimal, fields)) or int(fields[0]) < PRODUCERS:
-            raise argparse.ArgumentTypeError(f"{text!r} is not PARTITIONS:RATE[:GROUPS] with at least 4 partitions")
-        return cls(*map(int, fields))
-
-    @property
-    def members(self) -> int:
-        return 2 if self.groups > 1 else 4
-
-    def __str__(self) -> str:
-        return f"{self.partitions}:{self.rate}" + (f":{self.groups}" if self.groups != 1 else "")
+HEADINGS = (
+    "records/s",
+    "ack p50",
+    "ack p99",
+    "e2e p50",
+    "e2e p99",
+    "cores",
+    "generator",
+    "MB",
+    "txn/s",
+    "replay MB/s",
+    "worst p99",
+    "MB grown",
+)
+DECIMALS = (0, 1, 1, 1, 1, 2, 2, 0, 0, 0, 1, 0)
 
 
 def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -> Result:
@@ -70,7 +68,7 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
     """
     folder = Path(tempfile.mkdtemp(dir=build))
     try:
-        with closing(start_cluster(system, folder, load.partitions, load.members, options.sync_delay_ms)) as cluster:
+        with closing(start_cluster(system, folder, load, options.sync_delay_ms)) as cluster:
             plan = Plan(
                 brokers=",".join(f"{host}:{port}" for host, port in cluster.brokers),
                 topic=TOPIC,
@@ -81,10 +79,12 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
                 members=load.members,
                 warm_up_s=options.warm_up + load.partitions / 500 + (cluster.warm_up_s if load.rate else 0),
                 seconds=options.seconds,
+                nats=system == "nats",
                 **getattr(cluster, "credentials", {}),
-            )
+            )._replace(**load.plan)
             try:
-                return generate(command_of(options.client, build), plan, cluster.pids, folder / "generator.log")
+                with copying(plan.brokers, TOPIC, COPIES, folder) if plan.consumed_topic else nullcontext():
+                    return generate(command_of(options.client, build), plan, cluster.pids, folder / "generator.log")
             finally:
                 cluster.check()
     finally:
@@ -92,15 +92,15 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
         os.sync()  # the next measurement is not to pay for this one's writeback
 
 
-def row(load: object, system: str, result: Result) -> str:
-    cells = "".join(f"{value:>11,.{decimals}f}" for value, decimals in zip(result, DECIMALS, strict=True))
-    return f"{load!s:<12}{system:<14}{cells}"
+def row(load: str, system: str, result: Result) -> str:
+    cells = "".join(f"{value:>12,.{decimals}f}" for value, decimals in zip(result, DECIMALS, strict=True))
+    return f"{load:<12}{system:<14}{cells}"
 
 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--systems", default="nebula,limit,kafka", help=f"of {', '.join(SYSTEMS)}")
-    parser.add_argument("--loads", default=LOADS, type=lambda text: list(map(Load.parse, text.split(","))))
+    parser.add_argument("--loads", default=LOADS, type=parse_loads)
     parser.add_argument("--client", default=CLIENTS[0], choices=CLIENTS)
     parser.add_argument("--size", default=1024, type=int, help="bytes of each record's value")
     parser.add_argument("--rounds", default=3, type=int)
@@ -114,6 +114,11 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"--systems: {', '.join(sorted(unknown))} is not one of {', '.join(SYSTEMS)}")
     if options.client != CLIENTS[0] and {"limit", "tls"} & set(options.systems):
         parser.error(f"the systems limit and tls need --client {CLIENTS[0]}")
+    for load in options.loads:
+        if load.plan and options.client != CLIENTS[0]:
+            parser.error(f"the shape {load.name} needs --client {CLIENTS[0]}")
+        if not any(map(load.runs_on, options.systems)):
+            parser.error(f"none of these systems can run {load.name}")
     if options.size < 8:
         parser.error("--size must be at least 8, for the timestamp")
     return options
@@ -125,6 +130,8 @@ def main() -> int:
         try:
             command_of(options.client, Path(name))  # Go downloads its modules, which it cannot do in a private network
             versions = [f"{system}: {SYSTEMS[system].version(Path(name))}" for system in options.systems]
+            if any(COPIES in load.other_topics for load in options.loads):
+                streams_classpath()
         except MissingProgram as missing:
             sys.exit(str(missing))
     on_equal_terms()
@@ -132,29 +139,32 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    results: dict[tuple[Load, str], list[Result]] = {}
+    results: dict[tuple[str, str], list[Result]] = {}
     failures = 0
     with tempfile.TemporaryDirectory(prefix="nebula-traffic-") as name:
         build = Path(name)
         for _round, load, system in product(range(options.rounds), options.loads, options.systems):
+            if not load.runs_on(system):
+                continue
             try:
                 result = measure(system, load, options, build)
             except (NoFigure, NodeEnded) as reason:
                 failures += 1
-                print(f"{load} {system}: no result: {reason}", file=sys.stderr)
+                print(f"{load.name} {system}: no result: {reason}", file=sys.stderr)
             else:
-                results.setdefault((load, system), []).append(result)
-                print(row(load, system, result), file=sys.stderr)
-    print(f"\n{'load':<12}{'system':<14}" + "".join(f"{heading:>11}" for heading in HEADINGS))
-    for (load, system), rounds in results.items():
-        print(row(load, system, Result(*map(median, zip(*rounds, strict=True)))))
+                results.setdefault((load.name, system), []).append(result)
+                print(row(load.name, system, result), file=sys.stderr)
+    print(f"\n{'load':<12}{'system':<14}" + "".join(f"{heading:>12}" for heading in HEADINGS))
+    for (name, system), rounds in results.items():
+        print(row(name, system, Result(*map(median, zip(*rounds, strict=True)))))
     print(
         f"\nLatencies in ms. {options.client}, {os.cpu_count()} cores, TCP {tcp()}, load average {os.getloadavg()[1]:.1f}"
     )
     if options.json:
+        loads = {load.name: load._asdict() for load in options.loads}
         rows = [
-            {"system": system, **load._asdict(), **result._asdict()}
-            for (load, system), rounds in results.items()
+            {"system": system, **loads[name], **result._asdict()}
+            for (name, system), rounds in results.items()
             for result in rounds
         ]
         options.json.write_text(json.dumps(rows, indent=1))

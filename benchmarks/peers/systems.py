@@ -174,6 +174,7 @@ class NatsServers(PeerSystem):
 
     def start(self) -> None:
         self._base = base = free_base(3)
+        self.brokers = [("127.0.0.1", base + number) for number in range(3)]
         routes = ", ".join(f'"nats://127.0.0.1:{base + 1000 + number}"' for number in range(3))
         sync = "sync_interval: always" if self.fsync else ""
         for number in range(3):

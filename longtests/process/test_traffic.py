@@ -34,7 +34,7 @@ class TrafficTests(SynchronousTestCase):
             "--systems",
             "nebula,limit",
             "--loads",
-            "20:200:2",
+            "20:200:2,txn-12,changelog",
             "--rounds",
             "1",
             "--warm-up",
@@ -46,7 +46,7 @@ class TrafficTests(SynchronousTestCase):
         script = str(BENCHMARKS / "traffic.py")
         run([*with_caches, sys.executable, script, *options, "--json", str(results)], seconds=600)
         rows = json.loads(results.read_text())
-        self.assertEqual([row["system"] for row in rows], ["nebula", "limit"])
+        self.assertEqual([row["system"] for row in rows], ["nebula", "limit", "nebula", "nebula"])
         self.assertTrue(all(0 < row["ack_p50_ms"] <= row["ack_p99_ms"] for row in rows), rows)
 
     def test_work_per_record(self) -> None:

@@ -10,12 +10,15 @@ from nebula.ports import HostPort
 from nebula.testing.processes import free_base
 from peers.systems import (
     KafkaServers,
+    KafkaSpeaking,
+    NatsServers,
     NebulaServers,
     PeerSystem,
     SecuredServers,
     WithoutFastPath,
     compiled,
 )
+from peers.traffic.shapes import Load
 
 TOPIC = "traffic"
 
@@ -24,8 +27,7 @@ class TrafficLimit(PeerSystem):
     """`limit.c`, which serves only franz-go."""
 
     name = "limit"
-    topics: dict[str, int]
-    members: int
+    load: Load
     brokers: list[HostPort]
 
     @classmethod
@@ -34,10 +36,10 @@ class TrafficLimit(PeerSystem):
         return "C"
 
     def start(self) -> None:
-        base = free_base(3)
+        base, load = free_base(3), self.load
         program = compiled("traffic/limit", self.folder.parent, "-pthread")
         for node in range(3):
-            self.spawn(program, node, base, self.topics[TOPIC], self.members, -1)
+            self.spawn(program, node, base, load.partitions, load.members, load.configs.get("retention.bytes", -1))
         self.brokers = [("127.0.0.1", base + node) for node in range(3)]
         self.wait("it listens", self._listens)
 
@@ -56,16 +58,20 @@ class DefaultKafka(KafkaServers):
 
 SYSTEMS: dict[str, type[PeerSystem]] = {
     kind.name: kind
-    for kind in (NebulaServers, TrafficLimit, KafkaServers, DefaultKafka, SecuredServers, WithoutFastPath)
+    for kind in (NebulaServers, TrafficLimit, KafkaServers, DefaultKafka, SecuredServers, WithoutFastPath, NatsServers)
 }
 
 
-def start_cluster(name: str, folder: Path, partitions: int, members: int, sync_delay_ms: float) -> Any:
+def start_cluster(name: str, folder: Path, load: Load, sync_delay_ms: float) -> Any:
     """Start a system in `folder`, with the topic. Compiled programs are kept in the parent folder."""
-    attributes: dict[str, Any] = {"topics": {TOPIC: partitions}, "members": members}
+    attributes: dict[str, Any] = {"topics": {TOPIC: load.partitions, **load.other_topics}, "load": load}
+    if issubclass(kind := SYSTEMS[name], KafkaSpeaking):
+        attributes["configs"] = {True: {**kind.configs[True], **load.configs}}
     if sync_delay_ms:
         library = compiled("traffic/slow_sync", folder.parent, "-shared", "-fPIC")
         attributes["wrapper"] = ("env", f"LD_PRELOAD={library}", f"SYNC_DELAY_US={int(1000 * sync_delay_ms)}")
     if issubclass(SYSTEMS[name], NebulaServers):
         attributes["settings"] = SYSTEMS[name].settings | {"GROUP_INITIAL_DELAY": "0.5"}
+        if load.configs.keys() & {"retention.bytes", "cleanup.policy"}:
+            attributes["settings"]["RETENTION_CHECK"] = "1"
     return type(name, (SYSTEMS[name],), attributes)(folder, fsync=True)

@@ -3,6 +3,7 @@
 A generator reads a `Plan` as JSON from standard input. It starts the consumer groups, waits for their assignments, and then produces
 records with random keys at fixed times: idempotent, with acks=all, a linger of 1 ms and no compression. It prints `begin` and `end`
 around the measurement, and then one JSON object. Latency counts from the time when a record was due, so a stall is not hidden.
+Of more than two million records, franz-go measures a sample.
 """
 
 from __future__ import annotations
@@ -40,6 +41,20 @@ class Plan(NamedTuple):
     """With it, and `user` and `password`, franz-go uses TLS and SCRAM."""
     user: str = ""
     password: str = ""
+    nats: bool = False
+    """Whether the brokers are NATS servers. Only the generator in Go knows the fields from here on."""
+    no_acks: bool = False
+    lz4: bool = False
+    keys: int = 0
+    """The number of different keys; 0 for no limit."""
+    transaction_ms: int = 0
+    commit_each: bool = False
+    share: bool = False
+    prefetch: int = 0
+    has_backlog: bool = False
+    """Whether the consumers may fall behind. The rate of the result is then theirs."""
+    consumed_topic: str = ""
+    replayed_topic: str = ""
 
 
 class Result(NamedTuple):
@@ -53,6 +68,11 @@ class Result(NamedTuple):
     generator_cores: float
     memory_mb: float
     """Resident memory of the largest node."""
+    transactions_per_s: float
+    replayed_mb_per_s: float
+    worst_minute_p99_ms: float
+    """End to end. This and the next are 0 for a measurement of less than two minutes."""
+    memory_growth_mb: float
 
 
 def command_of(client: str, build: Path) -> list[str]:
@@ -92,7 +112,7 @@ def generate(command: list[str], plan: Plan, pids: list[int], log: Path) -> Resu
             process.stdin.close()
             for line in process.stdout:
                 if line in ("begin\n", "end\n"):
-                    samples.append((time.monotonic(), cpu_s(pids), cpu_s([process.pid])))
+                    samples.append((time.monotonic(), cpu_s(pids), cpu_s([process.pid]), memory_mb(pids)))
                 elif line.startswith("{"):
                     report = json.loads(line)
         finally:
@@ -102,12 +122,14 @@ def generate(command: list[str], plan: Plan, pids: list[int], log: Path) -> Resu
         raise NoFigure(f"the generator ended without a result: {log.read_text()[-500:]}")
     acks = sorted(report["ack_us"])
     deliveries = sorted(report["end_to_end_us"])
-    if report["failed"] or not 0 < report["sent"] == len(acks) or len(deliveries) < len(acks) * plan.groups:
+    expected = 1 if plan.has_backlog else len(acks) * plan.groups
+    if report["failed"] or not 0 < report["sent"] == len(acks) or len(deliveries) < expected:
         counts = f"{report['failed']} failed, {len(acks)} were acknowledged and {len(deliveries)} consumed"
         raise NoFigure(f"of {report['sent']} records for {plan.groups} groups, {counts}")
-    elapsed, nodes_cpu, own_cpu = (end - begin for begin, end in zip(*samples, strict=True))
+    elapsed, nodes_cpu, own_cpu, growth = (end - begin for begin, end in zip(*samples, strict=True))
+    minutes = int(plan.seconds // 60)
     return Result(
-        records_per_s=report["acked_in_time"] / plan.seconds,
+        records_per_s=report["consumed_in_time" if plan.has_backlog else "acked_in_time"] / plan.seconds,
         ack_p50_ms=_percentile_ms(acks, 50),
         ack_p99_ms=_percentile_ms(acks, 99),
         end_to_end_p50_ms=_percentile_ms(deliveries, 50),
@@ -115,7 +137,17 @@ def generate(command: list[str], plan: Plan, pids: list[int], log: Path) -> Resu
         cores=nodes_cpu / elapsed,
         generator_cores=own_cpu / elapsed,
         memory_mb=memory_mb(pids),
+        transactions_per_s=report.get("transactions", 0) / plan.seconds,
+        replayed_mb_per_s=report.get("replayed_bytes", 0) / 1e6 / plan.seconds,
+        worst_minute_p99_ms=_worst_p99_ms(report["end_to_end_us"], minutes) if minutes > 1 else 0,
+        memory_growth_mb=growth if minutes > 1 else 0,
     )
+
+
+def _worst_p99_ms(latencies_us: list[int], parts: int) -> float:
+    """The highest p99 among equal parts of latencies, which are in the order of their arrival."""
+    size = len(latencies_us) // parts
+    return max(_percentile_ms(sorted(latencies_us[part * size : (part + 1) * size]), 99) for part in range(parts))
 
 
 def _percentile_ms(sorted_us: list[int], percent: int) -> float:

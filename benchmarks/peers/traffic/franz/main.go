@@ -1,25 +1,19 @@
-// The traffic generator with franz-go. The module benchmarks/peers/traffic/generators.py describes its input and output.
+// The traffic generator in Go. The module benchmarks/peers/traffic/generators.py describes its input and output.
 package main
 
 import (
-	"context"
 	"crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"log"
-	mathrand "math/rand"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
+
+const maxSamples = 2e6
 
 // Plan is what the generator is to do.
 type Plan struct {
@@ -28,17 +22,30 @@ type Plan struct {
 	CAFile                                 string  `json:"ca_file"`
 	WarmUp                                 float64 `json:"warm_up_s"`
 	Seconds                                float64 `json:"seconds"`
+	Share, LZ4, Nats                       bool
+	Prefetch                               int
+	Keys                                   int64
+	NoAcks                                 bool   `json:"no_acks"`
+	CommitEach                             bool   `json:"commit_each"`
+	HasBacklog                             bool   `json:"has_backlog"`
+	TransactionMs                          int64  `json:"transaction_ms"`
+	ConsumedTopic                          string `json:"consumed_topic"`
+	ReplayedTopic                          string `json:"replayed_topic"`
 }
 
 // Results collects the latencies of the records that are due during the measurement.
 type Results struct {
-	mutex      sync.Mutex
-	begin, end time.Time
-	Sent       int     `json:"sent"`
-	Failed     int     `json:"failed"`
-	Throughput int     `json:"acked_in_time"`
-	Acked      []int64 `json:"ack_us"`
-	Consumed   []int64 `json:"end_to_end_us"`
+	mutex         sync.Mutex
+	begin, end    time.Time
+	every         uint64  // one in so many records is measured
+	Sent          int     `json:"sent"`
+	Failed        int     `json:"failed"`
+	Throughput    int     `json:"acked_in_time"`
+	Deliveries    int     `json:"consumed_in_time"`
+	Transactions  int     `json:"transactions"`
+	ReplayedBytes int     `json:"replayed_bytes"`
+	Acked         []int64 `json:"ack_us"`
+	Consumed      []int64 `json:"end_to_end_us"`
 }
 
 func (results *Results) covers(moment time.Time) bool {
@@ -51,97 +58,81 @@ func (results *Results) update(change func()) {
 	change()
 }
 
-func connect(plan Plan, options ...kgo.Opt) *kgo.Client {
-	options = append(options, kgo.SeedBrokers(strings.Split(plan.Brokers, ",")...))
-	if plan.CAFile != "" {
-		pem, err := os.ReadFile(plan.CAFile)
-		roots := x509.NewCertPool()
-		if err != nil || !roots.AppendCertsFromPEM(pem) {
-			log.Fatalf("%s has no certificate: %v", plan.CAFile, err)
+// count adds to a counter during the measurement.
+func (results *Results) count(counter *int, amount int) {
+	results.update(func() {
+		if results.covers(time.Now()) {
+			*counter += amount
 		}
-		credentials := scram.Auth{User: plan.User, Pass: plan.Password}
-		options = append(options, kgo.DialTLSConfig(&tls.Config{RootCAs: roots}), kgo.SASL(credentials.AsSha256Mechanism()))
+	})
+}
+
+// measure calls `note` with the age of a record that is measured. Its value begins with the time when it was due.
+func (results *Results) measure(value []byte, note func(ageUs int64)) {
+	due := binary.BigEndian.Uint64(value)
+	results.update(func() {
+		if results.covers(time.UnixMicro(int64(due))) && (due*0x9e3779b97f4a7c15>>32)%results.every == 0 {
+			note(time.Now().UnixMicro() - int64(due))
+		}
+	})
+}
+
+func (results *Results) acked(value []byte, err error) {
+	if err != nil {
+		results.update(func() { results.Failed++ })
+		return
 	}
-	client, err := kgo.NewClient(options...)
+	results.count(&results.Throughput, 1)
+	results.measure(value, func(age int64) { results.Acked = append(results.Acked, age) })
+}
+
+func (results *Results) consumed(value []byte) {
+	results.count(&results.Deliveries, 1)
+	results.measure(value, func(age int64) { results.Consumed = append(results.Consumed, age) })
+}
+
+func check(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	return client
 }
 
-func consume(plan Plan, group int, results *Results, onAssigned func()) {
-	client := connect(plan,
-		kgo.ConsumerGroup(fmt.Sprintf("group-%d", group)),
-		kgo.ConsumeTopics(plan.Topic),
-		kgo.AutoCommitInterval(time.Second),
-		kgo.HeartbeatInterval(500*time.Millisecond),
-		kgo.FetchMaxWait(500*time.Millisecond),
-		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { onAssigned() }))
-	for {
-		fetches := client.PollFetches(context.Background())
-		results.update(func() {
-			fetches.EachRecord(func(record *kgo.Record) {
-				due := time.UnixMicro(int64(binary.BigEndian.Uint64(record.Value)))
-				if results.covers(due) {
-					results.Consumed = append(results.Consumed, time.Since(due).Microseconds())
-				}
-			})
-		})
-	}
-}
-
-func produce(plan Plan, start time.Time, results *Results) {
-	client := connect(plan,
-		kgo.DefaultProduceTopic(plan.Topic),
-		kgo.ProducerLinger(time.Millisecond),
-		kgo.ProducerBatchCompression(kgo.NoCompression()))
+// schedule calls `send` with each of one producer's values when it is due.
+func schedule(plan Plan, start time.Time, results *Results, send func(value []byte)) {
 	template := make([]byte, plan.Size)
 	rand.Read(template)
-	sent := 0
+	if plan.LZ4 {
+		clear(template[plan.Size/3:]) // franz-go does not compress what would not shrink
+	}
 	for number := 0; time.Now().Before(results.end); number++ {
 		due := time.Now()
 		if plan.Rate > 0 {
 			due = start.Add(time.Duration(number*plan.Producers) * time.Second / time.Duration(plan.Rate))
 			time.Sleep(time.Until(due))
 		}
-		due = time.UnixMicro(due.UnixMicro())
-		record := &kgo.Record{Key: binary.BigEndian.AppendUint64(nil, mathrand.Uint64()), Value: slices.Clone(template)}
-		binary.BigEndian.PutUint64(record.Value, uint64(due.UnixMicro()))
-		if results.covers(due) {
-			sent++
-		}
-		client.Produce(context.Background(), record, func(_ *kgo.Record, err error) {
-			now := time.Now()
-			results.update(func() {
-				if err != nil {
-					results.Failed++
-					return
-				}
-				if results.covers(now) {
-					results.Throughput++
-				}
-				if results.covers(due) {
-					results.Acked = append(results.Acked, now.Sub(due).Microseconds())
-				}
-			})
-		})
+		value := slices.Clone(template)
+		binary.BigEndian.PutUint64(value, uint64(due.UnixMicro()))
+		results.measure(value, func(int64) { results.Sent++ })
+		send(value)
 	}
-	results.update(func() { results.Sent += sent })
-	deadline, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	client.Flush(deadline)
 }
 
 func main() {
 	var plan Plan
-	if err := json.NewDecoder(os.Stdin).Decode(&plan); err != nil {
-		log.Fatal(err)
+	check(json.NewDecoder(os.Stdin).Decode(&plan))
+	results := &Results{Acked: []int64{}, Consumed: []int64{}, every: 1 + uint64(float64(plan.Rate)*plan.Seconds/maxSamples)}
+	consume, produce := consumeKafka, produceKafka
+	if plan.Nats {
+		createQueue(plan)
+		consume, produce = consumeNats, produceNats
 	}
-	results := &Results{Acked: []int64{}, Consumed: []int64{}}
+	if plan.ReplayedTopic != "" {
+		startReplay(plan, results)
+	}
 	var assigned, produced sync.WaitGroup
 	for number := range plan.Groups * plan.Members {
 		assigned.Add(1)
-		go consume(plan, number/plan.Members, results, sync.OnceFunc(assigned.Done))
+		go consume(plan, fmt.Sprint("group-", number/plan.Members), results, sync.OnceFunc(assigned.Done))
 	}
 	assigned.Wait()
 
@@ -150,8 +141,8 @@ func main() {
 		results.begin = start.Add(time.Duration(plan.WarmUp * float64(time.Second)))
 		results.end = results.begin.Add(time.Duration(plan.Seconds * float64(time.Second)))
 	})
-	for range plan.Producers {
-		produced.Go(func() { produce(plan, start, results) })
+	for number := range plan.Producers {
+		produced.Go(func() { produce(plan, number, start, results) })
 	}
 	time.Sleep(time.Until(results.begin))
 	fmt.Println("begin")
@@ -160,7 +151,7 @@ func main() {
 	produced.Wait()
 
 	deadline := time.Now().Add(20 * time.Second)
-	for isComplete := false; !isComplete && time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+	for isComplete := plan.HasBacklog; !isComplete && time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		results.update(func() { isComplete = len(results.Consumed) >= results.Sent*plan.Groups })
 	}
 	results.update(func() { json.NewEncoder(os.Stdout).Encode(results) })

@@ -1,0 +1,70 @@
+"""The loads of `benchmarks/traffic.py`: plain traffic, and the shapes that applications give it."""
+
+from __future__ import annotations
+
+from argparse import ArgumentTypeError
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+PRODUCERS = 4
+REPLAYED, COPIES = "replayed", "copies"
+"""The topic that a replay reads, and the one that Kafka Streams writes."""
+
+
+class Load(NamedTuple):
+    name: str
+    partitions: int = 100
+    rate: int = 2000
+    groups: int = 1
+    members: int = 4
+    plan: Mapping[str, Any] = {}
+    """Further fields of the generator's `Plan`, which only franz-go knows."""
+    configs: Mapping[str, str] = {}
+    """The topic's configs."""
+
+    @property
+    def other_topics(self) -> dict[str, int]:
+        sizes = {REPLAYED: 6, COPIES: self.partitions}
+        return {name: count for name, count in sizes.items() if name in self.plan.values()}
+
+    def runs_on(self, system: str) -> bool:
+        if system == "limit":
+            return not self.plan and self.configs.keys() <= {"retention.bytes"}
+        if system == "nats":
+            return "share" in self.plan
+        return not (system == "tls" and COPIES in self.other_topics)
+
+
+_CHANGELOG = {"cleanup.policy": "compact", "segment.bytes": "1048576", "min.cleanable.dirty.ratio": "0.1"}
+SHAPES = {
+    load.name: load
+    for load in (
+        Load("plain"),
+        Load("acks-0", plan={"no_acks": True}),
+        Load("append-time", configs={"message.timestamp.type": "LogAppendTime"}),
+        Load("changelog", plan={"keys": 5000, "lz4": True}, configs=_CHANGELOG),
+        Load("commit-each", plan={"commit_each": True}),
+        Load("txn-12", 12, plan={"transaction_ms": 100}),
+        Load("txn-100", plan={"transaction_ms": 100}),
+        Load("streams", 12, plan={"consumed_topic": COPIES}),
+        Load("queue", 12, members=8, plan={"share": True}),
+        Load("one-job", 12, 6000, members=32, plan={"share": True, "prefetch": 1, "size": 200, "has_backlog": True}),
+        Load("replay", plan={"replayed_topic": REPLAYED}),
+        Load("retention", 16, 20_000, configs={"retention.bytes": "20000000"}),
+    )
+}
+
+
+def parse_loads(text: str) -> list[Load]:
+    return list(SHAPES.values()) if text == "shapes" else [SHAPES.get(each) or _plain(each) for each in text.split(",")]
+
+
+def _plain(text: str) -> Load:
+    fields = text.split(":")
+    if len(fields) not in (2, 3) or not all(map(str.isdecimal, fields)) or int(fields[0]) < PRODUCERS:
+        shapes = ", ".join(SHAPES)
+        raise ArgumentTypeError(
+            f"{text!r} is neither PARTITIONS:RATE[:GROUPS] with at least 4 partitions, nor one of {shapes}"
+        )
+    partitions, rate, groups = [*map(int, fields), 1][:3]
+    return Load(text, partitions, rate, groups, 2 if groups > 1 else 4)
