@@ -172,6 +172,8 @@ class ReplicaMover:
         other = next((v for v in members.voters if v != me), None)
         if len(members.voters) != 2 or other is None or not replica.leads or members.voters_before != (me,):
             return False
+        if replica.doubted:
+            replica.wake()  # an idle steady leader has no timer that measures the silence
         if members.silence(other) < SILENT:
             return False
         self.log.warn("{name}: {new} was taking over this replica and stopped responding; it becomes a voter again when it returns",
