@@ -4,9 +4,20 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.mutants.catchers import Model, TimedModel
+from tests.mutants.markers import MEMBERS_IN_MARKERS
+from tests.mutants.steady import STEADY
 from tests.raft.model.scenarios import SCENARIOS
 from tests.raft.model.search import Search, Violation
+from tests.raft.model.timed.scenarios import TIMED_SCENARIOS
+from tests.raft.model.timed.search import search_timed
 from tests.raft.model.trace import script_of
+
+OUTSIDE_THE_MODELS = {
+    "the survivor of two replicas takes an offset of a topic that is being restored": "it needs the controller's record of disks",
+    "groups elect leaders in the order of their numbers": "it concerns the order among many groups, and a model has one",
+}
+"""The mutants of markers and steady groups that only tests catch, with the reasons."""
 
 
 class ModelTests(SynchronousTestCase):
@@ -22,3 +33,16 @@ class ModelTests(SynchronousTestCase):
             for trace in search.reached.values():
                 script_of(search, trace)
             print(f"{len(search.visited):9,} states  {scenario.name}: {scenario.bounds}")
+
+    def test_a_steady_group_recovers_in_every_timed_history(self) -> None:
+        """If this failed, some order of events would leave a steady group without a leader, or a follower behind."""
+        for scenario in TIMED_SCENARIOS.values():
+            self.assertGreater(search_timed(scenario), len(scenario.events), scenario.name)
+
+    def test_the_mutants_of_markers_and_steady_groups_have_a_model(self) -> None:
+        """If this failed, a rule that Raft's published proofs do not cover would have no model either."""
+        mutants = (*MEMBERS_IN_MARKERS, *STEADY)
+        without = {
+            each.name for each in mutants if not any(isinstance(by, Model | TimedModel) for by in each.caught_by)
+        }
+        self.assertEqual(without, set(OUTSIDE_THE_MODELS))

@@ -11,6 +11,8 @@ from twisted.trial.runner import TestLoader
 
 from tests.raft.model.scenarios import SCENARIOS
 from tests.raft.model.search import Search, Violation
+from tests.raft.model.timed.scenarios import TIMED_SCENARIOS
+from tests.raft.model.timed.search import TimedViolation, search_timed
 from tests.raft.model.trace import script_of
 from tests.simulator.kinds import WORLDS
 
@@ -76,6 +78,23 @@ class Model:
             script_of(search, violation.trace)  # raises unless the history is also possible outside the model
             return f"{self}, after {len(search.visited):,} states: {violation}"
         return f"{self} never reaches: {', '.join(search.unreached)}" if search.unreached else ""
+
+
+@dataclass(frozen=True, slots=True)
+class TimedModel:
+    """A scenario of the timed model (`tests.raft.model.timed`)."""
+
+    name: str
+
+    def __str__(self) -> str:
+        return f"the timed model of {self.name}"
+
+    def catch(self) -> str:
+        try:
+            search_timed(TIMED_SCENARIOS[self.name])
+        except TimedViolation as violation:
+            return f"{self}: {violation}"
+        return ""
 
 
 def alarm(kind: str, seed: int) -> str:

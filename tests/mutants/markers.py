@@ -10,7 +10,7 @@ from nebula.raft import RaftNode
 from nebula.raft.election import LeaderElector
 from nebula.storage.outline import Outline
 from nebula.storage.recovery import Recovery
-from tests.mutants.catchers import Model, Seeds, Test
+from tests.mutants.catchers import Model, Seeds, Test, TimedModel
 from tests.mutants.mutation import Mutant
 
 RAFT = "raft.test_members_in_markers"
@@ -34,24 +34,24 @@ MEMBERS_IN_MARKERS = (
            (Test(f"{RAFT}.StandingAloneTests.test_an_inherited_change_is_not_taken_back"), Model("a lost marker"))),
     Mutant("a start overlooks the members in a marker",
            Recovery._control, "not batch.header.count", "batch.header.is_marker",
-           (Test(f"{RAFT}.StandingAloneTests.test_a_lost_disk"),)),
+           (Test(f"{RAFT}.StandingAloneTests.test_a_lost_disk"), TimedModel("moves in markers"))),
     Mutant("a start record overlooks the members in a marker",
            Outline.note, "entry.changes_members", "entry.kind != MARKER and entry.changes_members",
            (Test(f"{RAFT}.LogTests.test_start_record"), Model("markers of two voters"))),
     Mutant("a move takes offsets of a topic that is being restored",
            ReplicaMover._change, "self._in_marker(replica.group)", "False",
-           (Seeds("moves during a restore", (3,)),)),
+           (Seeds("moves during a restore", (3,)), TimedModel("moves in markers"))),
     Mutant("the survivor of two replicas takes an offset of a topic that is being restored",
            LoneReplicas._go_on, "(lost, in_marker)", "(lost)",
            (Test(f"{MOVES}.test_one_of_two_disks_is_replaced"),)),
     Mutant("a leader whose marker names a dead voter is left alone",
            ReplicaMover._due, " or replica.members.changing_in_marker", "",
-           (Test(f"{MOVES}.test_the_new_replica_dies_as_it_is_promoted"),)),
+           (Test(f"{MOVES}.test_the_new_replica_dies_as_it_is_promoted"), TimedModel("moves in markers"))),
     Mutant("a steady leader resigns while it stands to change the members",
            SteadyGroups._send_resignations, "replica.members.changing_in_marker", "False",
-           (Test("broker.replicas.test_steady.LeaderFaultTests.test_standing_to_change_members"),)),
+           (Test("broker.replicas.test_steady.LeaderFaultTests.test_standing_to_change_members"), TimedModel("healthy steady groups"))),
     Mutant("a change in a marker hides the last record from lag",
            ReplicaState.records_end, " and position not in outline.terms.rows", "",
-           (Seeds("moves during a restore", (3,)),)),
+           (Seeds("moves during a restore", (3,)), TimedModel("moves in markers"))),
 )
 # fmt: on

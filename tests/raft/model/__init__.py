@@ -3,14 +3,16 @@
     python -m tests.raft.model                                      all scenarios, with their bounds and numbers of states
     python -m tests.raft.model "late votes" --more terms=1 delay=1  one scenario, with larger bounds
     python -m tests.raft.model "deleted prefixes" --show            a history that reaches each goal, as a script
+    python -m tests.raft.model moves --more events=1                a scenario of the timed model, with longer histories
 
 A history is a series of commands of `tests/raft/script.py`. Each message that follows from a command is delivered or lost, in the order of
 sending, before the next command. Any number of messages may be lost. A bounded number may be delayed or repeated, and then arrive between
 any two later commands. A bounded number of times a disk becomes slow, and finishes its writes between later commands. No time passes: every
 timer has always expired. A violation is printed as a script, which is first played on the real storage.
 
-The model does not cover the fast path, `continue_without`, write caching, the recovery of files, or the timers of steady groups. Of steady
-groups it runs the `steady` call. The mutants that it must find have a `Model` catcher in `tests.mutants`.
+Of steady groups this model runs the `steady` call. Their timers, restarts and reassignments are explored by the model in `timed`. Neither
+covers the fast path, `continue_without` or write caching. The mutants that they must find have a `Model` or `TimedModel` catcher in
+`tests.mutants`. `longtests/simulation/test_model.py` names the mutants of markers and steady groups that neither can find.
 
     scenarios.py    the groups, their bounds, and the goals that must be reachable
     bounds.py       the commands that the bounds allow
