@@ -21,7 +21,7 @@ class DiskTests(SynchronousTestCase):
         for seed in ROT_SEEDS:
             World(seed, seconds=6.0, rot=True).run()
 
-    def test_damaged_files_hold(self) -> None:
+    def test_corrupt_files_lose_nothing(self) -> None:
         """If this failed, damage to one file of one node after a power failure loses a record, or leaves a replica in quarantine."""
         for kind, seeds in ("damaged files", 30), ("steady damaged files", 15), ("damaged disks of whole nodes", 6):
             for seed in range(seeds):

@@ -16,11 +16,11 @@ from nebula.storage.small_files import Quarantine
 from tests.mutants.catchers import Model, Seeds, Test
 from tests.mutants.mutation import Mutant
 
-FILES = "storage.test_damage"
+FILES = "storage.test_corruption"
 ELECTIONS = "raft.test_forgetting.ElectionTests"
 CATCHING_UP = "raft.test_forgetting.CatchingUpTests"
 JOURNAL = "storage.test_journal.CorruptionTests"
-BALLOTS = "storage.test_ballots.DamageTests"
+BALLOTS = "storage.test_ballots.CorruptionTests"
 REPAIRS = "broker.replicas.test_repair.RepairsTests"
 
 # fmt: off
@@ -90,7 +90,7 @@ DAMAGE = (
            (Test(f"{JOURNAL}.test_the_quarantine_ends"),)),
     Mutant("durability 14: a ballot is written to one file",
            BallotJournal.append, "zip(self.files, self._sizes, strict=True)", "zip(self.files[:1], self._sizes)",
-           (Test(f"{BALLOTS}.test_any_damage_to_one_file"),)),
+           (Test(f"{BALLOTS}.test_one_corrupt_file_loses_no_vote"),)),
     Mutant("durability 14: a corrupt record is taken for a torn one",
            BallotJournal._load, "(at == end or _has_lost_sector(raw, end, at))", "True",
            (Test(f"{BALLOTS}.test_a_corrupt_record_without_a_copy"),)),

@@ -107,7 +107,7 @@ class BallotTests(SynchronousTestCase):
         self.assertEqual(BallotJournal.open(disk, "/n").ballots, dict.fromkeys(range(1000), (7, B)))
 
 
-class DamageTests(SynchronousTestCase):
+class CorruptionTests(SynchronousTestCase):
     """Durability rule 14."""
 
     def prepare(self, level: int = SIXTH) -> dict:
@@ -119,7 +119,7 @@ class DamageTests(SynchronousTestCase):
         sync(self.journal)
         return dict(self.journal.ballots)
 
-    def test_any_damage_to_one_file(self) -> None:
+    def test_one_corrupt_file_loses_no_vote(self) -> None:
         """If this failed, one flipped bit, bad sector or truncation would make a node forget a vote, or keep it from starting."""
         self.patch(module, "RESERVE_BYTES", 16)
         self.patch(module, "RESERVE_BYTES_PER_GROUP", 0)

@@ -103,14 +103,14 @@ DISK_SPACE = FitnessCheck(name="disk_space", finds=_disk_space, advice="", is_pe
 SYNCS = FitnessCheck(
     name="syncs",
     finds=_syncs,
-    advice="Check the disk of {node} and its kernel log. The node resumes by itself if the disk recovers.",
+    advice="Check the disk of {node} and the output of `dmesg` there. The node resumes by itself if the disk recovers.",
     is_persisting=False,
     hold_s=10.0,
 )
 READS = FitnessCheck(
     name="reads",
     finds=_reads,
-    advice="Check the disk of {node} and its kernel log. The replicas are repaired from the other nodes.",
+    advice="Check the disk of {node} and the output of `dmesg` there. The replicas are repaired from the other nodes.",
 )
 METADATA = FitnessCheck(
     name="metadata",

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.kafka.apis.acls import ALLOW
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Pattern, Requester, Resource, Rule
 from nebula.wire import errors
-from tests.broker.kafka.test_rights import GuardedNode
+from tests.broker.kafka.test_authorization import GuardedNode
 from tests.simulator.broker import ManualBroker
 
 ADMIN = "User:admin"

@@ -12,7 +12,7 @@ from nebula.records.batch import walk
 from nebula.records.compaction import WIDEST, filler
 from nebula.records.record import build_batch
 from nebula.wire import errors
-from tests.broker.kafka.test_rights import GuardedNode, allow
+from tests.broker.kafka.test_authorization import GuardedNode, allow
 from tests.simulator.broker import ManualBroker
 
 BATCH = build_batch([(b"k", b"v", (), 1_700_000_000_000)] * 3)

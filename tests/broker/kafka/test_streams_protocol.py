@@ -11,7 +11,7 @@ from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups.records import TOPIC
 from nebula.levels import SECOND
 from nebula.wire import errors
-from tests.broker.kafka.test_rights import ALICE, GuardedNode
+from tests.broker.kafka.test_authorization import ALICE, GuardedNode
 from tests.simulator.broker import ManualBroker
 
 BRIEF: dict[str, Any] = {

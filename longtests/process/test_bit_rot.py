@@ -22,7 +22,7 @@ from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import SCRIPT
 
 
-class RotTests(SynchronousTestCase):
+class BitRotTests(SynchronousTestCase):
     """Three nodes; some segments were filled, so the next ones have reserved space."""
 
     def setUp(self) -> None:
