@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from nebula.cli import names, replica_moves
+from nebula.cli import names
 from nebula.cli.cluster import (
     REPORT_TIMEOUT_S,
     brokers_option,
@@ -21,7 +21,7 @@ from nebula.cli.cluster import (
     why_silent,
 )
 from nebula.cli.group_life import describe_problems, rebalances
-from nebula.cli.health import group_lag, is_healthy, out_of_sync, with_reported_isr
+from nebula.cli.health import group_lag, is_healthy, node_names, out_of_sync, with_reported_isr
 from nebula.cli.output import counted
 from nebula.cli.transactions import age, typed_name
 from nebula.errors.client import ClientError, InvalidGroup, NoSuchTopic, NotAuthorised, UnsupportedByBroker
@@ -86,10 +86,11 @@ def _waits_for_restore(client: Any, topic: str) -> bool:
 
 def _topic(client: Any, topic: str, number: int | None, called: _Names) -> Iterator[str]:
     """Explain the partition `number`, or a whole topic: one summary of its healthy partitions, and each of the others individually."""
-    partitions = client.describe_topic(topic).partitions
+    (info,) = with_reported_isr(client, [client.describe_topic(topic)], called.by_id)
+    partitions = info.partitions
     if number is not None and number >= len(partitions):
         raise NoSuchTopic(f"{topic}-{number}: the topic has {len(partitions)} partitions")
-    partitions = with_reported_isr(client, topic, partitions if number is None else [partitions[number]], called.by_id)
+    partitions = partitions if number is None else [partitions[number]]
     if len(partitions) == 1:
         yield from _partition(client, topic, partitions[0], called)
         return
@@ -276,7 +277,7 @@ class _Names:
 
     @cached_property
     def by_id(self) -> dict[int, str]:
-        return {each.id: each.name for each in replica_moves.members(self._client) if each.name != str(each.id)}
+        return node_names(self._client)
 
     def __getitem__(self, numbers: Sequence[int]) -> str:
         return _list(self.by_id.get(number, f"node {number}") for number in numbers)

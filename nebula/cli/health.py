@@ -1,4 +1,4 @@
-"""The health of partitions and the lag of groups, as `explain`, `doctor` and `group lag` show them.
+"""The health of partitions and the lag of groups, as `topic`, `explain`, `doctor` and `group lag` show them.
 
 Both come from the nodes' reports, so that the commands agree with the console and the HTTP API. Kafka's APIs are the fallback: for
 Apache Kafka, for earlier releases, and for a user who may not read the reports.
@@ -7,15 +7,16 @@ Apache Kafka, for earlier releases, and for a user who may not read the reports.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from nebula.cli.cluster import fetch_report, fetch_report_rows
+from nebula.cli.replica_moves import members
 from nebula.cli.upgrade import has_first_release, upgrade_levels
 
 if TYPE_CHECKING:
-    from nebula.client import Lag, PartitionInfo
+    from nebula.client import Lag, PartitionInfo, TopicInfo
 
 RECHECK_S = 1.6
 """The time after which the nodes' reports are renewed. A follower may lag briefly, so it must still do so then."""
@@ -30,33 +31,37 @@ def is_healthy(partition: PartitionInfo) -> bool:
     return partition.leader >= 0 and not out_of_sync(partition)
 
 
-def with_reported_isr(
-    client: Any, topic: str, partitions: list[PartitionInfo], names: Mapping[int, str]
-) -> list[PartitionInfo]:
+def with_reported_isr(client: Any, topics: list[TopicInfo], names: Mapping[int, str]) -> list[TopicInfo]:
     """Remove from the ISR of each partition the replicas that the nodes do not count as in sync.
 
     The ISR in Nebula's metadata has every voter that runs, even one that is catching up, is being repaired or is cut off.
 
-    :param names: the names of the nodes by id; empty for Apache Kafka.
+    :param names: the result of `node_names`.
     """
-    found = _reported(client, topic, partitions, names) if names else partitions
-    if found == partitions or has_first_release(upgrade_levels(client)):
-        return partitions
+    found = _reported(client, topics, names) if names else topics
+    if found == topics or has_first_release(upgrade_levels(client)):
+        return topics
     time.sleep(RECHECK_S)
-    return _reported(client, topic, partitions, names)
+    return _reported(client, topics, names)
 
 
-def _reported(
-    client: Any, topic: str, partitions: Iterable[PartitionInfo], names: Mapping[int, str]
-) -> list[PartitionInfo]:
-    _at, rows = fetch_report_rows(client, f"raft?topic={quote(topic, safe='')}")
-    in_sync = {(row["partition"], row["term"]): row.get("in_sync") for row in rows}
+def node_names(client: Any) -> dict[int, str]:
+    """Return the names of the nodes by id. Empty for Apache Kafka, and if no node sends its report."""
+    return {each.id: each.name for each in members(client) if each.name != str(each.id)}
 
-    def narrowed(each: PartitionInfo) -> PartitionInfo:
-        nodes = in_sync.get((each.partition, each.term))  # a report on another term says nothing about this leader
-        return each if nodes is None else each._replace(in_step=[n for n in each.in_step if names.get(n) in nodes])
 
-    return [narrowed(each) for each in partitions]
+def _reported(client: Any, topics: list[TopicInfo], names: Mapping[int, str]) -> list[TopicInfo]:
+    query = f"topic={quote(topics[0].name, safe='')}" if len(topics) == 1 else "internal=1"
+    _at, rows = fetch_report_rows(client, f"raft?{query}")
+    in_sync = {(row["topic"], row["partition"], row["term"]): row.get("in_sync") for row in rows}
+
+    def narrowed(topic: str, each: PartitionInfo) -> PartitionInfo:
+        nodes = in_sync.get((topic, each.partition, each.term))
+        if nodes is None:  # a report on another term says nothing about this leader
+            return each
+        return each._replace(in_step=[node for node in each.in_step if names.get(node, str(node)) in nodes])
+
+    return [topic._replace(partitions=[narrowed(topic.name, each) for each in topic.partitions]) for topic in topics]
 
 
 def group_lag(client: Any, name: str) -> tuple[list[Lag], dict[str, Any]]:

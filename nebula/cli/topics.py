@@ -10,7 +10,7 @@ import click
 
 from nebula.cli import names, replica_moves
 from nebula.cli.cluster import brokers_option, cluster_report, connect, fetch_report_rows, parse_partition
-from nebula.cli.health import out_of_sync
+from nebula.cli.health import node_names, out_of_sync, with_reported_isr
 from nebula.cli.output import counted, output_option, show, show_one
 from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cli.tier import COLUMNS, tier_columns
@@ -85,8 +85,10 @@ def list_(internal: bool, brokers: Any, output: str) -> None:
         more = _topic_reports(client)
         topics = client.describe_topics(internal=internal, offsets=False)
         unknown = [each.name for each in topics if more.get(each.name, {}).get("records") is None]
-        counted_here = {each.name: each for each in client.describe_topics(unknown)} if unknown else {}
-        rows = [_row(counted_here.get(each.name, each), more.get(each.name, {})) for each in topics]
+        by_name = {each.name: each for each in (*topics, *(client.describe_topics(unknown) if unknown else ()))}
+        if unhealthy := [each for name, each in by_name.items() if more.get(name, {}).get("state", "ok") != "ok"]:
+            by_name |= {each.name: each for each in with_reported_isr(client, unhealthy, node_names(client))}
+        rows = [_row(each, more.get(name, {})) for name, each in by_name.items()]
     if output == "table":
         rows = [{LIST_HEADINGS.get(name, name): _ago(row, name) for name in row} for row in rows]
     show(rows, output, "no topics yet; create one with `nebula topic create NAME`, or publish to it")
@@ -148,12 +150,13 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
             show(rows, output)
             return 0
         name, only = parse_partition(client, name)
-        info = client.describe_topic(name)
+        named = node_names(client)
+        (info,) = with_reported_isr(client, [client.describe_topic(name)], named)
         configs = client.topic_configs(name).values()
         own = [f"{c.name}={c.value}" for c in configs if not c.default]
         is_tiered = any((c.name, c.value) == ("remote.storage.enable", "true") for c in configs)
         tiers = tier_columns(client, name, (each.leader for each in info.partitions)) if is_tiered else {}
-        nodes = {each.id: each.name for each in replica_moves.members(client)} if output == "table" else {}
+    nodes = named if output == "table" else {}
     show(
         [
             {

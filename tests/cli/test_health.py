@@ -1,15 +1,20 @@
-"""The health of partitions as `nebula explain` shows it: from the nodes' reports, or from Kafka's metadata."""
+"""The health of partitions as `nebula explain` and `nebula topic` show it: from the nodes' reports, or from Kafka's metadata."""
 
 from __future__ import annotations
 
+import json
+from contextlib import nullcontext
+
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import health
-from nebula.client import PartitionInfo
+from nebula.cli import health, topics
+from nebula.client import PartitionInfo, TopicInfo
 from nebula.errors import NotAuthorised
+from tests.cli.running import nebula
 
 NAMES = {1: "n1", 2: "n2", 3: "n3"}
 PARTITION = PartitionInfo(0, 1, 5, [1, 2, 3], [1, 2, 3], 0, 10)
+ORDERS = TopicInfo("orders", bytes(16), False, [PARTITION])
 
 
 class Reports:
@@ -24,14 +29,14 @@ class Reports:
         row = self.rows.pop(0)
         if isinstance(row, Exception):
             raise row
-        return row if "error" in row else {"at": 0.0, "rows": [{"partition": 0, "term": 5, **row}]}
+        return row if "error" in row else {"at": 0.0, "rows": [{"topic": "orders", "partition": 0, "term": 5, **row}]}
 
 
 class ReportedIsrTests(SynchronousTestCase):
     def out_of_sync(self, client):
         self.patch(health, "RECHECK_S", 0.0)
-        (partition,) = health.with_reported_isr(client, "orders", [PARTITION], NAMES)
-        return health.out_of_sync(partition)
+        (topic,) = health.with_reported_isr(client, [ORDERS], NAMES)
+        return health.out_of_sync(*topic.partitions)
 
     def test_a_lagging_replica_is_out_of_sync_if_that_lasts(self):
         """If this failed, `explain` would call a partition healthy while `doctor` warns that one more failure stops it."""
@@ -44,3 +49,41 @@ class ReportedIsrTests(SynchronousTestCase):
         for row in ({"term": 4, "in_sync": []}, {}, {"error": {}}, NotAuthorised("the cluster")):
             self.assertEqual(self.out_of_sync(Reports(row)), [], row)
         self.assertEqual(self.out_of_sync(Reports({"in_sync": ["n1"]}, level=1)), [])
+
+
+class LaggingCluster(Reports):
+    """A client of a cluster whose metadata has full ISRs, while n3 lags in `orders` and `bills` is being moved."""
+
+    def __init__(self):
+        super().__init__({"in_sync": ["n1", "n2"]}, {"in_sync": ["n1", "n2"]})
+
+    def report(self, path, **options):
+        if not path.startswith("topics?"):
+            return super().report(path, **options)
+        states = {"bills": "moving", "orders": "behind"}
+        return {"at": 0.0, "rows": [{"topic": name, "records": 10, "state": state} for name, state in states.items()]}
+
+    def describe_topics(self, **_options):
+        return [ORDERS._replace(name="bills"), ORDERS]
+
+    def describe_topic(self, _name):
+        return ORDERS
+
+    def topic_configs(self, _name):
+        return {}
+
+
+class TopicCommandTests(SynchronousTestCase):
+    def rows(self, *arguments):
+        self.patch(health, "RECHECK_S", 0.0)
+        self.patch(topics, "connect", lambda _brokers: nullcontext(LaggingCluster()))
+        self.patch(topics, "node_names", lambda _client: NAMES)
+        return json.loads(nebula("topic", *arguments, "-o", "json").out)
+
+    def test_list_counts_a_partition_with_a_lagging_replica(self):
+        """If this failed, `topic list` would show no under-replicated partition while the console does."""
+        self.assertEqual({row["topic"]: row["behind"] for row in self.rows("list")}, {"bills": 0, "orders": 1})
+
+    def test_describe_omits_a_lagging_replica_from_the_isr(self):
+        """If this failed, `topic describe` and `explain` would disagree on the in-sync replicas."""
+        self.assertEqual([row["in_step"] for row in self.rows("describe", "orders")], [[1, 2]])
