@@ -300,22 +300,33 @@ class NebulaNode(MultiService):
         """Set up monitoring: events, metrics and health checks."""
         self.replicas.listen(self.observer)
         self.health_checks = health_checks = HealthChecks(
-            self.clock, self.view, self.replicas, self.peers, self.coordinators, self.lag, self.broker.shares,
-            self.stall_profiler,
-            lambda: self.listeners.own_certificates, lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
-            self.tiers.health,
-            others=[lambda: rejected_peers(self.foreign_peers.problems()), self.mirrors.problems, self.schedules.problems],
+            clock=self.clock,
+            cluster=self.view,
+            replicas=self.replicas,
+            links=self.peers,
+            groups=self.coordinators,
+            lag=self.lag,
+            shares=self.broker.shares,
+            turns=self.stall_profiler,
+            certificates=lambda: self.listeners.own_certificates,
+            room=lambda: (self.disk.free(self.data.path), self.disk.size(self.data.path)),
+            tiers=self.tiers.health,
+            others=[
+                lambda: rejected_peers(self.foreign_peers.problems()),
+                self.mirrors.problems,
+                self.schedules.problems,
+            ],
             unfit=self.fitness.problems,
-        )  # fmt: skip
+        )
         self.health = Health(
-            self.view,
-            self.replicas,
-            self.peers,
-            self.space,
-            self.clock,
-            self._awaited,
-            lambda: health_checks.refusals() + self.foreign_peers.refusals(),
-            self.fitness,
+            cluster=self.view,
+            replicas=self.replicas,
+            links=self.peers,
+            space=self.space,
+            clock=self.clock,
+            awaited=self._awaited,
+            refusals=lambda: health_checks.refusals() + self.foreign_peers.refusals(),
+            fitness=self.fitness,
         )
         self._samples = (
             self.health.samples, self.stalls.samples, self.data.samples, ReplicaSamples(self.replicas).samples,
@@ -349,8 +360,16 @@ class NebulaNode(MultiService):
         )  # fmt: skip
         acks = self.server.timings[wire.NUMBERS["Produce"]]
         gauges = Gauges(
-            self.view, self.data, self.server.connections, acks, self.stalls, self.peers, self.gossip, self.health_checks, self.fitness,
-        )  # fmt: skip
+            cluster=self.view,
+            data=self.data,
+            clients=self.server.connections,
+            acks=acks,
+            stalls=self.stalls,
+            peers=self.peers,
+            gossip=self.gossip,
+            health_checks=self.health_checks,
+            fitness=self.fitness,
+        )
         known = about(self.settings, list(map(text_of, self.listeners.client_addresses or ())), self.fast_path_status)
         group_reports = GroupReports(self.coordinators, self.lag, self.wall_ms)
         traffic = TrafficHistory(self.replicas, acks)

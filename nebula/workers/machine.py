@@ -18,6 +18,7 @@ from enum import Enum
 from functools import partial
 from typing import Any
 
+from attrs import define
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.error import ProcessExitedAlready
@@ -233,27 +234,21 @@ class _Output(ProcessProtocol):
         self._ended(code if code is not None else -(signum or 0))
 
 
+@define(eq=False, repr=False, slots=False)
 class WorkerProcess:
     """The supervisor's handle on one worker process, which reports its stages and writes log lines. It can be restarted after it exits."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        name: NodeName,
-        command: Sequence[str],
-        environ: Mapping[str, str],
-        reactor: Any,
-        write: Callable[[str], None],
-        ended: Callable[[int], None],
-    ) -> None:
-        """`ended` is called with the exit status of a process that exited unexpectedly; a signal's number is negative."""
-        self.name = name
-        self._command = command
-        self._environ = environ
-        self._reactor = reactor
-        self._write = write
-        self._ended = ended
+    name: NodeName
+    _command: Sequence[str]
+    _environ: Mapping[str, str]
+    _reactor: Any
+    _write: Callable[[str], None]
+    _ended: Callable[[int], None]
+    """Called with the exit status of a process that exited unexpectedly; a signal's number is negative."""
+
+    def __attrs_post_init__(self) -> None:
         self._process: Any = None
         self._stopping = False
         self._watch: Timer | None = None

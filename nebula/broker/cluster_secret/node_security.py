@@ -10,6 +10,7 @@ from hmac import compare_digest
 from time import monotonic
 from typing import Any, NamedTuple
 
+from attrs import define
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -481,6 +482,7 @@ class Changeover:
         self._peers.greet_again()
 
 
+@define(eq=False, repr=False, slots=False)
 class Rekeying:
     """Watches the file with the secrets. When the file changes, every key derived from them is replaced.
 
@@ -489,22 +491,15 @@ class Rekeying:
 
     log = Logger()
 
-    def __init__(
-        self,
-        path: str,
-        trust: NodeTrust,
-        peers: Peers,
-        gossip: GossipProtocol,
-        listeners: Listeners,
-        changed: Callable[[tuple[Secret, ...], tuple[Secret, ...]], None],
-    ) -> None:
-        """`changed` is called with the previous and the new secrets, once the node uses the new ones."""
-        self._path = path
-        self._trust = trust
-        self._peers = peers
-        self._gossip = gossip
-        self._listeners = listeners
-        self._changed = changed
+    _path: str
+    _trust: NodeTrust
+    _peers: Peers
+    _gossip: GossipProtocol
+    _listeners: Listeners
+    _changed: Callable[[tuple[Secret, ...], tuple[Secret, ...]], None]
+    """Called with the previous and the new secrets, once the node uses the new ones."""
+
+    def __attrs_post_init__(self) -> None:
         self._seen = self._state()
 
     def _state(self) -> tuple[int, int, int]:

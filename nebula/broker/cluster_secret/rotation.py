@@ -27,6 +27,7 @@ from contextlib import suppress
 from enum import IntEnum
 from typing import Any
 
+from attrs import define
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -253,27 +254,22 @@ ANSWERS_S = 3.0
 STEP_S = 0.05
 
 
+@define(eq=False, repr=False, slots=False)
 class RotationOrder:
     """An operator's request to rotate the secret, and perhaps to expel a node. Checks the preconditions before the rotation starts."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        me: NodeName,
-        rotation: Rotation,
-        ask: CallPeer,
-        up: Callable[[NodeName], bool],
-        clock: Clock,
-        stop: Callable[[], object],
-    ) -> None:
-        """:param up: is there a link to that node? :param stop: ends this node in order."""
-        self._me = me
-        self._rotation = rotation
-        self._ask = ask
-        self._up = up
-        self._clock = clock
-        self._stop = stop
+    _me: NodeName
+    _rotation: Rotation
+    _ask: CallPeer
+    _up: Callable[[NodeName], bool]
+    """Is there a link to that node?"""
+    _clock: Clock
+    _stop: Callable[[], object]
+    """Ends this node in order."""
+
+    def __attrs_post_init__(self) -> None:
         self._leaves = False
 
     def serve_peers(self, serve: ServeCall) -> None:

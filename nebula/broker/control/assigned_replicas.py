@@ -12,6 +12,8 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 
+from attrs import define
+
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -44,31 +46,25 @@ ReplicaOpened = Callable[[Replica, bool], None]
 """Called with a replica that was opened, maybe again, and whether it is the one that should lead."""
 
 
+@define(eq=False, repr=False, slots=False)
 class AssignedReplicas:
     """Opens, configures and deletes replicas as topics come, change and go."""
 
-    def __init__(
-        self,
-        me: NodeName,
-        replicas: Replicas,
-        opened: ReplicaOpened,
-        later: Callable[[Callable[[], None], bool], None] | None = None,
-        clock: Callable[[], float] = time.perf_counter,
-    ) -> None:
-        """`later` schedules a call for a later reactor turn; its second argument is whether this one created or opened
-        replicas. Without it, everything is opened immediately.
-        """
-        self._clock = clock
-        self._later = later
+    _me: NodeName
+    _replicas: Replicas
+    _opened: ReplicaOpened
+    _later: Callable[[Callable[[], None], bool], None] | None = None
+    """Schedules a call for a later reactor turn. Its second argument is whether this turn created or opened replicas.
+    Without it, everything is opened immediately."""
+    _clock: Callable[[], float] = time.perf_counter
+
+    def __attrs_post_init__(self) -> None:
         self._state = ClusterState()
         self._to_open: deque[GroupID] = deque()
         self._current = False
         """Whether all commands committed before this node's start are applied."""
         self._missing: set[GroupID] = set()
         """Replicas to create after catching up, if they still belong here."""
-        self._me = me
-        self._replicas = replicas
-        self._opened = opened
         self.wanted = WantedVoters()
 
     def applied(self, state: ClusterState, command: Command, outcome: Result) -> None:

@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping
 from enum import Enum
 from typing import NamedTuple
 
+from attrs import define
 from twisted.logger import Logger
 
 from nebula.broker.control.identity import Identity
@@ -123,27 +124,22 @@ def decide_formation(me: Voter, members: frozenset[NodeName], hellos: Hellos) ->
     return FormationDecision(FormationStep.CREATE, voters=tuple(sorted([me, *others])), founded=founded)
 
 
+@define(eq=False, repr=False, slots=False)
 class ClusterFormation:
     """Leads an empty node into a cluster."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        identity: Identity,
-        members: frozenset[NodeName],
-        hellos: Callable[[], Hellos],
-        rng: random.Random,
-        is_expected: Callable[[], bool] = lambda: False,
-    ) -> None:
-        """`is_expected` returns whether a node of another machine has dialled this one by name over TLS, with whatever secret."""
-        self._is_expected = is_expected
+    _identity: Identity
+    _members: frozenset[NodeName]
+    _hellos: Callable[[], Hellos]
+    _rng: random.Random
+    _is_expected: Callable[[], bool] = lambda: False
+    """Returns whether a node of another machine has dialled this one by name over TLS, with whatever secret."""
+
+    def __attrs_post_init__(self) -> None:
         self.is_listening = False
         """Whether this node, which has no peers, still listens for a cluster that names it as a member."""
-        self._identity = identity
-        self._members = members
-        self._hellos = hellos
-        self._rng = rng
         self.awaited = ""
         """The reason why an empty node is waiting, for display."""
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any
 
+from attrs import define
 from twisted.internet.defer import Deferred, fail, gatherResults, succeed
 from twisted.logger import Logger
 
@@ -72,27 +73,23 @@ class ControllerUnreachable(NebulaError):
     code = "NEB-2301"
 
 
+@define(eq=False, repr=False, slots=False)
 class Controller:
     """Applies group 0 and submits to it."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        replica: Replica,
-        forward: CallPeer,
-        any_peer: Callable[[], NodeName | None],
-        later: Callable[[Callable[[], None]], object],
-        on_applied: Callable[[Command, Result], None] = lambda _command, _outcome: None,
-        on_restored: Callable[[ClusterState], None] = lambda _before: None,
-    ) -> None:
-        """:param later: schedules a call for a later reactor turn.
-        :param on_applied: called with each applied command and its result.
-        :param on_restored: called with the previous state when a leader's snapshot replaces it.
-        """
-        self.replica = replica
-        self._any_peer = any_peer
-        self._later = later
+    replica: Replica
+    _forward: CallPeer
+    _any_peer: Callable[[], NodeName | None]
+    _later: Callable[[Callable[[], None]], object]
+    """Schedules a call for a later reactor turn."""
+    _on_applied: Callable[[Command, Result], None] = lambda _command, _outcome: None
+    """Called with each applied command and its result."""
+    _on_restored: Callable[[ClusterState], None] = lambda _before: None
+    """Called with the previous state when a leader's snapshot replaces it."""
+
+    def __attrs_post_init__(self) -> None:
         self._resting = False
         """Whether applying is paused until an already scheduled reactor turn."""
         self.state = ClusterState()
@@ -102,18 +99,15 @@ class Controller:
         self._snapshot_size = 0
         self._encoding: tuple[Position, int, Iterator[bytes], list[bytes]] | None = None
         """The snapshot being encoded: its position, how much of `_grown` it covers, the remaining parts, and the finished parts."""
-        self._forward = forward
         self._results: dict[Offset, Deferred[Result]] = {}
         self._asked: dict[Deferred[Any], NodeName] = {}
         """Pending requests that were forwarded to a leader, with that node's name."""
         self._late: set[Deferred[Any]] = set()
         """The pending requests whose node was no longer the leader at the last tick."""
-        self._on_applied = on_applied
-        self._on_restored = on_restored
         self.propagation: Propagation | None = None
         """Delays the results of access and config changes until the other nodes have applied them."""
-        replica.drive(self)
-        self._begin_with(replica.log.start_record())
+        self.replica.drive(self)
+        self._begin_with(self.replica.log.start_record())
 
     @property
     def leader(self) -> NodeName | None:

@@ -13,6 +13,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
+from attrs import define
 from twisted.internet.defer import Deferred, gatherResults
 from twisted.logger import Logger
 
@@ -496,29 +497,23 @@ class LoneReplicas:
         replica.members.continue_without(lost, in_marker)
 
 
+@define(eq=False, repr=False, slots=False)
 class Registration:
     """Registers this node and its addresses in the cluster state, then catches up until it is ready.
 
     It is checked regularly, because registration may be needed again: addresses change, and nodes are unregistered.
     """
 
-    def __init__(
-        self,
-        view: ClusterView,
-        addresses: Addresses,
-        reactor: Clock,
-        caught_up: Callable[[], None],
-        founded: Callable[[], Level],
-        rack: str = "",
-    ) -> None:
-        """`caught_up` is called once, when all that was decided before this node's start is applied here. `founded`: at which level this
-        node founded the cluster with others; 0 if it joined."""
-        self._view = view
-        self._addresses = addresses
-        self._reactor = reactor
-        self._caught_up = caught_up
-        self._founded = founded
-        self._rack = rack
+    _view: ClusterView
+    _addresses: Addresses
+    _reactor: Clock
+    _caught_up: Callable[[], None]
+    """Called once, when all that was decided before this node's start is applied here."""
+    _founded: Callable[[], Level]
+    """The level at which this node founded the cluster with others; 0 if it joined."""
+    _rack: str = ""
+
+    def __attrs_post_init__(self) -> None:
         self._stopped = False
         self._forgotten = False
         """Whether a peer reports that this node was unregistered while it was down. The local log may not show that yet."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Set
 
+from attrs import define
 from twisted.logger import Logger
 
 from nebula.broker.replicas.environment import CONTROLLER
@@ -39,32 +40,26 @@ BACK_FOR_S = 2.0
 """How long a preferred leader must have been ready at every tick, to show that it is back and stable."""
 
 
+@define(eq=False, repr=False, slots=False)
 class ReplicaMover:
     """Reassigns groups and restores preferred leaders. Ticked once a second, and more often while groups move."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        replicas: Replicas,
-        connected: Callable[[Voter], bool],
-        reached: Callable[[GroupID, tuple[Voter, ...]], None],
-        is_stable: Callable[[Voter], bool] = lambda _voter: True,
-        in_marker: Callable[[GroupID], bool] = lambda _group: False,
-        may_take_over: Callable[[Replica, Voter], bool] = lambda _replica, _voter: True,
-    ) -> None:
-        self._replicas = replicas
-        self._connected = connected
-        self._reached = reached
-        """Called with a group and its target voters once they are committed, if the group was reassigned or a report was requested."""
-        self._is_stable = is_stable
-        """Whether a node has been up long enough for clients to connect immediately. A client that just failed to
-        connect backs off (librdkafka: up to 10 s), and the returned partitions would wait as long.
-        """
-        self._in_marker = in_marker
-        """Whether a group's members change in term markers, so that each step is an election (membership rule 4)."""
-        self._may_take_over = may_take_over
-        """Whether a voter is as fit to lead a group as this node."""
+    _replicas: Replicas
+    _connected: Callable[[Voter], bool]
+    _reached: Callable[[GroupID, tuple[Voter, ...]], None]
+    """Called with a group and its target voters once they are committed, if the group was reassigned or a report was requested."""
+    _is_stable: Callable[[Voter], bool] = lambda _voter: True
+    """Whether a node has been up long enough for clients to connect immediately. A client that just failed to
+    connect backs off (librdkafka: up to 10 s), and the returned partitions would wait as long.
+    """
+    _in_marker: Callable[[GroupID], bool] = lambda _group: False
+    """Whether a group's members change in term markers, so that each step is an election (membership rule 4)."""
+    _may_take_over: Callable[[Replica, Voter], bool] = lambda _replica, _voter: True
+    """Whether a voter is as fit to lead a group as this node."""
+
+    def __attrs_post_init__(self) -> None:
         self._ready_since: dict[GroupID, float] = {}
         """For each group, since when its preferred leader has been ready to take over."""
         self._changed: dict[GroupID, Position] = {}
@@ -72,7 +67,7 @@ class ReplicaMover:
         self._feeding: set[GroupID] = set()
         self._busy: set[GroupID] = set()
         """Groups led here that are not at their goal, as of the last tick."""
-        self._rounds = Rounds(replicas.groups)
+        self._rounds = Rounds(self._replicas.groups)
         self._rest_at = float("-inf")
         """The time of the next check of groups that are not moving."""
         self.handing = 0

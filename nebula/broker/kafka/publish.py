@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from attrs import define
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
@@ -44,24 +45,17 @@ class PublishFailed(NebulaError):
     code = "NEB-2302"
 
 
+@define(eq=False, repr=False, slots=False)
 class InProcessPublisher:
-    def __init__(
-        self,
-        cluster: ClusterView,
-        replicas: Replicas,
-        topics: TopicCreation,
-        peers: Links,
-        reactor: Clock,
-        wall_ms: Callable[[], int],
-        schemas: SchemaTopic,
-    ) -> None:
-        self._cluster = cluster
-        self._replicas = replicas
-        self._topics = topics
-        self._peers = peers
-        self._reactor = reactor
-        self._wall_ms = wall_ms
-        self._schemas = schemas
+    _cluster: ClusterView
+    _replicas: Replicas
+    _topics: TopicCreation
+    _peers: Links
+    _reactor: Clock
+    _wall_ms: Callable[[], int]
+    _schemas: SchemaTopic
+
+    def __attrs_post_init__(self) -> None:
         self._turn = 0
 
     def publish(

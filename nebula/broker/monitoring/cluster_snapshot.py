@@ -6,6 +6,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, cast
 
+from attrs import define
+
 from nebula.broker.monitoring.partition_health import (
     ExpectedPartition,
     PartialFailures,
@@ -25,24 +27,20 @@ UNITS = 6
 """Work of judging one partition, in microseconds."""
 
 
+@define(eq=False, repr=False, slots=False)
 class ClusterSnapshot:
     """The console's view of the cluster. `settle` updates it from the nodes' reports, and reevaluates only the
     partitions that changed.
     """
 
-    def __init__(
-        self,
-        me: NodeName,
-        state: Callable[[], ClusterState],
-        now: Callable[[], float],
-        there: Callable[[NodeName], bool],
-    ) -> None:
-        """:param there: does a node live, as far as this one hears? That is known before its news are old."""
-        self.me = me
-        self._state = state
-        self._now = now
-        self._there = there
-        self.news: dict[NodeName, NodeSnapshot] = {me: NodeSnapshot(me)}
+    me: NodeName
+    _state: Callable[[], ClusterState]
+    _now: Callable[[], float]
+    _there: Callable[[NodeName], bool]
+    """Does a node live, as far as this one hears? That is known before its news are old."""
+
+    def __attrs_post_init__(self) -> None:
+        self.news: dict[NodeName, NodeSnapshot] = {self.me: NodeSnapshot(self.me)}
         self.health: dict[GroupID, PartitionHealth] = {}
         self.totals = Totals()
         self.heard: frozenset[NodeName] = frozenset()

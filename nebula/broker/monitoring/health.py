@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
+from attrs import define
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -34,35 +35,28 @@ SHOWN = 5
 """The number of replicas named in a response; the rest are counted."""
 
 
+@define(eq=False, repr=False, slots=False, kw_only=True)
 class Health:
     """Serves /healthz, /readyz, and the supervisor's checks."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        cluster: ClusterView,
-        replicas: Replicas,
-        links: Links,
-        space: DiskSpace,
-        clock: Clock,
-        awaited: Callable[[], str],
-        refusals: Callable[[], list[str]] = list,
-        fitness: NodeFitness | None = None,
-    ) -> None:
-        """`awaited` says why an empty node belongs to no cluster yet, and `refusals` why clients do not get through to it."""
-        self._refusals = refusals
-        self._fitness = fitness
-        self._cluster = cluster
-        self._replicas = replicas
-        self._links = links
-        self._space = space
-        self._clock = clock
-        self._awaited = awaited
+    _cluster: ClusterView
+    _replicas: Replicas
+    _links: Links
+    _space: DiskSpace
+    _clock: Clock
+    _awaited: Callable[[], str]
+    """Returns why an empty node belongs to no cluster yet."""
+    _refusals: Callable[[], list[str]] = list
+    """Returns why clients do not get through to this node."""
+    _fitness: NodeFitness | None = None
+
+    def __attrs_post_init__(self) -> None:
         self._stopping = self._disk_failed = False
         self._asking: Deferred[list[str]] | None = None
         self._others = WaitList[list[str]]()
-        self._warn_at = clock.seconds() + FIRST_WARNING_S
+        self._warn_at = self._clock.seconds() + FIRST_WARNING_S
 
     def stopping(self) -> None:
         """The node begins to stop."""

@@ -16,6 +16,7 @@ from itertools import islice
 from shlex import quote
 from typing import NamedTuple
 
+from attrs import define
 from twisted.internet.defer import Deferred
 
 from nebula.broker.control.links import Links
@@ -103,41 +104,29 @@ def unread(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | 
     return f"no active consumers: lag of {waiting}, the oldest {span(oldest)} old" if idle >= UNREAD_S else None
 
 
+@define(eq=False, repr=False, slots=False, kw_only=True)
 class HealthChecks:
     """The health checks of one node. `tick` must be called about once a second."""
 
-    def __init__(
-        self,
-        clock: ClusterClock,
-        cluster: ClusterView,
-        replicas: Replicas,
-        links: Links,
-        groups: Coordinators,
-        lag: LagWatch,
-        shares: LedSharePartitions,
-        turns: StallProfiler,
-        certificates: Callable[[], Iterable[OwnCertificates]],
-        room: Callable[[], tuple[int, int]],
-        tiers: TierHealth,
-        others: Sequence[Callable[[], Iterable[HealthProblem]]] = (),
-        unfit: Callable[[], Iterable[tuple[str, str, str]]] = list,
-    ) -> None:
-        """`room` returns the disk's free and total bytes. `others` are the checks of higher layers, one for each kind. `unfit` returns the
-        nodes, findings and advice of the failed fitness checks."""
-        self._unfit = unfit
-        self._others = others
-        self._clock = clock
-        self._cluster = cluster
-        self._replicas = replicas
-        self._links = links
-        self._groups = groups
-        self._lag = lag
-        self._shares = shares
-        self.turns = turns
-        self._certificates = certificates
-        self._room = room
-        self._tiers = tiers
-        self._me = cluster.me.node
+    _clock: ClusterClock
+    _cluster: ClusterView
+    _replicas: Replicas
+    _links: Links
+    _groups: Coordinators
+    _lag: LagWatch
+    _shares: LedSharePartitions
+    turns: StallProfiler
+    _certificates: Callable[[], Iterable[OwnCertificates]]
+    _room: Callable[[], tuple[int, int]]
+    """Returns the disk's free and total bytes."""
+    _tiers: TierHealth
+    _others: Sequence[Callable[[], Iterable[HealthProblem]]] = ()
+    """The checks of higher layers, one for each kind."""
+    _unfit: Callable[[], Iterable[tuple[str, str, str]]] = list
+    """Returns the nodes, findings and advice of the failed fitness checks."""
+
+    def __attrs_post_init__(self) -> None:
+        self._me = self._cluster.me.node
         self._next = 0.0
         self._free: deque[tuple[float, int]] = deque(maxlen=int(PACE_S / CHECK_INTERVAL_S))
         self._open: dict[HeldPartition, int] = {}

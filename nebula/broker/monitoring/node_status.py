@@ -6,6 +6,8 @@ import platform
 import time
 from collections.abc import Mapping, Sized
 
+from attrs import define
+
 from nebula import __version__, native
 from nebula.addresses import text_of
 from nebula.broker.control.view import ClusterView
@@ -58,30 +60,19 @@ def _text(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
+@define(eq=False, repr=False, slots=False, kw_only=True)
 class Gauges:
     """The numbers of now that a node's account has beside its replicas: disk, clients, stalls, links to the others."""
 
-    def __init__(
-        self,
-        cluster: ClusterView,
-        data: DataDirectory,
-        clients: Sized,
-        acks: Histogram,
-        stalls: Stalls,
-        peers: Peers,
-        gossip: GossipProtocol,
-        health_checks: HealthChecks,
-        fitness: NodeFitness,
-    ) -> None:
-        self._cluster = cluster
-        self._data = data
-        self._clients = clients
-        self._acks = acks
-        self._stalls = stalls
-        self._peers = peers
-        self._gossip = gossip
-        self._health_checks = health_checks
-        self._fitness = fitness
+    _cluster: ClusterView
+    _data: DataDirectory
+    _clients: Sized
+    _acks: Histogram
+    _stalls: Stalls
+    _peers: Peers
+    _gossip: GossipProtocol
+    _health_checks: HealthChecks
+    _fitness: NodeFitness
 
     def read(self) -> NodeGauges:
         disk, turns = self._data.disk.system.files.statvfs(self._data.path), self._health_checks.turns.recent()

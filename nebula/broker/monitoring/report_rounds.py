@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from attrs import define
 from twisted.internet.defer import Deferred, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -24,27 +25,22 @@ AskReport = Callable[[NodeName, list[object]], Deferred[NodeReport]]
 """Asks a node for its account."""
 
 
+@define(eq=False, repr=False, slots=False)
 class ReportRounds:
     """Brings a snapshot up to date."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        snapshot: ClusterSnapshot,
-        ask: AskReport,
-        clock: Clock,
-        turns: Turns,
-        on_report: Callable[[NodeReport], object],
-        after: Callable[[], Awaitable[bool]],
-    ) -> None:
-        """:param on_report: called with each report as it arrives.
-        :param after: called after each round. Returns True if there are still subscribers.
-        """
-        self.snapshot = snapshot
-        self._ask = ask
-        self._clock = clock
-        self._turns = turns
+    snapshot: ClusterSnapshot
+    _ask: AskReport
+    _clock: Clock
+    _turns: Turns
+    _on_report: Callable[[NodeReport], object]
+    """Called with each report as it arrives."""
+    _after: Callable[[], Awaitable[bool]]
+    """Called after each round. Returns True if there are still subscribers."""
+
+    def __attrs_post_init__(self) -> None:
         self._asked: set[NodeName] = set()
         """Nodes that have not answered yet."""
         self._awaited: set[NodeName] = set()
@@ -56,8 +52,6 @@ class ReportRounds:
         self._is_cold = True
         """Whether the next round is the first after a pause."""
         self._timer: Timer | None = None
-        self._on_report = on_report
-        self._after = after
 
     def fresh(self) -> Deferred[None]:
         """Fires when the snapshot is of now: at once if a round ended within the last second."""

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple
 
+from attrs import define
 from twisted.logger import Logger
 
 from nebula.addresses import text_of
@@ -42,28 +43,23 @@ class Rejection(NamedTuple):
     todo: str
 
 
+@define(eq=False, repr=False, slots=False)
 class ForeignPeers:
     """Tracks and reports the peers that one node rejects."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        me: NodeName,
-        contacts: Collection[NodeName],
-        members: Callable[[], Collection[NodeName]],
-        data_dir: str,
-        clock: Clock,
-        refuse: Callable[[StartRefused], None],
-    ) -> None:
-        """`contacts` are the names in --peers, and `members` returns those that this node's cluster has registered."""
-        self._me = me
-        self._contacts = contacts
-        self._members = members
-        self._data_dir = data_dir
-        self._clock = clock
-        self._began = clock.seconds()
-        self._refuse = refuse
+    _me: NodeName
+    _contacts: Collection[NodeName]
+    """The names in --peers."""
+    _members: Callable[[], Collection[NodeName]]
+    """Returns the names that this node's cluster has registered."""
+    _data_dir: str
+    _clock: Clock
+    _refuse: Callable[[StartRefused], None]
+
+    def __attrs_post_init__(self) -> None:
+        self._began = self._clock.seconds()
         self._is_ending = False
         self._rejected: dict[tuple[NodeName, str], tuple[Rejection, float]] = {}
         """The latest rejection of each peer and its time, by the peer's name and cluster."""

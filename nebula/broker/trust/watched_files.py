@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable, Iterable
 from time import monotonic
 
+from attrs import define
 from OpenSSL import SSL
 from twisted.logger import Logger
 
@@ -15,31 +16,25 @@ CHECK_INTERVAL_S = 1.0
 """Seconds between checks of the files. Each check is a `stat`."""
 
 
+@define(eq=False, repr=False, slots=False)
 class WatchedFiles:
     """Files that are reloaded when they change. While they are unusable, their previous content stays in effect."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        location: str,
-        paths: Callable[[], Iterable[str]],
-        read: Callable[[], None],
-        seconds: Callable[[], float] = monotonic,
-    ) -> None:
-        """:param location: a description of the files, for messages.
+    _location: str
+    """A description of the files, for messages."""
+    _paths: Callable[[], Iterable[str]]
+    _read: Callable[[], None]
+    """Loads their content. It is called at once, and its errors are raised."""
+    _seconds: Callable[[], float] = monotonic
 
-        :param read: loads their content. It is called at once, and its errors are raised.
-        """
-        self._location = location
-        self._paths = paths
-        self._read = read
-        self._seconds = seconds
-        self._looked = seconds()
+    def __attrs_post_init__(self) -> None:
+        self._looked = self._seconds()
         self._stamps = self._stamps_now()
         self._error = ""
         """The reason why the current files are not used, until it is logged. They may be in the middle of being replaced."""
-        read()
+        self._read()
 
     def tick(self) -> None:
         """Read the files again if they have changed."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from attrs import define
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
@@ -138,28 +139,22 @@ def _assess(replica: Replica, now_ms: int, policy: CompactionConfig) -> Compacti
     return estimate_gain(replica, now_ms, policy)
 
 
+@define(eq=False, repr=False, slots=False)
 class CompactionRounds:
     """`tick` must be called about once a second."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        every_s: float,
-        state: Callable[[], ClusterState],
-        me: NodeName,
-        replicas: Replicas,
-        cleaner: Cleaner,
-        clock: DatedClock,
-    ) -> None:
-        """`every_s`: the maximum interval between searches for work. A cluster config may shorten it."""
-        self._every_s = every_s
-        self._state = state
-        self._me = me
-        self._replicas = replicas
-        self._cleaner = cleaner
-        self._clock = clock
-        self._looked_at = clock.seconds()
+    _every_s: float
+    """The maximum interval between searches for work. A cluster config may shorten it."""
+    _state: Callable[[], ClusterState]
+    _me: NodeName
+    _replicas: Replicas
+    _cleaner: Cleaner
+    _clock: DatedClock
+
+    def __attrs_post_init__(self) -> None:
+        self._looked_at = self._clock.seconds()
         self._looking = False
         self._current: Replica | None = None
 

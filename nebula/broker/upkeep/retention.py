@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
+from attrs import define
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -35,28 +36,22 @@ class GroupNeeds(Protocol):
     def needs(self, idle_ms: int, tp: TopicPartition) -> NeededOffsets: ...
 
 
+@define(eq=False, repr=False, slots=False)
 class RetentionRounds:
     """`tick` must be called about once a second."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        every_s: float,
-        state: Callable[[], ClusterState],
-        replicas: Replicas,
-        cleaner: Cleaner,
-        clock: NodeClock,
-        consumed: Callable[[GroupNeedsQuery], Awaitable[GroupNeeds]],
-    ) -> None:
-        """`consumed` asks the groups' coordinators."""
-        self._every_s = every_s
-        self._state = state
-        self._replicas = replicas
-        self._cleaner = cleaner
-        self._clock = clock
-        self._consumed = consumed
-        self._next = clock.seconds() + every_s
+    _every_s: float
+    _state: Callable[[], ClusterState]
+    _replicas: Replicas
+    _cleaner: Cleaner
+    _clock: NodeClock
+    _consumed: Callable[[GroupNeedsQuery], Awaitable[GroupNeeds]]
+    """Asks the groups' coordinators for their offsets."""
+
+    def __attrs_post_init__(self) -> None:
+        self._next = self._clock.seconds() + self._every_s
         self._running = False
 
     def tick(self) -> None:

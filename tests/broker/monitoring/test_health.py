@@ -76,7 +76,14 @@ class ReadinessTests(StandIn):
 
     def setUp(self) -> None:
         super().setUp()
-        self.health = Health(self.cluster, self.held, self, self.space, self.clock, lambda: "n2 is not there")  # type: ignore[arg-type]
+        self.health = Health(
+            cluster=self.cluster,
+            replicas=self.held,
+            links=self,
+            space=self.space,
+            clock=self.clock,
+            awaited=lambda: "n2 is not there",
+        )
 
     def test_ready(self) -> None:
         """Broken: a node that has everything is kept out of service."""

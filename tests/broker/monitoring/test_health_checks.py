@@ -32,17 +32,17 @@ class TroubleTests(SynchronousTestCase):
         nothing = SimpleNamespace(rows=list, shards=list, recent=list, blocked_dead_letters=list)
         self.tiers = SimpleNamespace(outage=None, problems=list)
         self.troubles = HealthChecks(
-            clock,
-            cluster,
-            replicas,
-            None,
-            nothing,
-            nothing,
-            nothing,
-            nothing,
-            list,
-            lambda: (self.free, 1000),
-            self.tiers,
+            clock=clock,
+            cluster=cluster,
+            replicas=replicas,
+            links=None,
+            groups=nothing,
+            lag=nothing,
+            shares=nothing,
+            turns=nothing,
+            certificates=list,
+            room=lambda: (self.free, 1000),
+            tiers=self.tiers,
         )
 
     def after(self, seconds: float, taken_each_hour: float = 0) -> list[str]:

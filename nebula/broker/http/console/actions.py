@@ -7,6 +7,8 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
+from attrs import define
+
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.groups import GroupDetails
 from nebula.broker.http.console.internal_calls import InternalCalls, offsets_of
@@ -285,20 +287,14 @@ def _reset_command(group: str, topic: str, to: object, partition: int) -> str:
     return shlex.join([*start, "--to", f"@{int(to * 1000)}" if isinstance(to, int | float) else str(to), "--yes"])
 
 
+@define(eq=False, repr=False, slots=False)
 class TransactionAborter:
     """Aborts an open transaction with the same requests as `nebula txn abort` (KIP-664)."""
 
-    def __init__(
-        self,
-        snapshot: ClusterSnapshot,
-        internal_calls: InternalCalls,
-        ask: Callable[[NodeName], Awaitable[LocalTransactions]],
-        check: Callable[[Caller, Operation, Resource, str], None],
-    ) -> None:
-        self._snapshot = snapshot
-        self._internal_calls = internal_calls
-        self._ask = ask
-        self._check = check
+    _snapshot: ClusterSnapshot
+    _internal_calls: InternalCalls
+    _ask: Callable[[NodeName], Awaitable[LocalTransactions]]
+    _check: Callable[[Caller, Operation, Resource, str], None]
 
     async def abort(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         name = text(body, "transaction")
@@ -429,21 +425,15 @@ PARTITIONS_PER_REQUEST = 200
 """Partitions in one request."""
 
 
+@define(eq=False, repr=False, slots=False)
 class NodeRemoval:
     """Leaderships and replicas leave a node, and then the node leaves the cluster."""
 
-    def __init__(
-        self,
-        snapshot: ClusterSnapshot,
-        internal_calls: InternalCalls,
-        hand_over: Callable[[NodeName], Awaitable[object]],
-        check: Callable[[Caller, Operation, Resource, str], None],
-    ) -> None:
-        """:param hand_over: has a node give away what it leads."""
-        self._snapshot = snapshot
-        self._internal_calls = internal_calls
-        self._hand_over = hand_over
-        self._check = check
+    _snapshot: ClusterSnapshot
+    _internal_calls: InternalCalls
+    _hand_over: Callable[[NodeName], Awaitable[object]]
+    """Has a node give away what it leads."""
+    _check: Callable[[Caller, Operation, Resource, str], None]
 
     def _node(self, body: ActionBody, reader: Caller) -> NodeName:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)

@@ -9,6 +9,8 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
+from attrs import define
+
 from nebula.broker.http.console.partition_search import RAW, SearchedPiece
 from nebula.broker.http.console.responses.records import RecordPart, RecordRow
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, text
@@ -56,22 +58,17 @@ class PendingLetter(NamedTuple):
     """The record to publish. None if its origin is unknown or gone."""
 
 
+@define(eq=False, repr=False, slots=False)
 class RecordActions:
     """Each action takes its parameters, the user, and whether to carry it out or only to describe it."""
 
-    def __init__(
-        self,
-        snapshot: ClusterSnapshot,
-        publisher: InProcessPublisher,
-        read: ReadRaw,
-        offsets: GroupOffsetCalls,
-        check: Callable[[Caller, Operation, Resource, str], None],
-    ) -> None:
-        self._snapshot = snapshot
-        self._publisher = publisher
-        self._read = read
-        self._offsets = offsets
-        self._check = check
+    _snapshot: ClusterSnapshot
+    _publisher: InProcessPublisher
+    _read: ReadRaw
+    _offsets: GroupOffsetCalls
+    _check: Callable[[Caller, Operation, Resource, str], None]
+
+    def __attrs_post_init__(self) -> None:
         self._resending: set[str] = set()
 
     def _topic(self, name: str, reader: Caller, operation: Operation) -> Topic:

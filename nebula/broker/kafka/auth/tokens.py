@@ -11,6 +11,7 @@ from base64 import b64encode
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
+from attrs import define
 from twisted.internet.defer import Deferred, succeed
 
 from nebula.broker.control.view import ClusterView
@@ -25,22 +26,18 @@ MAX_CACHED_CREDENTIALS = 1000
 """The size of the credential cache; each takes milliseconds to compute. When it is exceeded, the cache is cleared."""
 
 
+@define(eq=False, repr=False, slots=False)
 class TokenKeys:
     """Derives the HMACs of delegation tokens, which are not part of the cluster's state."""
 
-    def __init__(
-        self,
-        cluster: ClusterView,
-        wall_ms: Callable[[], int],
-        secrets: Callable[[], Sequence[Secret]],
-        compute: Compute,
-    ) -> None:
-        """:param secrets: the cluster's, the one to use first. Without one there are no tokens.
-        :param compute: calls a function that takes some milliseconds."""
-        self._cluster = cluster
-        self._wall_ms = wall_ms
-        self.secrets = secrets
-        self.compute = compute
+    _cluster: ClusterView
+    _wall_ms: Callable[[], int]
+    secrets: Callable[[], Sequence[Secret]]
+    """The cluster's, the one to use first. Without one there are no tokens."""
+    compute: Compute
+    """Calls a function that takes some milliseconds."""
+
+    def __attrs_post_init__(self) -> None:
         self._made_of: Sequence[Secret] = ()
         self._keys: dict[str, bytes] = {}
         self._indexed_with: Mapping[str, bytes] = {}
