@@ -2,8 +2,9 @@
 
     python -m longtests.simulation.soak --first 100000 --seeds 2000 --jobs 2
 
-A world that fails is named with its kind and seed, and the others go on. The exit code is 0 if none failed. Ctrl-C ends it early, with the
-same account.
+A world that fails is named with its kind and seed, and the others go on. The summary shows how many worlds reached each marked rare branch
+(`nebula/rare_branches.py`). The exit status is 1 if a world failed, or if a run of all kinds never reached a mark. Ctrl-C ends the run
+early, with the same summary.
 """
 
 from __future__ import annotations
@@ -18,7 +19,9 @@ from contextlib import suppress
 from multiprocessing import Pool
 from typing import NamedTuple
 
+from nebula.rare_branches import REACHED
 from tests.simulator.kinds import WORLDS
+from tests.simulator.rare_marks import rare_marks
 
 
 class Played(NamedTuple):
@@ -31,17 +34,20 @@ class Played(NamedTuple):
     events: int
     """The rules were checked after each of them."""
     wrong: str
+    marks: frozenset[str]
+    """The rare branches that it reached."""
 
 
 def play(task: tuple[str, int]) -> Played:
     """One world."""
     kind, seed = task
+    REACHED.clear()
     world, wrong = WORLDS[kind](seed), ""
     try:
         world.run()
     except Exception as error:  # a check, or a bug anywhere below it
         wrong = f"{type(error).__name__}: {error}"
-    return Played(kind, seed, world.clock.now, getattr(world, "events", 0), wrong)
+    return Played(kind, seed, world.clock.now, getattr(world, "events", 0), wrong, frozenset(REACHED))
 
 
 def tasks(kinds: list[str], first: int, seeds: int) -> Iterator[tuple[str, int]]:
@@ -51,33 +57,46 @@ def tasks(kinds: list[str], first: int, seeds: int) -> Iterator[tuple[str, int]]
             yield kind, seed
 
 
+def report_marks(reached: Counter[str]) -> bool:
+    """Print how many worlds reached each rare branch, and return whether all were reached."""
+    marks = rare_marks()
+    for name, where in marks.items():
+        print(f"{reached[name]:7,} reached: {name}" if reached[name] else f"NOT REACHED: {name} ({where})")
+    return all(reached[name] for name in marks)
+
+
 def main() -> int:
-    """The number of kinds that failed."""
+    """Run the soak, and return its exit status."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--first", type=int, default=100_000, help="the first seed")
     parser.add_argument("--seeds", type=int, default=100, help="how many seeds of each kind")
     parser.add_argument("--jobs", type=int, default=2, help="how many processes")
     parser.add_argument("--kinds", default=",".join(WORLDS), help="kinds of worlds, with commas; default: %(default)s")
     given = parser.parse_args()
+    kinds, reached = given.kinds.split(","), Counter[str]()
+    if unknown := [kind for kind in kinds if kind not in WORLDS]:
+        parser.error(f"unknown kind: {', '.join(unknown)}; --help lists them")
     began, played, failed, simulated, events = time.monotonic(), Counter[str](), Counter[str](), 0.0, 0
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs ignore it
     with Pool(given.jobs, signal.signal, (signal.SIGINT, signal.SIG_IGN)) as pool, suppress(KeyboardInterrupt):
-        for each in pool.imap_unordered(play, tasks(given.kinds.split(","), given.first, given.seeds)):
+        for each in pool.imap_unordered(play, tasks(kinds, given.first, given.seeds)):
             played[each.kind] += 1
             simulated += each.seconds
             events += each.events
+            reached.update(each.marks)
             if each.wrong:
                 failed[each.kind] += 1
                 print(f"FAILED: {each.kind}, seed {each.seed}: {each.wrong}", flush=True)
             if played.total() % 100 == 0:
                 spent = time.monotonic() - began
                 print(f"{played.total():,} worlds, {simulated / 3600:.2f} simulated hours, {spent:.0f} s", flush=True)
+    misses_a_mark = not report_marks(reached) and set(kinds) == set(WORLDS)
     for kind, count in played.items():
         print(f"{count:7,} {kind}: {failed[kind]} failed")
     print(
         f"{played.total():,} worlds, {simulated / 3600:.2f} hours and {events:,} events were simulated; {failed.total()} failed"
     )
-    return int(bool(failed))
+    return int(bool(failed) or misses_a_mark)
 
 
 if __name__ == "__main__":

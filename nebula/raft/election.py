@@ -28,6 +28,7 @@ from nebula.model import Position, Term, Voter
 from nebula.raft import messages as m
 from nebula.raft.leader import majority
 from nebula.raft.messages import Ballot
+from nebula.rare_branches import mark_rare
 
 if TYPE_CHECKING:
     from nebula.raft.node import RaftNode
@@ -187,6 +188,7 @@ class LeaderElector:
         """Step down and stand for the next term, whose marker is to name these members (rule 5)."""
         raft = self._raft
         raft.become_follower(raft.term, None)
+        mark_rare("a leader stands to change the members")
         self._planned = PlannedChange(raft.term + 1, voters, learners)
         self.stand()
 
@@ -222,6 +224,7 @@ class LeaderElector:
         is_pre_vote = self.campaign.is_pre_vote
         self.campaign.voters.add(voter)
         if if_unanimous:
+            mark_rare("a vote counts only if it is unanimous")
             self.campaign.if_unanimous.add(voter)
         if self._won():
             self.stand() if is_pre_vote else self._raft.lead_now()
@@ -242,6 +245,7 @@ class LeaderElector:
             and (quiet or self._suspects_leader or sender == raft.leader)
         )
         if self._suspects_leader and self.campaign is None and message.last < self._furthest_end:
+            mark_rare("a voter stands in place of one with a shorter log")
             self.pre_vote_soon()  # the leader is gone, and the sender's log is too short to replace it
         raft.promise(
             sender, m.PreVoteReply(message.term if granted else raft.term, granted, granted and raft.former_end_unknown)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from nebula.model import START, InvalidBatch, InvariantBroken, Offset, Position, Voter
 from nebula.raft import messages as m
 from nebula.raft.runs import entries_of
+from nebula.rare_branches import mark_rare
 from nebula.records.entries import Entry
 
 if TYPE_CHECKING:
@@ -76,8 +77,10 @@ class Follower:
                 raise InvariantBroken(
                     f"group {raft.group}: the leader contradicts the log at {position}, below the commit {raft.commit}"
                 )
+            mark_rare("write caching loses a committed entry")
             raft.regressed = (raft.regressed[0] if raft.regressed is not None else raft.commit), position
             raft.commit = position
+        mark_rare("a follower truncates a conflicting tail")
         raft.cuts += 1
         raft.tail.truncate(position)
         raft.members.cut(position)
@@ -95,6 +98,7 @@ class Follower:
         raft.settled = message.settled
         match, log = min(raft.persisted_end, self.verified), raft.tail.log
         if raft.former_end_unknown:
+            mark_rare("a follower with an unknown former end asks for a probe")
             match = START  # makes even an idle leader probe, and its append bounds the quarantine
         assert self.leader is not None
         raft.promise(self.leader, m.HeartbeatReply(raft.term, match, message.round, log.log_start, log.compacted))

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from nebula.model import InvariantBroken, Offset, Position, Voter
 from nebula.raft import messages as m
 from nebula.raft.progress import EMPTY_PROBE_DUE, Progress
+from nebula.rare_branches import mark_rare
 from nebula.records.entries import Entry, Run
 
 if TYPE_CHECKING:
@@ -114,6 +115,7 @@ class Leader:
         raft = self.raft
         self.check_at = now + raft.settings.election_timeout
         if self.reachable() < majority(len(raft.members.voters)):
+            mark_rare("check quorum deposes a leader")
             raft.become_follower(raft.term, None)
 
     def reachable(self) -> int:
@@ -166,6 +168,7 @@ class Leader:
         elif message.match < progress.match and not progress.probing and not progress.unacked:
             # The peer has less than it had, and no append is on its way that it could reject. In an idle group nothing
             # else would ever find out. So send one append without entries: its rejection says where to continue.
+            mark_rare("an idle follower reports less than it had")
             progress.probe(progress.match)
         if self.target is not None:
             self.hand_over()
@@ -191,6 +194,7 @@ class Leader:
             return progress.refused(position, self.raft.now)
         # Before our start: its log may agree with ours only where ours is gone, and `_feed` installs the start.
         if position >= tail.start() and not tail.contains(position):
+            mark_rare("a rejection names a position that the leader lacks")
             position = tail.last_in_term(position.term) if position.term < self.raft.term else tail.start()
         if latest:
             # This may be less than the peer had on its disk, after bit rot or a lost page cache: then it is sent again. An
@@ -281,6 +285,7 @@ class Leader:
             if room <= 0:
                 return latest
             if progress.next < raft.tail.start():
+                mark_rare("a follower is behind the start of the leader's log")
                 progress.sent_start_record(raft.now)
                 raft.promise(voter, m.Install(raft.term, raft.tail.log.start_record()))
                 return latest

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from nebula.model import START, DecodeError, GroupID
+from nebula.rare_branches import mark_rare
 from nebula.storage.disk import Disk, File, remove_durably
 from nebula.storage.journal_format import (
     CLOSED,
@@ -113,6 +114,7 @@ def replay_journal(disk: Disk, layout: NodeLayout) -> int:
     entries = [(log, contents.entries(log.group, log, partial(read_small_file, disk))) for log in logs]
     damaged = [(log, found) for log, found in entries if found.has_lost or contents.has_unknown_frames]
     if damaged:
+        mark_rare("a corrupt journal quarantines logs")
         with disk.together(layout.partitions):
             for log, found in damaged:
                 _quarantine(disk, log, found.newest)

@@ -24,6 +24,7 @@ from dataclasses import replace
 from os.path import basename
 
 from nebula.model import START, DecodeError, GroupMembers, Position
+from nebula.rare_branches import mark_rare
 from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
 from nebula.records.control import is_voters, read_voters
 from nebula.records.entries import StartRecord
@@ -150,6 +151,7 @@ class Recovery:
         checkpoint = self._read_checkpoint() if basename(self._layout.checkpoint) in names else None
         rewriting = read_cleaning(self._files).running
         if rewriting:
+            mark_rare("recovery finds an interrupted compaction")
             self._remove(".index")  # like the checkpoint's rows, they may describe segments that were replaced
         if quarantined:
             self._know(self._read_quarantine())
@@ -343,6 +345,7 @@ class Recovery:
         if (end < known or self._unreadable) and not is_exact:
             self.former_end_unknown = True
         if is_exact or self.former_end_unknown:
+            mark_rare("recovery quarantines a log")
             self.quarantine = known
             note = REPLICATED if self._has_other_voters else self.note
             self._disk.replace_file(self._layout.quarantine, Quarantine(known, note, self.former_end_unknown).encode())
@@ -396,6 +399,7 @@ class Recovery:
             and (self._unreadable or any(read_zero_filled(file, HEADER_SIZE, last.size)[0]))
         )
         if removed or shortened:
+            mark_rare("recovery keeps the data that it cuts off")
             CutOffSegments(self._files).keep(last.base if last is not None and shortened else None, removed)
 
 

@@ -39,6 +39,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.model import OFFSETS, TERMS, GroupID, Offset, Position, Term, Voter
 from nebula.raft import RaftSettings
 from nebula.raft.leader import Leader, majority
+from nebula.rare_branches import mark_rare
 
 T = TypeVar("T")
 SteadyRow = tuple[GroupID, Term, Term, Offset, Offset, Offset]
@@ -188,6 +189,7 @@ class SteadyGroups(ReplicaListener):
                 if raft.commit < raft.end():
                     self.stalled[replica] = None
                 if not progress.probing:
+                    mark_rare("a steady leader probes a stalled follower")
                     raft.probe(voter)
                     replica.recheck()
                 if expected:
@@ -269,6 +271,7 @@ class SteadyGroups(ReplicaListener):
         not_led = []
         for group, term in rows:
             if not self._leads_in(group, term):
+                mark_rare("a follower asks a node that no longer leads")
                 not_led.append((group, term))
             elif awake:
                 # A call of its own stays in order with a later `resigned`. The reply travels on another connection.
