@@ -23,7 +23,7 @@ LIMIT_S = 1800
 """A module that takes longer is ended, and says where it stood."""
 LONG_FIRST = (
     "docs.test_manual", "simulation.test_whole", "simulation.test_seeds", "simulation.test_clients", "process.test_storms",
-    "process.test_sustained_load",
+    "process.test_sustained_load", "client.test_celery",
     "docs.test_troubleshooting", "interop.test_group_processes", "process.test_far_behind", "console.test_pages",
     "interop.test_mechanisms", "interop.test_mirror", "judge.test_judge", "upgrades.test_values",
 )  # fmt: skip

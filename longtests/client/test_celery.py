@@ -162,10 +162,11 @@ class FeatureTests(CeleryCase):
         """If this failed, monitors would see no tasks."""
         seen: list[dict[str, Any]] = []
         with self.app.connection() as connection:
-            receiver = self.app.events.Receiver(connection, {"*": seen.append}, routing_key="task.#")
+            receiver = self.app.events.Receiver(connection, {"*": seen.append})
             with receiver.consumer_context(wakeup=False) as (consuming, _channel, _consumers):
+                consuming.drain_events(timeout=TIMEOUT_S)  # a heartbeat: the worker has noticed the binding
                 sent = self.mark.delay().id
-                while len(types := [event["type"] for event in seen if event["uuid"] == sent]) < 3:
+                while len(types := [event["type"] for event in seen if event.get("uuid") == sent]) < 3:
                     consuming.drain_events(timeout=TIMEOUT_S)
         self.assertEqual(sorted(types), ["task-received", "task-started", "task-succeeded"])
 
@@ -264,6 +265,28 @@ class WorkerTests(CeleryCase):
         running.get(TIMEOUT_S)
         self.wait_until_acknowledged()
         self.assertEqual(deployment.app.control.ping(limit=1, timeout=TIMEOUT_S), [{"only@test": {"ok": "pong"}}])
+
+    def test_outage(self) -> None:
+        """If this failed, a worker would not resume after an outage, or its events would block it and its shutdown during one."""
+        self.cluster = self.enterContext(ProcessCluster(1))
+        deployment = self.deploy(broker_transport_options={"client": {"delivery_timeout": 5}})
+        with deployment.app.connection() as connection:
+            deployment.app.events.Receiver(connection).queue(connection).declare()
+        worker = deployment.start_worker(
+            "only", "-c", "1", "--task-events", "--heartbeat-interval", "1", "-Q", "celery"
+        )
+        deployment.task("hold", self.runs.path).apply_async(ignore_result=True)
+        self.runs.wait(1)
+        self.cluster.kill("n1")
+        eventually("the warning", lambda: "cannot read" in deployment.log("only"), TIMEOUT_S)
+        self.cluster.restart("n1")
+        self.runs.release()
+        self.assertEqual(deployment.task("add", 1, 2).delay().get(TIMEOUT_S), 3)
+        warnings = deployment.log("only").count("cannot read")
+        self.cluster.kill("n1")
+        eventually("the next warning", lambda: deployment.log("only").count("cannot read") > warnings, TIMEOUT_S)
+        worker.terminate()
+        self.assertEqual(worker.wait(TIMEOUT_S), 0)
 
     def test_backup_and_restore(self) -> None:
         """If this failed, a restored cluster would repeat finished tasks, or lose waiting or scheduled ones."""

@@ -8,8 +8,10 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from nebula.celery.messages import log
 from nebula.celery.topics import NamespaceTopics, end_offset, live_keys
 from nebula.client import NebulaClient
+from nebula.errors.client import ClientError
 
 MAX_AGE_S = 1.0
 """How long a sender routes by the bindings that it has read. A message without a route always has them read again."""
@@ -51,7 +53,8 @@ class BindingTable:
         self._topics = topics
         self._lock = threading.Lock()
         self._bindings: frozenset[QueueBinding] = frozenset()
-        self._end = 0
+        self._refreshing = threading.Lock()
+        self._end: int | None = None
         self._read_at = float("-inf")
 
     def add(self, binding: QueueBinding) -> None:
@@ -67,10 +70,30 @@ class BindingTable:
                 self._write(each, None)
 
     def matching(self, exchange: str, routing_key: str) -> list[QueueBinding]:
-        def find(max_age_s: float) -> list[QueueBinding]:
-            return [each for each in self._read(max_age_s) if each.exchange == exchange and each.matches(routing_key)]
+        """The bindings that a message matches."""
+        self._read(MAX_AGE_S)
+        if not self._select(exchange, routing_key):
+            self._read(0)
+        return self._select(exchange, routing_key)
 
-        return find(MAX_AGE_S) or find(0)
+    def known(self, exchange: str, routing_key: str) -> list[QueueBinding]:
+        """Like `matching`, but only the first call waits for the cluster. Later ones have the bindings read in the background."""
+        if self._end is None:
+            self._read(0)
+        elif time.monotonic() - self._read_at >= MAX_AGE_S and self._refreshing.acquire(blocking=False):
+            threading.Thread(target=self._refresh, name="nebula-celery-bindings", daemon=True).start()
+        return self._select(exchange, routing_key)
+
+    def _select(self, exchange: str, routing_key: str) -> list[QueueBinding]:
+        return [each for each in self._bindings if each.exchange == exchange and each.matches(routing_key)]
+
+    def _refresh(self) -> None:
+        try:
+            self._read(MAX_AGE_S)
+        except (ClientError, ConnectionError) as error:
+            log.debug("the bindings could not be read, so the known ones stay in use: %s", error)
+        finally:
+            self._refreshing.release()
 
     def _write(self, binding: QueueBinding, value: str | None) -> None:
         self._client.publish(self._topics.bindings(), json.dumps(binding), value, partition=0)

@@ -8,6 +8,7 @@ from typing import Any
 from uuid import uuid4
 
 from celery.utils.time import maybe_iso8601, maybe_make_aware
+from kombu.entity import TRANSIENT_DELIVERY_MODE
 from kombu.transport import virtual
 from kombu.utils import json
 
@@ -18,6 +19,12 @@ log = logging.getLogger("nebula.celery")
 
 def is_task(envelope: dict[str, Any]) -> bool:
     return "task" in envelope["headers"]
+
+
+def is_event(envelope: dict[str, Any], exchange_type: str) -> bool:
+    """Whether a message is a monitoring event. The name of their exchange is configurable, so it cannot identify them."""
+    transient = envelope["properties"].get("delivery_mode") == TRANSIENT_DELIVERY_MODE
+    return transient and exchange_type == "topic" and not is_task(envelope)
 
 
 def publish(client: NebulaClient, topic: str, key: str | None, envelope: dict[str, Any]) -> None:

@@ -8,6 +8,7 @@ import ssl
 from typing import Any
 
 from kombu import Connection
+from kombu.utils import json
 from kombu.utils.url import parse_url
 
 from nebula.celery import messages
@@ -58,6 +59,12 @@ class CeleryNamespace:
                 messages.publish(self.client, self.topics.exchange(exchange), routing_key, envelope)
             else:
                 messages.publish(self.client, self.topics.queue(queue), None, envelope)
+
+    def publish_event(self, envelope: dict[str, Any], exchange: str, routing_key: str) -> None:
+        """Publish without waiting. A worker sends events from its event loop, where Celery would retry them throughout an outage."""
+        for queue in {each.queue for each in self.bindings.known(exchange, routing_key)}:
+            topic = self.topics.exchange_name(exchange) if queue == PRIVATE_QUEUES else self.topics.queue_name(queue)
+            self.client.publish_later(topic, routing_key, json.dumps(envelope))
 
     def _route(self, exchange: str, routing_key: str, is_task: bool) -> set[str]:
         """Private queues get a task only if it is a broadcast, because each of their consumers would run it."""

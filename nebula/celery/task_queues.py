@@ -20,8 +20,6 @@ Settlement = Literal["accept", "reject", "requeue", "return"]
 """The end of a delivery. "return" is a requeue that does not count towards the delivery limit."""
 MAX_BUFFERED_S = 1.0
 """Seconds after which fetched tasks that Celery has not taken go back to the queue, for other workers."""
-CLOSE_TIMEOUT_S = 10.0
-"""The maximum wait for the last acknowledgements. Tasks whose acknowledgements are lost run again."""
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
 
 
@@ -97,9 +95,9 @@ class TaskReader:
         with suppress(ClientClosed):
             self._host.schedule(self._feed.stop)
 
-    def wait_closed(self) -> None:
+    def wait_closed(self, timeout: float) -> None:
         with suppress(ClientClosed, TimedOut):
-            self._client._call(lambda _deadline: self._feed.ended(), CLOSE_TIMEOUT_S)
+            self._client._call(lambda _deadline: self._feed.ended(), timeout)
 
     # The rest runs in the client's thread.
 

@@ -27,7 +27,7 @@ def escaped(name: str) -> str:
 
 
 class NamespaceTopics:
-    """The topics of one namespace. The methods return the name of a topic that exists, except `queue_name`."""
+    """The topics of one namespace. The methods return the name of a topic that exists, except `queue_name` and `exchange_name`."""
 
     def __init__(self, client: NebulaClient, namespace: str) -> None:
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_-]{0,49}", namespace):
@@ -48,9 +48,12 @@ class NamespaceTopics:
         return self._ensure(f"dlq.{self.queue_name(queue)}", DEAD_LETTER_CONFIGS)
 
     def exchange(self, exchange: str) -> str:
+        return self._ensure(self.exchange_name(exchange), EXCHANGE_CONFIGS)
+
+    def exchange_name(self, exchange: str) -> str:
         """The topic for the private queues of an exchange. The exchange without a name carries the results of ``rpc://``."""
         suffix = f"_exchange.{escaped(exchange)}" if exchange else "_results"
-        return self._ensure(f"{self._namespace}.{suffix}", EXCHANGE_CONFIGS)
+        return f"{self._namespace}.{suffix}"
 
     def bindings(self) -> str:
         return self._ensure(f"{self._namespace}._bindings", {"cleanup.policy": "compact"})

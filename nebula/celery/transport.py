@@ -28,6 +28,8 @@ from nebula.errors.client import ClientError, ConnectError, InvalidArgument
 
 MAX_DELIVERY_S = 0.005
 """How long messages are delivered before the worker's event loop runs again."""
+CLOSE_TIMEOUT_S = 10.0
+"""The maximum wait for the last acknowledgements. Tasks whose acknowledgements are lost run again."""
 EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})
 SettleFunction = Callable[[WorkItem, Settlement], None]
 
@@ -71,6 +73,9 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
     def _namespace(self) -> CeleryNamespace:
         return self._transport.namespace
 
+    def _exchange_type(self, exchange: str) -> str:
+        return self.state.exchanges.get(exchange, {}).get("type", "direct")
+
     # Queues.
 
     @reporting_outages()
@@ -100,7 +105,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
     def queue_bind(self, queue: str, exchange: str | None = None, routing_key: str = "", **_options: Any) -> None:
         if not exchange:
             return
-        kind = self.state.exchanges.get(exchange, {}).get("type", "direct")
+        kind = self._exchange_type(exchange)
         if kind not in EXCHANGE_TYPES:
             raise InvalidArgument(f"the exchange {exchange!r} has the type {kind!r}: use direct, topic or fanout")
         binding = QueueBinding(exchange, kind, routing_key or "", queue)
@@ -136,7 +141,9 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
     @reporting_outages()
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_options: Any) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
-        self._namespace.publish(message, exchange or "", routing_key or "")
+        is_event = messages.is_event(message, self._exchange_type(exchange))
+        publish = self._namespace.publish_event if is_event else self._namespace.publish
+        publish(message, exchange or "", routing_key or "")
 
     @reporting_outages()
     def basic_consume(
@@ -219,8 +226,9 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
             for tag in list(self._by_tag):
                 self.basic_cancel(tag)
             self.basic_recover()
-            while self._task_readers:
-                self._task_readers.pop().wait_closed()
+            deadline = time.monotonic() + CLOSE_TIMEOUT_S
+            while self._task_readers and (left := deadline - time.monotonic()) > 0:
+                self._task_readers.pop().wait_closed(left)
         super().close()
 
 
