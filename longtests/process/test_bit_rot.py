@@ -150,8 +150,10 @@ class BitRotTests(SynchronousTestCase):
         data, brokers = self.cluster.data_dir("n1"), self.cluster.bootstrap
         command = ["log", "rescue", data, "-t", "t", "--to", "rescued", "--yes", "-b", brokers]
         done = subprocess.run([sys.executable, "-c", SCRIPT, *command], capture_output=True, text=True, timeout=90)
-        self.assertRegex(done.stderr, "^[0-9]+ records of 3 partitions published")
-        found = self.read("rescued", int(done.stderr.split()[0]))
+        warning, result = done.stderr.splitlines()
+        self.assertIn("t-0: this replica is corrupt or incomplete", warning)
+        self.assertRegex(result, "^[0-9]+ records of 3 partitions published")
+        found = self.read("rescued", int(result.split()[0]))
         missing = [number for number, value in enumerate(self.acked) if value not in set(found)]
         self.assertIn(len(missing), range(1, 20))  # one batch
         self.assertEqual(missing, list(range(missing[0], missing[-1] + 1)))

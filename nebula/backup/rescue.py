@@ -293,6 +293,8 @@ class Rescue:
                 count += records
                 if 0 <= batch.header.max_timestamp < horizons[name]:
                     expired[name] += records
+            if files.corruptions or files.quarantined:
+                self.notes.append(f"{tp}: this replica is corrupt or incomplete. Another one may have more records")
             self.counts.append(sum(1 for _ in self._records(tp, files)) if target_of(name) else count)
         for name, count in (+expired).items():
             self.notes.append(

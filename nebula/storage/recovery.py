@@ -396,11 +396,17 @@ class Recovery:
             last is not None
             and file is not None
             and file.size() > last.size
-            and (self._unreadable or any(read_zero_filled(file, HEADER_SIZE, last.size)[0]))
+            and (self._unreadable or _has_data(file, last.size))
         )
         if removed or shortened:
             mark_rare("recovery keeps the data that it cuts off")
             CutOffSegments(self._files).keep(last.base if last is not None and shortened else None, removed)
+
+
+def _has_data(file: File, at: int) -> bool:
+    """Whether anything but reserved space follows `at`. Intact batches can follow a sector that the disk has zeroed."""
+    blocks = (read_zero_filled(file, BLOCK, start)[0] for start in range(at, file.size(), BLOCK))
+    return any(block != bytes(len(block)) for block in blocks)
 
 
 def rewrite(file: File, at: int, end: int) -> None:

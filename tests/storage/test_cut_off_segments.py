@@ -66,6 +66,24 @@ class CutOffSegmentsTests(SynchronousTestCase):
         self.assertRaises(OSError, reopen, self.disk, verify=True)
         self.assertEqual({path: bytes(self.disk._seen[path].seen) for path in before}, before)
 
+    def test_the_batches_behind_corruption_in_the_last_segment(self) -> None:
+        """If this failed, a rescue would silently skip the rest of a segment after a bad checksum or a destroyed header."""
+        for skipped, written in (70, b"?"), (0, bytes(70)), (8, b"\x01"):
+            disk, path = RealDisk(), os.path.abspath(self.mktemp() + "/partitions/00000007-t-0")
+            disk.makedirs(os.path.dirname(path))
+            NebulaLog.create(disk, path, start_at())
+            log = NebulaLog.open(disk, path, segment_bytes=1 << 20)
+            end = fill(log, size=2000)[-1].end.offset
+            log.close()
+            files = PartitionFiles.open(path)
+            lost = [batch for _file, batch in files.batches(check=True)][5]
+            with open(files.path(files.bases[0]), "r+b") as file:
+                file.seek(lost.at + skipped)
+                file.write(written)
+            NebulaLog.open(disk, path, segment_bytes=1 << 20, verify=True).close()
+            offsets = [record.offset for record in raw_records(PartitionFiles.open(path), 0)]
+            self.assertEqual(offsets, [*range(lost.before.offset), *range(lost.end.offset, end)])
+
     def test_people_can_read_it(self) -> None:
         """If this failed, nobody could get at what only these files have."""
         disk, path = RealDisk(), os.path.abspath(self.mktemp() + "/partitions/00000007-t-0")

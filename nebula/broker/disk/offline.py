@@ -6,6 +6,7 @@ After a power failure, acknowledged batches may be only in the node's journal. T
 from __future__ import annotations
 
 import os
+import re
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
@@ -24,13 +25,16 @@ from nebula.storage.journal_format import CLOSED, JournalEntry, JournalHeader
 from nebula.storage.journal_replay import JournalContents, LogEntries
 from nebula.storage.layout import LogLayout, NodeLayout, UnsafePath, is_cut, name_file, start_file
 from nebula.storage.read_errors import read_readable, read_zero_filled
-from nebula.storage.segment import FoundBatch, UnreadableLog, walk
-from nebula.storage.small_files import decode_start
+from nebula.storage.segment import BLOCK, FoundBatch, UnreadableLog, walk
+from nebula.storage.small_files import Quarantine, decode_start
 
 DELETED, ABORTED, UNDECIDED = "deleted", "aborted", "undecided"
 """Why a record in the files is none for consumers. The last: the files do not have the end of its transaction."""
 CONTROLLER = "00000000-"
 """The beginning of the name of the controller's directory."""
+MAGIC_AT = 16
+MAGIC = re.compile(rb"\x02(?<=\x00.{11}\x00.{4})", re.DOTALL)
+"""The magic byte of a batch, after a base offset and a term whose highest bytes are zero."""
 
 
 class NotALog(NebulaError):
@@ -186,8 +190,10 @@ class PartitionFiles:
                         entries = []
                         found = at, self.end
                         self.needs_replay = True
+                    elif self._check_segment_end(base, following, at):
+                        found = _behind(file, at, self.end, following or self.durable or self.end)
                     else:
-                        found = _behind(file, at) if self._check_segment_end(base, following, at) else None
+                        found = None
             finally:
                 file.close()
 
@@ -213,16 +219,26 @@ def _readable_batches(file: ReadOnlyFile, at: int, position: Position, check: bo
         yield from walk(file, at, position, file.size(), check=check)
 
 
-def _behind(file: ReadOnlyFile, at: int) -> tuple[int, Position] | None:
-    """Find where the chain continues after the corrupt batch at `at`, if that batch's length is intact."""
-    try:
-        at += read_header(read_readable(file, HEADER_SIZE, at)[0]).size
-        header = read_header(read_readable(file, HEADER_SIZE, at)[0])
-    except InvalidBatch:
-        return None
-    if not crc_ok(read_zero_filled(file, header.size, at)[0]):
-        return None
-    return at, Position(header.leader_epoch - header.is_marker, header.base_offset)
+def _behind(file: ReadOnlyFile, at: int, end: Position, goal: Position) -> tuple[int, Position] | None:
+    """Find the next intact batch after the corrupt one at `at`. It has to begin between the chain's `end` and `goal`."""
+    for candidate in _possible_batches(file, at):
+        with suppress(InvalidBatch):
+            header = read_header(read_readable(file, HEADER_SIZE, candidate)[0])
+            before = Position(header.leader_epoch - header.is_marker, header.base_offset)
+            fits = end.term <= before.term and end.offset <= before.offset <= goal.offset
+            if fits and candidate + header.size <= file.size():
+                if crc_ok(read_zero_filled(file, header.size, candidate)[0]):
+                    return candidate, before
+    return None
+
+
+def _possible_batches(file: ReadOnlyFile, at: int) -> Iterator[int]:
+    """The file positions at which a batch may follow the corrupt one at `at`: first by its length, which may be corrupt too."""
+    with suppress(InvalidBatch):
+        yield at + read_header(read_readable(file, HEADER_SIZE, at)[0]).size
+    for start in range(at + HEADER_SIZE, file.size(), BLOCK):
+        block = read_zero_filled(file, BLOCK + MAGIC_AT, start)[0]
+        yield from (start + found.start() - MAGIC_AT for found in MAGIC.finditer(block))
 
 
 def _read_journal(partitions_directory: str) -> JournalContents:
@@ -246,6 +262,9 @@ def journal_notice(found: Iterable[PartitionFiles]) -> str:
 
 def _durable(layout: LogLayout, generation: int) -> Position | None:
     positions = [START]
+    if os.path.basename(layout.directory) == os.path.basename(layout.remains):  # a repair has cut these segments off
+        with suppress(FileNotFoundError, DecodeError, UnsafePath):
+            positions.append(Quarantine.decode(Path(LogLayout(layout.parent).quarantine).read_bytes())[0])
     with suppress(FileNotFoundError, DecodeError), open(layout.checkpoint, "rb") as file:
         checkpoint = Checkpoint.decode(file.read())
         if checkpoint.generation == generation:
