@@ -102,7 +102,7 @@ class DataDirectory:
         """Sync rounds of the journal of terms and votes."""
         self.background = FileWorker(reactor, failed, system)
         """Writes the files that no request waits for."""
-        self._probe = DiskProbe(reactor, self._lock.rewrite, system)
+        self._probe = DiskProbe(reactor, self._lock.rewrite, failed, system)
 
     @property
     def sync_age_s(self) -> float:

@@ -1,4 +1,4 @@
-"""DiskProbe: a small write and sync every few seconds, so that a hung disk is noticed on an idle node too."""
+"""DiskProbe: a small write and sync every few seconds, so that a hung or failed disk is noticed on an idle node too."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from nebula.broker.disk.system import System
 from nebula.broker.process.jobs import ThreadedReactor
+from nebula.storage.disk import is_full
 
 EVERY_S = 5.0
 
@@ -13,7 +14,16 @@ EVERY_S = 5.0
 class DiskProbe:
     """Runs `write_and_sync` on a thread of its own, unless other syncs have shown that the disk works."""
 
-    def __init__(self, reactor: ThreadedReactor, write_and_sync: Callable[[], None], system: System) -> None:
+    def __init__(
+        self,
+        reactor: ThreadedReactor,
+        write_and_sync: Callable[[], None],
+        failed: Callable[[BaseException], None],
+        system: System,
+    ) -> None:
+        """`failed` is called on the reactor's thread if a probe fails, unless the disk is only full."""
+        self._failed = failed
+        self._error: OSError | None = None
         self._write_and_sync = write_and_sync
         self._system = system
         self._thread = system.worker(reactor, "probe", self._run, self._over)
@@ -41,8 +51,10 @@ class DiskProbe:
     def _run(self, _given_at: float) -> None:
         try:
             self._write_and_sync()
-        except OSError:
-            pass  # the disk has responded; if it has failed, the next write of a log stops the node
+        except OSError as error:
+            self._error = None if is_full(error) else error
 
     def _over(self, _given_at: float) -> None:
         self._given_at = None
+        if self._error is not None:
+            self._failed(self._error)
