@@ -125,6 +125,8 @@ def _partition(client: Any, topic: str, each: Any, called: _Names) -> Iterator[s
     ours = is_nebula(client, nodes)
     known = {node.id for node in nodes if ours or node.running}
     needed = len(each.replicas) // 2 + 1 if ours else int(client.topic_configs(topic)["min.insync.replicas"].value or 1)
+    if ours and each.leader >= 0:
+        needed = max(needed, min(_min_isr(client, topic), len(each.replicas)))
     name, many = f"{topic}-{number}", len(each.replicas) != 1
     on_disk = "on disk " if ours else ""
     needing = f"{needed} of them" if many else "it"
@@ -158,6 +160,14 @@ def _partition(client: Any, topic: str, each: Any, called: _Names) -> Iterator[s
     preferred = each.replicas[0]
     if preferred != each.leader:
         yield f"Its preferred leader is {called[[preferred]]}; leadership returns to it once it has caught up."
+
+
+def _min_isr(client: Any, topic: str) -> int:
+    """The topic's min.insync.replicas, or its default if the configs cannot be read."""
+    try:
+        return int(client.topic_configs(topic, timeout=REPORT_TIMEOUT_S)["min.insync.replicas"].value or 1)
+    except ClientError:
+        return 1
 
 
 def _held_up(client: Any, tp: TopicPartition) -> Iterator[str]:

@@ -83,6 +83,10 @@ class PartitionPlacement:
     def settled(self) -> bool:
         return not self.target and not self.leaving
 
+    def min_isr(self, configured: int) -> int:
+        """The topic's min.insync.replicas, limited to the replicas that the partition has before and after a reassignment."""
+        return min(configured, len(self.replicas), len(self.goal))
+
 
 @dataclass(frozen=True, slots=True)
 class Topic:

@@ -157,6 +157,8 @@ class DoctorTests(Live):
         with NebulaClient(self.cluster.bootstrap) as client:
             (row,) = (await deferToThread(client.report, "raft?topic=orders&partition=0"))["rows"]
         self.assertEqual(row["in_sync"], ["n2", "n3"])
+        await self.good("topic", "alter", "orders", "-c", "min.insync.replicas=3")
+        await self.until("Too few replicas are in sync to accept writes", "explain", "orders-0")
 
     async def test_a_topic_that_waits_for_its_restore(self) -> None:
         """Broken: a topic refuses all publishes, and `doctor` and `explain` say that all is well; or their way out does not work."""

@@ -237,9 +237,7 @@ def _configured(topic: Topic) -> tuple[int, int, bool]:
 
 
 def _set(replica: Replica, info: PartitionPlacement, segment_bytes: int, min_durable: int, caching: bool) -> None:
-    """Configure a replica. A write never waits for more replicas than the partition has before or after a reassignment."""
-    least = min(min_durable, len(info.replicas), len(info.goal))
-    replica.configure(segment_bytes=segment_bytes, min_durable=least, caching=caching)
+    replica.configure(segment_bytes=segment_bytes, min_durable=info.min_isr(min_durable), caching=caching)
 
 
 def caches(topic: Topic) -> bool:

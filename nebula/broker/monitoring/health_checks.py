@@ -52,7 +52,8 @@ DAMAGE = {
     "repairing": ("is stopped for a repair", "The repair is automatic."),
     "quarantined": (
         "waits for a leader to resend records",
-        "The repair is automatic. If `nebula explain {0}` shows no leader, start all nodes of that partition.",
+        "The repair is automatic. If `nebula explain {0}` shows no leader, start all nodes of that partition. "
+        "If they are running, follow 'Data corruption' in the manual's troubleshooting page.",
     ),
     "closed": (
         "is closed",

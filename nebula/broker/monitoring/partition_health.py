@@ -11,6 +11,7 @@ from nebula.broker.monitoring.types import PartitionState
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import counted
 from nebula.model import GroupID, NodeName, Offset, Term
+from nebula.raft.leader import majority
 
 
 class ExpectedPartition(NamedTuple):
@@ -23,6 +24,7 @@ class ExpectedPartition(NamedTuple):
     group: GroupID
     hosts: tuple[NodeName, ...]
     settled: bool = True
+    min_isr: int = 1
 
 
 class PartialFailures(NamedTuple):
@@ -61,14 +63,29 @@ class PartitionHealth(NamedTuple):
     failures: PartialFailures = NO_FAILURES
 
     def has_quorum_without(self, names: Collection[NodeName]) -> bool:
-        """Whether one of the other in-sync replicas could lead a majority."""
+        """Whether one of the other in-sync replicas could lead as many replicas as a write needs."""
         left = self.isr.difference(names)
         reached = (
             max((len(self.failures.reached_by(name, left)) for name in left), default=0)
             if self.failures.cuts
             else len(left)
         )
-        return reached > self.voters // 2
+        return reached >= self.required
+
+    @property
+    def is_strict(self) -> bool:
+        """Whether the topic's min.insync.replicas exceeds a majority."""
+        return self.expected.min_isr > majority(self.voters)
+
+    @property
+    def required(self) -> int:
+        """The number of replicas that a write needs."""
+        return max(majority(self.voters), self.expected.min_isr)
+
+    @property
+    def needs_all(self) -> bool:
+        """Whether a write needs every voter."""
+        return self.required >= self.voters
 
     @property
     def internal(self) -> bool:
@@ -78,7 +95,7 @@ class PartitionHealth(NamedTuple):
     @property
     def spare(self) -> int:
         """The number of in-sync replicas that can fail before writes stop."""
-        return len(self.isr) - (self.voters // 2 + 1)
+        return len(self.isr) - self.required
 
 
 class Totals:
@@ -93,9 +110,9 @@ class Totals:
         self.dead: dict[GroupID, PartitionHealth] = {}
         """The partitions without a leader."""
         self.tight: dict[GroupID, PartitionHealth] = {}
-        """The partitions with three or more replicas that one more failure would stop."""
+        """The partitions that tolerate a failure when they are healthy, and that one more would stop."""
         self.few: dict[GroupID, PartitionHealth] = {}
-        """The partitions with fewer than three replicas, which the failure of any of them stops."""
+        """The partitions whose writes need all replicas."""
 
     @property
     def has_behind(self) -> bool:
@@ -119,7 +136,7 @@ class Totals:
             for name in needed:
                 self.needed[name] += times
             if needed and times > 0:
-                (self.tight if health.voters > 2 else self.few)[group] = health
+                (self.few if health.needs_all else self.tight)[group] = health
 
 
 def assess_health(
@@ -143,7 +160,8 @@ def assess_health(
         if indirect is not None:
             return indirect
         voters = max((row.voters for row in rows.values()), key=len, default=expected.hosts)
-        state: PartitionState = "leaderless" if rows else "silent"
+        is_unopened = bool(expected.hosts) and all(name in heard for name in expected.hosts)
+        state: PartitionState = "leaderless" if rows or is_unopened else "silent"
         return PartitionHealth(expected, state, None, None, (), None, None, None, frozenset(), len(voters))
     leader, term = claims[0]
     row = rows[leader]

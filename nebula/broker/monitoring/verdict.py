@@ -75,7 +75,7 @@ def verdict(
 
     :param dead: partitions without a leader.
     :param tight: partitions that one more failure would stop.
-    :param few: partitions that any node's failure stops, because they have fewer than three replicas.
+    :param few: partitions that any node's failure stops, because their writes need all replicas.
     :param problems: the health problems, most urgent first.
     :param lost: those of `dead` that no election can recover.
     """
@@ -93,23 +93,22 @@ def verdict(
         return _partial_failure(unfit, [*dead, *(each for each in (*tight, *few) if each.spare < 0)], gone, start)
     if dead:
         text = f"{some(dead)} {'have' if len(dead) > 1 else 'has'} no leader, and cannot accept writes."
-        return _verdict(
-            "bad",
-            f"{text} {gone}." if gone else text,
-            start or "Wait a few seconds for an election. If this lasts, run `nebula explain PARTITION`.",
-        )
+        return _verdict("bad", f"{text} {gone}." if gone else text, start or _election_advice(dead, problems))
+    blocked = _blocked([*tight, *few], {*full, *(node.name for node in missing)})
     if full:
-        rest = (
-            "other nodes have taken over the partitions that they replicate"
-            if len(full) < len(nodes) - len(missing)
-            else "no writes are accepted"
-        )
+        rest = "other nodes have taken over the partitions that they replicate"
+        if len(full) >= len(nodes) - len(missing):
+            rest = "no writes are accepted"
+        elif blocked:
+            rest = f"{some(blocked)} cannot accept writes"
         text = (
             f"The disks of {listed(full)} are full: {rest}."
             if len(full) > 1
             else f"The disk of {full[0]} is full: {rest}."
         )
         return _verdict("bad", text, _full_disk_advice(problems))
+    if blocked:
+        return _too_few_replicas(blocked, gone, start)
     problem = next((each for each in problems if each["kind"] not in MINOR_PROBLEMS), None)
     if problem is not None and (problem["status"] == "bad" or not missing):
         works = "Everything works. " if problem["kind"] == "disk" else ""
@@ -144,8 +143,38 @@ def _partial_failure(
     return _verdict("bad" if stopped else "warn", text, todo)
 
 
+def _election_advice(dead: Sequence[PartitionHealth], problems: Sequence[HealthProblem]) -> str:
+    """The advice for partitions without a leader, while all nodes run."""
+    damaged = {each["about"] for each in problems if each["kind"] == "replica"}
+    corrupt = [each for each in dead if each.expected.name in damaged]
+    if not corrupt:
+        return "Wait a few seconds for an election. If this lasts, run `nebula explain PARTITION`."
+    return (
+        f"If this lasts, corruption prevents an election for {some(corrupt)}. Keep all data directories, and copy the records "
+        "with `nebula log rescue`: see 'Data corruption' in docs/troubleshooting.md."
+    )
+
+
+def _blocked(led: Sequence[PartitionHealth], absent: Collection[NodeName]) -> list[PartitionHealth]:
+    """The partitions that have a leader, but too few replicas for a write. `absent` are the nodes that are missing or full.
+
+    A new leader does not know its followers' progress yet, so a small ISR alone does not show that a majority is missing.
+    """
+    return [
+        each
+        for each in led
+        if each.spare < 0 and (each.is_strict or len(set(each.expected.hosts).difference(absent)) < each.required)
+    ]
+
+
+def _too_few_replicas(blocked: Sequence[PartitionHealth], gone: str, start: str) -> Verdict:
+    need = "min.insync.replicas" if all(each.is_strict for each in blocked) else "a write"
+    text = f"{some(blocked)} cannot accept writes: fewer replicas are in sync than {need} requires."
+    return _verdict("bad", f"{text} {gone}." if gone else text, start or "Wait until all replicas have caught up.")
+
+
 def _stops(few: Sequence[PartitionHealth]) -> str:
-    """Describe how one node's failure would affect topics with few replicas; empty if there are none."""
+    """Describe how one node's failure would affect the topics that need all replicas; empty if there are none."""
     replicas: dict[str, int] = {}
     for each in few:
         name = each.expected.topic or "the controller"
@@ -155,6 +184,8 @@ def _stops(few: Sequence[PartitionHealth]) -> str:
     names = [*sorted(replicas)[:SHOWN], *([f"{len(replicas) - SHOWN:,} more topics"] if len(replicas) > SHOWN else [])]
     topics = f"{', '.join(names[:-1])} or {names[-1]}" if len(names) > 1 else names[0]
     has, most = "has" if len(replicas) == 1 else "have", max(replicas.values())
+    if any(each.is_strict for each in few):
+        return f"may stop {topics}, whose writes need all replicas (see min.insync.replicas)"
     return f"may stop {topics}, which {has} {'a single replica' if most == 1 else 'fewer than three replicas'}"
 
 
@@ -228,6 +259,8 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
         first = remedy(missing)
     elif all(each.voters < 3 for each in stopped):
         first = "Give them three replicas, or accept their downtime."
+    elif all(each.needs_all for each in stopped):
+        first = "Give them three replicas or more, and more than their min.insync.replicas, or accept their downtime."
     elif any(len(each.isr) < each.voters for each in stopped):
         first = "Wait until all replicas have caught up."
     else:

@@ -55,6 +55,7 @@ class PartitionHealthTests(SynchronousTestCase):
             (health(n2=replica("leader", matches=two)), "behind", "2."),
             (health(HERE._replace(settled=False)), "moving", "2~"),
             (health(n2=None), "leaderless", "!!"),
+            (assess_health(HERE, NODES, {}, {}), "leaderless", "!!"),
             (health(n1=None, n2=None, n3=None), "silent", "?-"),
             (health(n1=replica("leader", term=4)), "disputed", "xx"),
         ):
@@ -290,9 +291,20 @@ class VerdictTests(SynchronousTestCase):
             (said["status"], said["text"]), ("warn", "Everything works. The disk of n1 (95%) is filling up.")
         )
 
+    def test_a_leader_without_enough_replicas(self) -> None:
+        """If this failed, a partition that refuses writes would count as working, because it still has a leader."""
+        alone = health(n1=None, n3=None)
+        full = [node._replace(disk_full=node.name != "n2") for node in UP]
+        self.assertEqual(self.said(full, alone)[1], "The disks of n1 and n3 are full: orders-3 cannot accept writes.")
+        down = [NodeSeen("n1", "away", ended=True), UP[1], NodeSeen("n3", "away", ended=True)]
+        self.assertEqual(self.said(down, alone)[::2], ("bad", "Start n1 and n3."))
+        just_elected = health(n1=None, n2=replica("leader", matches=()))
+        self.assertEqual(self.said([down[0], *UP[1:]], just_elected)[0], "warn")
+
     def test_what_may_be_stopped(self) -> None:
         """Broken: the console allows the stop that takes the majority."""
         self.assertTrue(may_stop(["n2"], UP, [health()])["ok"])
+        self.assertIn("min.insync.replicas", may_stop(["n2"], UP, [health(HERE._replace(min_isr=3))])["first"])
         both = may_stop(["n1", "n2"], UP, [health()])
         self.assertEqual(
             (both["ok"], both["partitions"], both["first"]), (False, ["orders-3"], "Stop one node at a time.")
