@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.fitness.checks import DEAD_DISK_S
+from nebula.broker.fitness.checks import DEAD_DISK_S, LINKS
 from nebula.broker.http.console.console_users import caller
 from nebula.broker.replicas import repair
 from nebula.broker.replicas.environment import CONTROLLER
@@ -222,6 +222,21 @@ class CutLinkTests(SynchronousTestCase):
             coordinator = scene.members[node.view.leader(node.broker.transactions.locate("prober")[1])[0]]
             cut(scene, coordinator, *others(scene, coordinator))
             self.assertLess(scene._probe("after the cut"), 8.0)
+
+    def test_a_link_that_heals_is_not_blamed_for_its_packet_size(self) -> None:
+        """If this failed, NEB-1320 would point to the MTU while one connection recovers before the other, or never."""
+        with Scene() as scene:
+            one, network = scene.members["n1"], scene.network
+            cut(scene, one, scene.members["n2"])
+            scene.run_for(7.0)
+            network.small_packets |= network.cuts
+            network.cuts.clear()
+            for _ in range(7):
+                scene.run_for(1.0)
+                self.assertIn("The network between n1 and n2 fails", one.node.fitness.failed[LINKS])
+            scene.wait("the packet size is blamed", lambda: "large" in one.node.fitness.failed[LINKS], 10.0, every=20)
+            network.small_packets.clear()
+            scene.wait("the link is trusted", lambda: not failed(one), 10.0, every=20)
 
     def test_an_isolated_node_lists_all_brokers(self) -> None:
         """If this failed, clients that ask an isolated node first would forget the nodes that work."""

@@ -96,8 +96,9 @@ class NodeFitness:
         """The node, finding and advice of this node's failed checks, and of the peers with faulty links to it."""
         for text, advice in self.findings():
             yield self._me, text, advice
+        cuts = self._cuts()
         for name, status in self.links.statuses.items():
-            if status.link_fault and self._me in self._cuts().get(name, ()):
+            if status.link_fault and self._me in cuts.get(name, ()):
                 yield name, status.link_fault, LINKS.advice
 
     @property

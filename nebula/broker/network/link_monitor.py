@@ -107,7 +107,7 @@ class LinkMonitor:
 
     def _has_control(self, name: NodeName) -> bool:
         links = self._peers.channels(name)
-        return links is not None and links[0].calls.missed_probes <= 1
+        return links is not None and _works(links[0])
 
     def tick(self, members: Iterable[NodeName]) -> None:
         """Judge the last round, and begin the next. `members` are the other registered nodes."""
@@ -129,10 +129,10 @@ class LinkMonitor:
         peer.status_age += 1
         if peer.status_age > MAX_STATUS_AGE:
             peer.status = peer.relay = None
-        peer.control_rounds = peer.control_rounds + 1 if control.calls.missed_probes <= 1 else 0
+        peer.control_rounds = peer.control_rounds + 1 if _works(control) else 0
         missed = max(control.calls.missed_probes, bulk.calls.missed_probes)
         peer.proofs = peer.proofs + 1 if peer.responded and missed > 1 else 0
-        if peer.proofs >= (CONTROL_PROOFS if control.calls.missed_probes > 1 else BULK_PROOFS):
+        if peer.proofs >= (BULK_PROOFS if _works(control) else CONTROL_PROOFS):
             peer.is_distrusted = True
         elif not missed:
             peer.is_distrusted, peer.relay = False, None
@@ -166,6 +166,10 @@ class LinkMonitor:
             peer.status, peer.status_age = status, 0
             peer.responded = True  # a node that cannot connect to any peer has no other proof that they run
         return list(self._own_status())
+
+
+def _works(link: PeerLink) -> bool:
+    return link.calls.missed_probes <= 1
 
 
 def _has_status(control: PeerLink) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, NotLeading, Position, Voter
@@ -65,9 +66,11 @@ class LateWordTests(SynchronousTestCase):
         self.rounds = SyncsWhenTold()
         self.patch(self.node.drain, "_log_syncs", self.rounds)
 
-    def append(self, leader: Voter, term: int, chunks: list[bytearray], end: Position) -> None:
+    def append(
+        self, leader: Voter, term: int, chunks: list[bytearray], end: Position, commit: Position = START
+    ) -> None:
         run = Run(tuple(chunks), end, sum(map(len, chunks)))
-        self.node.hear(leader, m.Append(term, START, run, START, 1))
+        self.node.hear(leader, m.Append(term, START, run, commit, 1))
         self.node.run()
 
     def twice(self) -> None:
@@ -89,6 +92,16 @@ class LateWordTests(SynchronousTestCase):
             self.rounds.end_first()
         self.node.run()
         self.assertEqual((replica.raft.persisted_end, self.node.said[-1][2].match), (Position(3, 1),) * 2)
+
+    def test_lost_cached_records(self) -> None:
+        """If this failed, a replica would silently discard committed records that a power failure has taken from the others."""
+        self.node.replica.configure(segment_bytes=1 << 20, min_durable=1, caching=True)
+        end = Position(1, 1)
+        self.append(N2, 1, [control.marker(1, 0, 0), data(1, 0)], end, commit=end)
+        with capturedLogs() as events:
+            self.append(N3, 2, [control.marker(2, 0, 0)], Position(2, 0))
+        self.assertEqual([each["before"] for each in events if "NEB-1307" in each["log_format"]], [end])
+        self.assertEqual(self.node.replica.log.end(), Position(2, 0))
 
     def test_nor_with_write_caching(self) -> None:
         """Broken: the mark says durable what a power cut then takes, and a torn tail is taken for bit rot."""
