@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.access.acls import AddRules
@@ -134,6 +135,23 @@ class DurabilityTests(SynchronousTestCase):
             member.machine.files.failing = member.machine.files.excused = True
             scene.wait("the node stops", lambda: member.node is None, 7.0)
             self.assertEqual(node.exit_code, 5)
+
+    def test_a_corrupt_start_file_of_the_controller(self) -> None:
+        """If this failed, the node would end with a traceback, and without advice."""
+        with Scene() as scene:
+            scene.publish(scene.create("t"))
+            member = scene.members["n1"]
+            take_down(member)
+            files = member.machine.files
+            (start,) = (file for path, file in files.walk(DATA) if "/00000000-" in path and path.endswith("/start"))
+            start.resize(9)
+            files.excused = True
+            with capturedLogs() as events:
+                member.start()
+                scene.wait("the node stops", lambda: member.node is None, 5.0)
+            self.assertIn("NEB-1304 the controller's replica", " ".join(str(each["log_format"]) for each in events))
+            member.machine.new_disk()
+            member.start()
 
     def test_the_cluster_state(self) -> None:
         """If this failed, a power failure that also destroys a disk would undo acknowledged changes of topics, users or ACLs."""

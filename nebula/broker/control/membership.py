@@ -60,6 +60,8 @@ MOVING_TICK_S = 0.1
 class ClusterMembership(ReplicaListener):
     """Performs this node's duties as a cluster member."""
 
+    log = Logger()
+
     def __init__(
         self,
         identity: Identity,
@@ -167,6 +169,13 @@ class ClusterMembership(ReplicaListener):
         try:
             replica = replicas.open(CONTROLLER, CONTROLLER_TOPIC, self._identity.voters, None, SEGMENT_BYTES)
         except OSError as error:  # the disk that ended the last run, most likely
+            return host.drain.disk_failed(error)
+        except NebulaError as error:
+            self.log.critical(
+                "NEB-1304 the controller's replica cannot be opened: {error}. If a restart does not help, and the other nodes have a "
+                "quorum, start this node with a new --data-dir. Keep this one: it may have the only copy of a partition.",
+                error=error,
+            )
             return host.drain.disk_failed(error)
         later = partial(self._clock.callLater, 0)
         controller = Controller(replica, self._links.call, self._any_member, later, self._applied, self._restored)

@@ -106,7 +106,7 @@ class Totals:
         self.leads: Counter[NodeName] = Counter()
         """Both without internal partitions."""
         self.needed: Counter[NodeName] = Counter()
-        """Partitions that would stop without the node, also internal ones."""
+        """Partitions that would stop without the node, or may need it for an election. Internal ones count too."""
         self.dead: dict[GroupID, PartitionHealth] = {}
         """The partitions without a leader."""
         self.tight: dict[GroupID, PartitionHealth] = {}
@@ -127,6 +127,7 @@ class Totals:
         for listed in (self.dead, self.tight, self.few):
             listed.pop(group, None)
         if health.leader is None:
+            self.needed.update(dict.fromkeys(health.expected.hosts, times))
             if times > 0:
                 self.dead[group] = health
             return

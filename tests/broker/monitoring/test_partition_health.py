@@ -102,6 +102,12 @@ class TotalsTests(SynchronousTestCase):
             totals.count(after, -1)
         self.assertEqual([+totals.leads, +totals.needed, totals.dead, totals.tight], [{}, {}, {}, {}])
 
+    def test_a_partition_without_a_leader(self) -> None:
+        """If this failed, the last running node would be called safe to stop, although the next election needs it."""
+        totals = Totals()
+        totals.count(health(n1=None, n2=None), 1)
+        self.assertEqual((totals.needed["n3"], totals.needed["n4"]), (1, 0))
+
     def test_internal_partitions(self) -> None:
         """Broken: of 26 partitions 42 are behind, for some counts have the cluster's own partitions and others have not."""
         totals = Totals()
