@@ -9,12 +9,15 @@ import argparse
 import json
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
+from math import ceil
 from pathlib import Path
 
+from confluent_kafka import Producer
+
 from nebula.client import Message, NebulaClient
-from nebula.records.schedules import schedule_topic
+from nebula.records.schedules import AT, KEY, schedule_topic
 from nebula.testing.processes import ProcessCluster, eventually
 
 TOPIC, VALUE, DAY_S = "jobs", b"x" * 100, 86400
@@ -25,27 +28,36 @@ def resident_mb(cluster: ProcessCluster, name: str) -> float:
     return int(status.partition("RssAnon:")[2].split()[0]) / 1000
 
 
+def schedule(cluster: ProcessCluster, records: Iterable[tuple[float, bytes]]) -> None:
+    """Schedule each value for its time, with librdkafka for speed."""
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    for number, (due, value) in enumerate(records):
+        due_ms = str(ceil(due * 1000))
+        producer.produce(
+            schedule_topic(TOPIC), value, f"{due_ms}-{number:018}", headers=[(KEY, str(number)), (AT, due_ms)]
+        )
+        if number % 50_000 == 0:
+            producer.flush()
+    producer.flush()
+
+
 def memory(cluster: ProcessCluster, client: NebulaClient, count: int) -> float:
     """The growth of the leader's memory for `count` pending schedules, in MB."""
     later = time.time() + DAY_S
     client.publish(TOPIC, None, VALUE, at=later)
     leader = cluster.leader_of(schedule_topic(TOPIC), 0)
     before = resident_mb(cluster, leader)
-    for number in range(count):
-        client.publish_later(TOPIC, str(number), VALUE, at=later + number / 1000)
-    client.flush()
+    schedule(cluster, ((later + number / 1000, VALUE) for number in range(count)))
     eventually("all are indexed", lambda: client.schedules(TOPIC, limit=0)[0].pending == count + 1)
     return resident_mb(cluster, leader) - before
 
 
-def lateness(client: NebulaClient, records: Iterator[Message], rate: int, seconds: float) -> list[float]:
+def lateness(cluster: ProcessCluster, records: Iterator[Message], rate: int, seconds: float) -> list[float]:
     """The sorted milliseconds from each record's due time until a consumer has it."""
     count = int(rate * seconds)
-    first = time.time() + 3 + count / 5000
-    for number in range(count):
-        due = first + number / rate
-        client.publish_later(TOPIC, str(number), repr(due), at=due)
-    client.flush()
+    first = time.time() + 5 + count / 5000
+    times = (first + number / rate for number in range(count))
+    schedule(cluster, ((due, b"%r" % due) for due in times))
     if time.time() > first:
         raise SystemExit("the records became due while they were published; lower --rate or --seconds")
     return sorted(1000 * (time.time() - float(each.text())) for each in islice(records, count))
@@ -76,7 +88,7 @@ def main() -> None:
             client.create_topic(TOPIC, 3)
             figures = {"memory_mb": memory(cluster, client, options.pending)}
             records = iter(client.consume(TOPIC))
-            late = lateness(client, records, options.rate, options.seconds)
+            late = lateness(cluster, records, options.rate, options.seconds)
             figures |= {
                 "late_min_ms": late[0],
                 "late_p50_ms": late[len(late) // 2],

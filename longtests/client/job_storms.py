@@ -19,12 +19,16 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from math import ceil
 from pathlib import Path
 from random import Random
 from threading import Event
 
+from confluent_kafka import Producer
+
 from longtests.client.test_worker_deployments import KEYS, WORKER, handled, out_of_order
 from nebula.client import NebulaClient
+from nebula.records.schedules import AT, schedule_topic
 from nebula.testing.history.judge import Violation
 from nebula.testing.processes import ClusterFailed, eventually
 from nebula.testing.storm.machines import Machines
@@ -124,10 +128,11 @@ class DueRecords:
         world.client.create_topic("reminders", 3, 3)
         first = time.time() + 5 + self._count / 5000
         self._due = [first + number * self._seconds / self._count for number in range(self._count)]
-        with NebulaClient(world.cluster.bootstrap, delivery_timeout=CALM_S) as client:
-            for number, due in enumerate(self._due):
-                client.publish_later("reminders", str(number), str(number), at=due)
-            client.flush()
+        settings = {"enable.idempotence": True, "queue.buffering.max.messages": 0}
+        producer = Producer({"bootstrap.servers": world.cluster.bootstrap, **settings})
+        for number, due in enumerate(self._due):
+            producer.produce(schedule_topic("reminders"), str(number), str(number), headers={AT: str(ceil(due * 1000))})
+        producer.flush()
         time.sleep(max(0, first - time.time()))
         world.timeline.note(f"{world.client.schedules('reminders')[0].pending} schedules are pending")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from nebula import native
 from nebula.model import Buffer, Offset
@@ -59,14 +59,14 @@ class RecordColumns:
         return Record(self.offsets[row], self.timestamps[row], self.keys[row], self.values[row], headers)
 
 
-def records_at(batch: memoryview, header: Header, offsets: Sequence[Offset]) -> list[Record]:
+def records_at(batch: memoryview, header: Header, offsets: Sequence[Offset]) -> Iterator[Record]:
     """The records of a batch that have these offsets, which are sorted. :raises InvalidBatch: the batch cannot be decoded."""
     plain = decompressed(batch, header)
     columns = RecordColumns.of(plain, offsets[0], offsets[-1] + 1) if header.count > 1 else None
     if columns is None:
         wanted = set(offsets)
-        return [record for record in read_records(plain) if record.offset in wanted]
+        return (record for record in read_records(plain) if record.offset in wanted)
     rows = ((bisect_left(columns.offsets, offset), offset) for offset in offsets)
-    return [
+    return (
         columns.record(row) for row, offset in rows if row < len(columns.offsets) and columns.offsets[row] == offset
-    ]
+    )

@@ -190,21 +190,20 @@ class ScheduleIndex:
     def has_refused(self) -> bool:
         return bool(self._refused or self._retrying)
 
-    def first(self, count: int, until_ms: int | None = None) -> list[Entry]:
+    def first(self, count: int, until_ms: int | None = None) -> Iterator[Entry]:
         """The `count` pending schedules that are due first, without those that are taken. Call `drop_stale` to keep this cheap."""
         heaps = self._future, self._ready, self._refused, self._retrying, sorted(self._held.values())
         frontier = [(heap[0], 0, heap) for heap in heaps if heap]
         heapify(frontier)
-        found: list[Entry] = []
-        while frontier and len(found) < count:
+        while frontier and count:
             entry, at, heap = heappop(frontier)
             if until_ms is not None and due_of(entry) > until_ms:
                 break
             if self.is_current(entry):
-                found.append(entry)
+                count -= 1
+                yield entry
             for child in range(2 * at + 1, min(2 * at + 3, len(heap))):
                 heappush(frontier, (heap[child], child, heap))
-        return found
 
     def drop_stale(self) -> Iterator[None]:
         """Drop the stale entries at the top of each heap, and all of them if they are many. Each step does a slice of the work."""

@@ -21,8 +21,8 @@ from nebula.storage import CorruptLog
 
 READ_BYTES = 256 << 10
 ROWS_AT_ONCE = 1000
-ROW_COST, BATCH_COST, BYTES_PER_UNIT = 1, 10, 2048
-"""The work of indexing a record, of reading a batch, and of its size, in the units of `Pace`."""
+ROW_COST, DECODE_COST, BATCH_COST, BYTES_PER_UNIT = 1, 4, 10, 2048
+"""The work of indexing a record, of decoding one, of reading a batch, and of its size, in the units of `Pace`."""
 LARGE_BATCH = 16
 """The number of records from which a batch is worth reading ahead in."""
 AHEAD_MS, MAX_AHEAD_RECORDS, MAX_AHEAD_BYTES = 3000, 5000, 8 << 20
@@ -129,8 +129,9 @@ class ScheduleReader:
         found: dict[Entry, Record | None] = {}
         for entry in entries:
             offset = offset_of(entry)
-            if offset not in self._ahead and pace.spend(self._read_batch(offset, offsets, now_ms)):
-                await pace.rest()
+            for cost in () if offset in self._ahead else self._read_batch(offset, offsets, now_ms):
+                if pace.spend(cost):
+                    await pace.rest()
             found[entry] = record = self._ahead.pop(offset, None)
             size = size_of(record) if record is not None else 0
             self._ahead_bytes -= size
@@ -139,29 +140,35 @@ class ScheduleReader:
                 break
         return found
 
-    def _read_batch(self, offset: Offset, taken: Sequence[Offset], now_ms: int) -> int:
-        """Keep the record at `offset`, and others of its batch that are taken or will be soon. Return the cost."""
+    def _read_batch(self, offset: Offset, taken: Sequence[Offset], now_ms: int) -> Iterator[int]:
+        """Keep the record at `offset`, and others of its batch that are taken or will be soon. Yield the cost of each step."""
+        yield BATCH_COST
         chunks = self._read(offset, 1)
         if not chunks:
-            return BATCH_COST
+            return
         header = read_header(chunks[0])
         self._verify(chunks[0], 0, header)
         wanted = {offset}
         if header.count > 1 and self._ahead_bytes < MAX_AHEAD_BYTES:
-            for offsets in (taken, self._upcoming_offsets(now_ms) if header.count >= LARGE_BATCH else ()):
+            if header.count >= LARGE_BATCH:
+                yield from self._find_upcoming(now_ms)
+            for offsets in (taken, self._upcoming):
                 wanted.update(
                     offsets[bisect_left(offsets, header.base_offset) : bisect_left(offsets, header.end_offset)]
                 )
         for record in records_at(memoryview(chunks[0])[: header.size], header, sorted(wanted.difference(self._ahead))):
             self._ahead[record.offset] = record
             self._ahead_bytes += size_of(record)
-        return BATCH_COST + ROW_COST * len(wanted) + header.size // BYTES_PER_UNIT
+            yield DECODE_COST
+        yield header.size // BYTES_PER_UNIT
 
-    def _upcoming_offsets(self, now_ms: int) -> list[Offset]:
+    def _find_upcoming(self, now_ms: int) -> Iterator[int]:
         if abs(now_ms - self._upcoming_at_ms) > AHEAD_MS // 4:
-            self._upcoming_at_ms = now_ms
-            self._upcoming = sorted(map(offset_of, self._index.first(MAX_AHEAD_RECORDS, now_ms + AHEAD_MS)))
-        return self._upcoming
+            offsets = []
+            for entry in self._index.first(MAX_AHEAD_RECORDS, now_ms + AHEAD_MS):
+                offsets.append(offset_of(entry))
+                yield ROW_COST
+            self._upcoming, self._upcoming_at_ms = sorted(offsets), now_ms
 
     def expire(self, now_ms: int) -> None:
         """Forget the records that were read ahead and not used."""

@@ -28,7 +28,7 @@ from nebula.records.schedules import MAX_DELIVERY_RECORDS, Receipt, target_of
 from nebula.storage import CorruptLog
 
 MAX_BYTES = 1 << 20
-"""The size of one delivery, which is prepared in a single reactor turn."""
+"""The size of one delivery, each of whose steps takes one reactor turn."""
 INTERVAL_S = 0.025
 """The minimum time between the starts of two deliveries, unless the first was full. Each costs several commits, whatever its size."""
 RETRY_S = 1.0
@@ -218,6 +218,7 @@ class Scheduler:
         for entry in [entry for entry, record in found.items() if record is None]:
             self.index.forget(entry)
         records = {entry: record for entry, record in found.items() if record is not None}
+        await self._turns.next()
         plan = DeliveryPlan(records, target, self._calls.admitted, self._clock.wall_ms())
         for partition in list(plan.batches):
             group = target.partitions[partition].group
@@ -229,6 +230,7 @@ class Scheduler:
 
     async def _deliver(self, plan: DeliveryPlan, producer: ProducerEpoch) -> None:
         """Run the transaction that the package's docstring describes."""
+        await self._turns.next()
         entries = [due.entry for due in plan.records]
         first = await self._producer.append_here(self.replica, plan.tombstones(producer))
         await self._reader.catch_up()
