@@ -80,7 +80,7 @@ def list_(topic: str, limit: int, brokers: Any, output: str) -> int:
 def cancel(topic: str, ids: tuple[str, ...], brokers: Any) -> None:
     """Cancel the schedules of TOPIC with these IDs, which discards their records. An unknown ID is not an error."""
     with connect(brokers) as client:
-        client.schedules(topic, limit=0)  # a mistyped topic must not be created automatically
+        client.schedules(topic, limit=0)  # a mistyped topic fails without a wait
         for each in ids:
             client.cancel_schedule(topic, each)
     click.echo(f"cancelled in {topic}, if pending: {', '.join(ids)}", err=True)

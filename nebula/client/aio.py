@@ -111,6 +111,10 @@ class AsyncioSession(ClientSession):
     def start(self, task: Coroutine[Any, Any, None]) -> Callable[[], object]:
         return asyncio.create_task(task, name="nebula-worker").cancel
 
+    def is_foreign_cancellation(self, error: BaseException) -> bool:
+        task = asyncio.current_task() if isinstance(error, asyncio.CancelledError) else None
+        return task is not None and not task.cancelling()
+
     async def shut(self, timeout: float | None) -> None:
         await asyncio.get_running_loop().run_in_executor(None, self.live.close, timeout)
 

@@ -292,10 +292,13 @@ def _advice(method: Callable[..., Any], more: Mapping[str, Any]) -> str:
 
 def usage(method: Callable[..., Any]) -> str:
     """How a method is called, with the arguments up to the last one that it needs: "publish(topic, key, value)"."""
-    every = [each for each in inspect.signature(method).parameters.values() if each.kind is each.POSITIONAL_OR_KEYWORD]
+    parameters = inspect.signature(method).parameters.values()
+    every = [each for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD]
     while every and every[-1].default not in (every[-1].empty, REQUIRED):
         every.pop()
-    return f"{method.__name__}({', '.join(each.name for each in every[1:])})"
+    keywords = [each for each in parameters if each.kind is each.KEYWORD_ONLY and each.default is each.empty]
+    names = [*(each.name for each in every[1:]), *(f"{each.name}=…" for each in keywords)]
+    return f"{method.__name__}({', '.join(names)})"
 
 
 # One method, three forms.

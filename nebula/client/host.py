@@ -110,6 +110,10 @@ class ClientHost(ABC):
 
         return ClientTracer(self.core.cluster, group)
 
+    def is_foreign_cancellation(self, error: BaseException) -> bool:
+        """Whether `error` says that something which the current task awaited was cancelled, and not the task itself."""
+        return False
+
     def ends_loop(self, consumer: Consumer) -> bool:
         """Whether a loop over this closed consumer ends normally, instead of raising an error."""
         return True

@@ -6,11 +6,14 @@ Like `nebula.client.base`, this is written once for all three clients. The core'
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import is_dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Unpack
 
+from nebula.client.administering import Administration
 from nebula.client.checked_calls import WorkerOrder, call, checked, reading, rules
 from nebula.client.core.backlog import WorkItem
 from nebula.client.core.building import Message
@@ -42,6 +45,8 @@ STOP_TIMEOUT_S = 25.0
 """The default time for which a stop waits for running handlers. Kubernetes kills a process after 30 s."""
 YIELD_EVERY = 16
 """Records after which a task lets its event loop run, in case the handler never waits."""
+LETTER_BYTES = 16 << 10
+"""The space for the headers that a dead letter adds."""
 ASYNC_HANDLER = "a plain function; for `async def`, use nebula.client.aio.Client"
 
 
@@ -53,12 +58,12 @@ class Handler:
     """A program's handler, with the decoding of its argument."""
 
     def __init__(
-        self, function: Any, into: Any, decode: Callable[[Message, Any], Awaitable[Any]], blocks: bool
+        self, function: Any, into: Any, decode: Callable[[Message, Any], Awaitable[Any]], host: ClientHost
     ) -> None:
         """:raises InvalidArgument: the function cannot be a handler. Otherwise each record would fail, and become a dead letter."""
         if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise refused("handler", function, "a function that takes a record and does not yield")
-        if blocks and inspect.iscoroutinefunction(function):
+        if host.blocks and inspect.iscoroutinefunction(function):
             raise refused("handler", function, ASYNC_HANDLER)
         self._with_record = into is not None and not _accepts(function, 1)
         if not _accepts(function, 2 if self._with_record else 1):
@@ -67,7 +72,9 @@ class Handler:
             )
         if into is not None and not check_target(into):
             raise refused("into", into, "a class, such as a dataclass or a pydantic model, or a union of classes")
-        self._function, self._into, self._decode, self._blocks = function, into, decode, blocks
+        self._function, self._into, self._decode, self._host = function, into, decode, host
+        if into is None and (wanted := _value_class(function)):
+            raise InvalidArgument(f"the handler takes {wanted}, but would get a record: pass into={wanted}")
 
     async def call(self, record: Message) -> None:
         """Call the handler, and wait for its end."""
@@ -82,10 +89,25 @@ class Handler:
                 raise WorkerFault from failed
             result = self._function(value, record) if self._with_record else self._function(value)
         if result is not None and hasattr(result, "__await__"):
-            if self._blocks:
+            if self._host.blocks:
                 getattr(result, "close", int)()
                 raise WorkerFault from refused("handler", self._function, ASYNC_HANDLER)
-            await result
+            try:
+                await result
+            except BaseException as error:
+                if self._host.is_foreign_cancellation(error):
+                    raise RuntimeError("the handler awaited something that was cancelled") from error
+                raise
+
+
+def _value_class(function: Callable[..., Any]) -> str:
+    """The name of the dataclass or pydantic model with which a function's first parameter is annotated; empty if there is none."""
+    with suppress(Exception):  # evaluating an annotation can raise anything
+        first, *_others = inspect.signature(function, eval_str=True, follow_wrapped=False).parameters.values()
+        cls = first.annotation
+        if (is_dataclass(cls) or hasattr(cls, "model_validate")) and not issubclass(Message, cls):
+            return str(cls.__name__)
+    return ""
 
 
 def _accepts(function: Callable[..., Any], arguments: int) -> bool:
@@ -121,10 +143,10 @@ class HandlerPool:
         host: ClientHost,
         handler: Handler,
         rules: Rules,
-        publish: Callable[[dict[str, Any]], Awaitable[Any]],
+        publish: Callable[[dict[str, Any], str], Awaitable[Any]],
         tracer: ClientTracer | None,
     ) -> None:
-        """`publish` sends a dead letter."""
+        """`publish` sends a dead letter, and takes the topic of its record too."""
         if host.core.producer.transactions is not None:
             raise TransactionMisuse("a worker uses no transactions: call run on a client without transactional_id")
         self._host = host
@@ -215,10 +237,12 @@ class HandlerPool:
             item.failures += 1
             attempts = item.failures + ((record.deliveries or 1) - 1 if limit else 0)
             pause = None if 0 < limit <= attempts else rules.next_pause(attempts, error)
+            if 0 < limit <= attempts < (rules.tries or 0):
+                environment.warn(f"tries={rules.tries} is limited by the group's share.delivery.count.limit of {limit}")
         environment.warn(rules.notice(record, error, pause))
         if pause is None:
             letter = rules.letter(record, error, feed.consumer.coordinator.group)
-            feed.backlog.settle(item, finished=await self._published(letter))
+            feed.backlog.settle(item, finished=await self._published(letter, record.topic))
         elif limit and not is_outage(error):
             item.delay = pause
             feed.backlog.settle(item, finished=False)
@@ -227,14 +251,17 @@ class HandlerPool:
             with suppress(ClientClosed):
                 self._host.schedule(feed.retry, item, pause)
 
-    async def _published(self, letter: dict[str, Any]) -> bool:
+    async def _published(self, letter: dict[str, Any], source: str) -> bool:
         """Publish a dead letter, through any outage. False: the worker is over. :raises ClientError: the letter is refused."""
         while not self._feed.over:
             try:
-                await self._publish(letter)
+                await self._publish(letter, source)
                 return True
             except ClientError as failed:
                 if not is_outage(failed):
+                    self._host.core.cluster.environment.warn(
+                        f"{letter['topic']} has refused a dead letter, so the worker stops and its record stays in {source}"
+                    )
                     raise
                 self._host.core.cluster.environment.warn(
                     f"a dead letter for {letter['topic']} will be sent again: {failed}"
@@ -245,6 +272,16 @@ class HandlerPool:
 
 class WorkerMethods(SchemaMethods):
     """The part of `nebula.client.base.BaseClient` that runs handlers."""
+
+    async def _publish_worker_letter(self, prepared: set[str], letter: dict[str, Any], source: str) -> None:
+        """Publish a dead letter. If its topic is missing, create it with space for the largest record of `source` and its new headers."""
+        if letter["topic"] not in prepared:
+            with suppress(ClientError):  # it exists, or publishing gives the reason
+                limit = (await checked(Administration).topic_configs(self, source))["max.message.bytes"].value
+                configs = {"max.message.bytes": str(int(limit) + LETTER_BYTES)}
+                await checked(Administration).create_topic(self, letter["topic"], configs=configs)
+            prepared.add(letter["topic"])
+        await self._publish_letter(letter)
 
     async def _publish_letter(self, letter: dict[str, Any]) -> None:
         try:
@@ -306,8 +343,11 @@ class WorkerMethods(SchemaMethods):
         host, given = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
         limits = {"concurrency": concurrency, "buffer": buffer, "stop_timeout": stop_timeout, "idle_timeout": timeout}
         options = feed_options(given, order, stop, **limits)
-        decoding = Handler(handler, into, partial(checked(SchemaMethods).decode, self), host.blocks)
+        decoding = Handler(handler, into, partial(checked(SchemaMethods).decode, self), host)
         failures = rules(dead_letter_topic, errors, tries, pause)
         if dead_letter_topic in list(topic):
             raise refused("dead_letter_topic", dead_letter_topic, "a topic that this worker does not read")
-        await HandlerPool(host, decoding, failures, self._publish_letter, host.tracer(group)).run(topic, given, options)
+        if dead_letter_topic is not None and not re.fullmatch(r"[A-Za-z0-9._-]{1,249}", dead_letter_topic):
+            raise refused("dead_letter_topic", dead_letter_topic, "a topic's name: letters, digits, '.', '_' and '-'")
+        publish = partial(self._publish_worker_letter, set())
+        await HandlerPool(host, decoding, failures, publish, host.tracer(group)).run(topic, given, options)

@@ -24,6 +24,7 @@ from nebula.broker.trust.client_trust import client_authorities
 from nebula.broker.trust.secret import admin_password, read_secrets
 from nebula.client.core.acls import Acl
 from nebula.errors.client import (
+    InvalidArgument,
     InvalidConfig,
     InvalidPartitions,
     InvalidTopic,
@@ -145,7 +146,10 @@ class ScheduleTopicTests(SynchronousTestCase):
         self.assertRaises(InvalidPartitions, client.add_partitions, SCHEDULES, 2)
         for policy in ("compact,delete", None):
             self.assertRaises(InvalidConfig, client.alter_topic_configs, SCHEDULES, {"cleanup.policy": policy})
-        self.assertEqual(status(client).pending, 3)
+        self.assertRaises(InvalidTopic, client.publish, SCHEDULES, "k", "v", at=HOUR)
+        self.assertRaises(InvalidArgument, client.publish, "jobs", "k", "v", at=timedelta.max)
+        self.assertRaises(NoSuchTopic, self.broker.client(topic_wait=0.01).cancel_schedule, "mistyped", "a")
+        self.assertEqual((status(client).pending, client.topics()), (3, [SCHEDULES, "jobs"]))
 
     def test_another_kafka_client(self):
         """If this failed, only the Python client could schedule and cancel records."""

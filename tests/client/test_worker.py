@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import signal
 import subprocess
 import sys
@@ -10,6 +11,7 @@ import threading
 import time
 from collections import Counter
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
@@ -222,6 +224,39 @@ class MistakeTests(WithBroker, SynchronousTestCase):
         self.assertRaises(RecordTooLarge, self.other.run, lambda record: record.json(), "in", group="g")
         self.assertRaises(TransactionMisuse, self.broker.client(transactional_id="t").run, print, "in", group="g")
         self.assertEqual((self.lag(), self.letters()), (1, []))
+
+    def test_a_forgotten_class_and_wrong_topics(self):
+        """If this failed, one mistake would dead-letter every record, stop the worker at its first failure, or leave it idle in silence."""
+
+        def bill(order: Order):
+            pass
+
+        self.assertRaisesRegex(InvalidArgument, "into=Order", self.other.run, bill, "in", group="g")
+        self.assertRaisesRegex(TypeError, "topic, group=", self.other.run, print, "in")
+        self.assertRaisesRegex(InvalidArgument, "a b", self.other.run, print, "in", group="g", dead_letter_topic="a b")
+        with self.assertLogs("nebula") as logs:
+            self.other.run(
+                print, "mistyped", group="g", stop=SimpleNamespace(is_set=lambda: bool(logs.output)), timeout=PATIENCE
+            )
+        self.assertIn("'mistyped' does not exist", logs.output[0])
+
+    def test_the_largest_record_and_a_cancelled_subtask(self):
+        """If this failed, a record near the size limit could not be dead-lettered, or a handler's CancelledError would end the worker."""
+        self.other.publish("in", "k", random.randbytes(1_048_400))
+
+        async def handle(_record):
+            self.stop.set()
+            subtask = asyncio.create_task(asyncio.sleep(PATIENCE))
+            subtask.cancel()
+            await subtask
+
+        async def work():
+            async with aio.Client(self.broker.bootstrap, **SETTINGS) as client:
+                await client.run(handle, "in", group="g", tries=1, dead_letter_topic="new", stop=self.stop)
+
+        asyncio.run(work())
+        (letter,) = self.other.consume("new", until_end=True)
+        self.assertIn(b"CancelledError", dict(letter.headers)["dead.traceback"])
 
     def test_timeout(self):
         """If this failed, a worker with a timeout would not end, or would end before it has its records."""

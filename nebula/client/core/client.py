@@ -30,7 +30,14 @@ from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.starts import Start, partition_offsets, starts_by_partition
 from nebula.client.core.transactions import ABORT_S, TransactionPhase
 from nebula.client.core.values import refused
-from nebula.errors.client import ClientClosed, ControllerUnavailable, InvalidArgument, NoSuchTopic, TimedOut
+from nebula.errors.client import (
+    ClientClosed,
+    ClientError,
+    ControllerUnavailable,
+    InvalidArgument,
+    NoSuchTopic,
+    TimedOut,
+)
 from nebula.model import NebulaError, TopicPartition
 
 NOTICE_S = 1.0
@@ -210,7 +217,13 @@ class Core:
             else GroupFeed(self.cluster, consumer, options)
         )
         self._feeds = [*self.feeds, made]
+        self.loop.background(self._warn_of_missing(topics))
         return made
+
+    async def _warn_of_missing(self, topics: Sequence[str]) -> None:
+        with suppress(ClientError):
+            for name in await self.cluster.missing_topics(list(topics), self.loop.now + self.settings.timeout):
+                self.cluster.environment.warn(f"the topic {name!r} does not exist; the worker waits for it")
 
     def _end_dropped(self, group: str | None) -> None:
         """Close consumers that the program has dropped. In this group, they would withhold partitions from the next member.

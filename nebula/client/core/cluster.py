@@ -328,6 +328,16 @@ class Cluster:
             name = target_of(name) or name  # a schedule topic has the ACLs of its target
         return from_kafka(code, missing(user, operation, resource, name) if lacks else what)
 
+    async def missing_topics(self, names: list[str], deadline: float) -> list[str]:
+        """Those of these topics that do not exist now. None is created."""
+
+        async def ask() -> list[str]:
+            await self.refresh(names)
+            known = self.metadata.topics
+            return [name for name in names if name not in known or known[name].error == UNKNOWN_TOPIC_OR_PARTITION]
+
+        return await self.retried("finding topics", ask, deadline)
+
     async def topic(self, name: str, deadline: float, create: bool = False, partition: int = 0) -> KnownTopic:
         """Wait until a topic exists, and return it. :raises NoSuchTopic: it does not appear within `topic_wait`, and is not created
         automatically.

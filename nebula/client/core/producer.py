@@ -261,13 +261,16 @@ class Producer:
             end = self._loop.now + self._settings.delivery_timeout
             wanted = max((each.row[2] or 0 for each in self._unrouted.get(topic, ())), default=0)
             if target_of(topic):
-                await find_schedule_topic(self._cluster, topic, end)
+                await find_schedule_topic(self._cluster, topic, end, lambda: self._has_only_tombstones(topic))
             await self._cluster.topic(topic, end, create=True, partition=wanted)
         except ClientError as failed:
             self._fail_unrouted(topic, failed)
             return
         for each in self._unrouted.pop(topic, []):
             self._take_one(topic, each.row, each.target, each.index, True)
+
+    def _has_only_tombstones(self, topic: str) -> bool:
+        return all(each.row[0][1] is None for each in self._unrouted.get(topic, ()))
 
     def _fail_unrouted(self, topic: str, error: ClientError) -> None:
         self.spoil(error)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from numbers import Real
@@ -86,7 +87,7 @@ def due_ms(at: Any, now_ms: int) -> int:
     if isinstance(at, datetime):
         due = max(DUE_MS.start, of_datetime("at", at) + bool(at.microsecond % 1000))
     elif isinstance(at, timedelta):
-        due = max(DUE_MS.start, now_ms + 1 - -at // MILLISECOND)
+        due = max(DUE_MS.start, now_ms + 1 + at // MILLISECOND + bool(at % MILLISECOND))
     elif isinstance(at, Real) and not isinstance(at, bool) and DUE_MS.start <= float(at) * 1000 < DUE_MS.stop:
         due = math.ceil(float(at) * 1000)
     else:
@@ -122,6 +123,8 @@ def schedule_key(schedule_id: Any) -> bytes:
 def topic_for_schedules(topic: Any) -> str:
     """The schedule topic of `topic`. :raises InvalidTopic: there can be none."""
     name = topic_name(topic)
+    if target_of(name):
+        raise InvalidTopic(f"{name} is a schedule topic: name its target, {target_of(name)}")
     if len(name) > MAX_TARGET_LENGTH:
         raise InvalidTopic(
             f"records can be scheduled only for topics whose names have at most {MAX_TARGET_LENGTH} characters"
@@ -146,9 +149,10 @@ def scheduled(record: tuple[Any, ...], at: Any, schedule_id: Any, now_ms: int) -
     return schedule_key(uuid4().hex if schedule_id is None else schedule_id), stored_value, 0, stored_headers, None
 
 
-async def find_schedule_topic(cluster: Cluster, name: str, deadline: float) -> None:
+async def find_schedule_topic(cluster: Cluster, name: str, deadline: float, only_cancels: Callable[[], bool]) -> None:
     """Wait until a schedule topic exists. :raises NoSuchTopic: its target is missing.
 
+    :param only_cancels: whether all waiting records are tombstones, which do not create a missing target.
     :raises UnsupportedByBroker: the broker would create an ordinary topic, and never deliver its records.
     """
     software = {"client_software_name": "nebula", "client_software_version": "0"}
@@ -158,6 +162,10 @@ async def find_schedule_topic(cluster: Cluster, name: str, deadline: float) -> N
     levels = {row["name"]: row["max_version_level"] for row in response.body.get("finalized_features", ())}
     if levels.get(LEVEL_FEATURE, 0) < SCHEDULES:
         raise UnsupportedByBroker(UNSUPPORTED)
+    if only_cancels():
+        both = [name, target_of(name)]
+        if await cluster.missing_topics(both, deadline) == both and only_cancels():
+            await cluster.topic(target_of(name), deadline)
     try:
         await cluster.topic(name, deadline, create=True)
     except NoSuchTopic:
