@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from nebula.broker.control.membership import LoneReplicas
+from nebula.broker.control.lone_replicas import LoneReplicas
 from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.replicas.replica_state import ReplicaState
 from nebula.broker.replicas.steady import SteadyGroups

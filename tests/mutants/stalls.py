@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from nebula.broker.control import links
-from nebula.broker.control.membership import LeaderAnnouncements
+from nebula.broker.control.leader_announcements import LeaderAnnouncements
 from nebula.broker.monitoring.node_report import NodeReporter
 from nebula.broker.monitoring.report_rounds import ReportRounds
 from nebula.broker.replicas.replicas import Replicas

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from nebula.broker.control import assigned_replicas, membership
+from nebula.broker.control import assigned_replicas, lone_replicas
 from nebula.broker.control.assigned_replicas import AssignedReplicas
 from nebula.broker.control.cluster_formation import decide_formation
 from nebula.broker.control.replica_mover import ReplicaMover
@@ -209,10 +209,10 @@ MEMBERS = (
            Follower._cut, "raft.members.cut(position)", "pass",
            (Test("raft.test_scripts"), Model("changes of members"))),
     Mutant("a replica goes on alone while its partner may come back",
-           membership.lost_partner, "known.incarnation == other.incarnation", "False",
+           lone_replicas.lost_partner, "known.incarnation == other.incarnation", "False",
            (Test("broker.control.test_lone_replicas.LoneReplicasTests.test_only_when_the_disk_is_gone"),)),
     Mutant("a replica goes on alone although a third one may know more",
-           membership.votes, "members.since > Position(*since)", "False",
+           lone_replicas.votes, "members.since > Position(*since)", "False",
            (Test("broker.control.test_lone_replicas.LoneReplicasTests.test_who_votes"),)),
     Mutant("a new node gets the id of one that was removed",
            ClusterState._new_id, " | set(self.former.values())", "",

@@ -10,34 +10,32 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 
-from attrs import define
-from twisted.internet.defer import Deferred, gatherResults
-from twisted.logger import Logger
+from twisted.internet.defer import Deferred
 
 from nebula.broker.control.assigned_replicas import TURN_S, AssignedReplicas
 from nebula.broker.control.cluster_formation import LISTEN_S, ClusterFormation
 from nebula.broker.control.controller import CONTROLLER_TOPIC, SEGMENT_BYTES, Controller, Propagation
-from nebula.broker.control.identity import Identity, preferred_id
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.leader_announcements import MAX_ANNOUNCEMENTS_AT_ONCE, LeaderAnnouncements
 from nebula.broker.control.links import Addresses, Links
+from nebula.broker.control.lone_replicas import LoneReplicas
+from nebula.broker.control.registration import Registration
 from nebula.broker.control.replica_mover import ReplicaMover
+from nebula.broker.control.replica_removal import ReplicaRemoval
 from nebula.broker.control.securing import beyond_loopback
 from nebula.broker.control.view import CHANGE_S, ClusterView
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.turns import at_turn_end
-from nebula.broker.replicas.environment import CONTROLLER, CallPeer, Hello, ServeCall
+from nebula.broker.replicas.environment import CONTROLLER, Hello, ServeCall
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.replicas.rounds import Rounds
 from nebula.broker.settings import NodeSettings
-from nebula.cluster.commands import Command, FinishReassign, RegisterNode
+from nebula.cluster.commands import Command, FinishReassign
 from nebula.cluster.results import Result
-from nebula.cluster.state import PARTITIONS_PER_PART, ClusterState, NodeInfo
-from nebula.levels import RACKS, Level
-from nebula.model import TERMS, GroupID, NebulaError, NodeName, Offset, Position, Term, Voter
+from nebula.cluster.state import PARTITIONS_PER_PART, ClusterState
+from nebula.model import TERMS, GroupID, NebulaError, NodeName, Offset, Term, Voter
 
 BUSY_PAUSE_S = 0.2
 """Seconds between batches of new replicas while many groups are awake: about the time that new ones take to become dormant."""
@@ -49,8 +47,6 @@ MAX_REOPENS_AT_ONCE = 50
 """The maximum number of replicas opened per reactor turn at startup. On a busy machine, where each takes 10 ms,
 `TURN_S` applies first.
 """
-MAX_ANNOUNCEMENTS_AT_ONCE = 500
-"""The number of another node's leaderships recorded per reactor turn."""
 TICK_S, STARTING_TICK_S = 1.0, 0.05
 """Seconds between periodic ticks, normally and until this node is ready."""
 MOVING_TICK_S = 0.1
@@ -366,295 +362,3 @@ def members(settings: NodeSettings) -> frozenset[NodeName]:
 def registered_nodes(state: ClusterState) -> frozenset[Voter]:
     """All registered nodes: each follows the controller's log, if not as voter then as learner."""
     return frozenset(Voter(name, info.incarnation) for name, info in state.nodes.items())
-
-
-class LeaderAnnouncements:
-    """Announces the groups that this node leads, so that other nodes can direct clients to it.
-
-    Lost announcements are repeated when the nodes reconnect, or at the next tick if they are still connected or relayed.
-    """
-
-    def __init__(self, replicas: Replicas, links: Links, reactor: Clock) -> None:
-        self._replicas = replicas
-        self._links = links
-        self._reactor = reactor
-        self._news: list[Replica] = []
-        """New leaderships that have not been announced yet."""
-        self._missed: set[NodeName] = set()
-        """The nodes that have not confirmed an announcement."""
-
-    def tick(self) -> None:
-        missed, self._missed = self._missed, set()
-        for name in sorted(missed):
-            if name in self._links.relays or self._links.up(name):
-                self.announce_all(name)
-
-    def add(self, replica: Replica) -> None:
-        """Record a new leadership. Announcements are batched per reactor turn, because a node failure moves many
-        leaderships at once.
-        """
-        if not self._news:
-            at_turn_end(self._reactor, self._spread)
-        self._news.append(replica)
-
-    def _spread(self) -> None:
-        news, self._news = self._news, []
-        for name in (*self._links.hellos(), *sorted(self._links.relays.keys() - self._links.hellos().keys())):
-            self._announce_to(name, news)
-
-    def announce_all(self, name: NodeName) -> None:
-        """Announce all leaderships to a newly connected node, which may have missed some."""
-        self._replicas.visit(partial(self._announce_to, name))
-
-    def _announce_to(self, name: NodeName, replicas: Iterable[Replica]) -> None:
-        me = self._replicas.me.node
-        rows = [[replica.group, replica.term, me] for replica in replicas if replica.leads]
-        if rows:
-            self._links.call(name, "leads", rows).addErrback(lambda _gone: self._missed.add(name))
-
-
-EVERY_S = 1.0
-ASKED_AT_ONCE = 100
-"""Groups queried per tick. The rest follow once these have leaders."""
-
-
-def lost_partner(state: ClusterState, me: Voter, replica: Replica) -> tuple[Voter, list[NodeName]] | None:
-    """If the other of two voters has lost its disk and this replica may continue alone, return that voter and the nodes
-    to ask first.
-    """
-    members = replica.members
-    if replica.leads or len(members.voters) != 2 or not members.may_stand:
-        return None
-    other = next(voter for voter in members.voters if voter != me)
-    known, tp = state.nodes.get(other.node), state.topics.by_group.get(replica.group)
-    if known is None or known.incarnation == other.incarnation or tp is None:
-        return None
-    info = state.topics.topics[tp[0]].partitions[tp[1]]
-    is_one_of_two = len(info.replicas) > 1 and me.node in info.replicas and me.node in info.goal
-    if not is_one_of_two and info.goal != (me.node,):
-        return None
-    return other, [name for name in info.hosts if name not in {me.node, other.node}]
-
-
-def votes(replicas: Replicas, group: GroupID, since: list[int]) -> bool:
-    """Whether this node's replica may be a voter in a membership later than `since`. True if it is not open."""
-    replica = replicas.groups.get(group)
-    if replica is None:
-        return True
-    members = replica.members
-    return replicas.me in members.voters and members.since > Position(*since)
-
-
-class LoneReplicas:
-    """Lets the surviving replica of two continue alone when the other's disk is permanently lost.
-
-    Two voters decide only together, so the survivor can never be elected. But each has everything that they committed,
-    so the survivor can continue alone once the following are certain.
-
-    1. The other will not return: the controller knows its node with a new disk.
-    2. There is no third voter. During a reassignment, the lost replica may have promoted a third node without this
-       one's help. So every other node that may hold files is asked whether its own log makes it a voter, and since
-       when.
-    3. The lost replica had not continued alone itself, as it does at the end of a reassignment to it. That cannot be
-       known. If the partition is to stay here alone, for example because the reassignment was cancelled, its owner has
-       chosen this replica.
-
-    This runs only after all commands committed before this node's start are applied.
-    """
-
-    log = Logger()
-
-    def __init__(self, replicas: Replicas, ask: CallPeer) -> None:
-        """`ask` makes a peer call. The method `votes` serves the call "votes"."""
-        self._replicas = replicas
-        self._ask = ask
-        self._rounds = Rounds(replicas.groups)
-        self._next = 0.0
-
-    def serve_peers(self, serve: ServeCall) -> None:
-        """Register the peer call that other nodes make before a replica continues alone."""
-        serve("votes", partial(votes, self._replicas), (int, (int, int)))
-
-    def tick(self, now: float, state: ClusterState) -> None:
-        """Check at most once per `EVERY_S`, including dormant groups."""
-        if now < self._next:
-            return
-        self._next = now + EVERY_S
-        asked = 0
-        for replica in self._rounds.some():
-            found = lost_partner(state, self._replicas.me, replica)
-            if found is None:
-                continue
-            lost, others = found
-            go_on = partial(self._go_on, replica, lost, state.changes_members_in_markers(replica.group))
-            if not others:
-                go_on()
-            elif asked < ASKED_AT_ONCE:
-                asked += 1
-                question = [replica.group, list(replica.members.since)]
-                calls = [self._ask(name, "votes", question) for name in others]
-                gatherResults(calls, consumeErrors=True).addCallbacks(
-                    lambda answers, go_on=go_on: None if any(answers) else go_on(),
-                    lambda _unreachable: None,
-                )
-
-    def _go_on(self, replica: Replica, lost: Voter, in_marker: bool) -> None:
-        if replica.stopped or replica.leads:
-            return  # it took a while to ask
-        self.log.warn("{name}: the only other replica, on {other}, has lost its disk; this replica continues alone",
-                      name=replica.name, other=lost.node)  # fmt: skip
-        replica.members.continue_without(lost, in_marker)
-
-
-@define(eq=False, repr=False, slots=False)
-class Registration:
-    """Registers this node and its addresses in the cluster state, then catches up until it is ready.
-
-    It is checked regularly, because registration may be needed again: addresses change, and nodes are unregistered.
-    """
-
-    _view: ClusterView
-    _addresses: Addresses
-    _reactor: Clock
-    _caught_up: Callable[[], None]
-    """Called once, when all that was decided before this node's start is applied here."""
-    _founded: Callable[[], Level]
-    """The level at which this node founded the cluster with others; 0 if it joined."""
-    _rack: str = ""
-
-    def __attrs_post_init__(self) -> None:
-        self._stopped = False
-        self._forgotten = False
-        """Whether a peer reports that this node was unregistered while it was down. The local log may not show that yet."""
-        self._asking = False
-        """Whether a request to the controller is in flight."""
-        self._read_point: Offset | None = None
-        """The controller's commit offset, as its leader reported it after this node started."""
-
-    def tick(self) -> None:
-        """Register this node if its registration is missing or outdated. Otherwise continue catching up."""
-        controller, wanted = self._view.controller, self._wanted()
-        if controller is None or wanted is None or self._stopped:
-            return
-        known = controller.state.nodes.get(wanted.name)
-        if known is not None and _matches(known, wanted) and not self._forgotten:
-            if not self._view.caught_up:
-                self._catch_up(controller)
-        elif not self._asking:
-            self._asking = True
-            controller.submit(wanted).addCallback(self._registered).addBoth(self._answered)
-
-    def _wanted(self) -> RegisterNode | None:
-        """The desired registration of this node; None until all its listeners are bound."""
-        me, at = self._view.me, self._addresses
-        if at.client_addresses is None:
-            return None
-        host, port = at.gossip
-        preferred = preferred_id(me.node)
-        return RegisterNode(
-            me.node, me.incarnation, host, port, at.client_addresses, preferred, at.raft_address, self._founded(),
-            self._rack if self._view.finalized(RACKS) else "",
-        )  # fmt: skip
-
-    def _registered(self, _outcome: object) -> None:
-        self._forgotten = False
-
-    def _answered(self, _outcome: object) -> None:
-        self._asking = False
-
-    def _catch_up(self, controller: Controller) -> None:
-        """Ready once everything that was decided before this start is applied here: a client must not miss a topic."""
-        if self._read_point is None and not self._asking:
-            self._asking = True
-            asked = controller.read_point().addCallback(self._on_read_point)
-            asked.addErrback(lambda failure: failure.trap(NebulaError)).addBoth(self._answered)
-        if self._read_point is not None and controller.applied >= self._read_point:
-            self._caught_up()
-
-    def _on_read_point(self, point: Offset) -> None:
-        self._read_point = point
-        self.advance_soon()
-
-    def advance_soon(self) -> None:
-        """Try the next startup step without waiting for a tick, after a leader, a response or this node's registration has appeared."""
-        if not self._view.caught_up:
-            at_turn_end(self._reactor, self._go_on)
-
-    def _go_on(self) -> None:
-        if not self._view.caught_up:
-            self.tick()
-
-    def applied(self, command: Command) -> None:
-        """The cluster's state has changed."""
-        if isinstance(command, RegisterNode) and command.name == self._view.me.node:
-            self.advance_soon()
-
-    def forgotten(self) -> None:
-        """Register this node again, because a peer reports that it was unregistered."""
-        self._forgotten = True
-
-    def stop(self) -> None:
-        self._stopped = True
-
-
-def _matches(known: NodeInfo, wanted: RegisterNode) -> bool:
-    """Whether the node's registration matches the desired one."""
-    return (known.incarnation, known.host, known.port, known.client_addresses, known.raft, known.rack) == (
-        wanted.incarnation, wanted.host, wanted.port, wanted.clients, wanted.raft, wanted.rack,
-    )  # fmt: skip
-
-
-class ReplicaRemoval:
-    """Closes and deletes replicas that no longer belong to this node, once the controller's leader confirms that.
-
-    A starting node replays old commands. One of them may remove a replica that later came back; deleting it then would
-    make a voter forget what it acknowledged. So the leader, whose state is complete, is asked.
-
-    A node keeps a group that it leads, whatever the controller says: a node with an outdated goal may have moved the
-    group back here, and this may be the only replica. As its leader, this node first moves it to where it belongs.
-
-    Checked once a second; does nothing until `due` is set.
-    """
-
-    def __init__(self, replicas: Replicas, ask: CallPeer) -> None:
-        """`ask` makes a peer call. The controller serves the call "departed"."""
-        self._replicas = replicas
-        self._ask = ask
-        self.due = True
-        """Whether a replica may have left: set at startup, and whenever a reassignment to other nodes ends."""
-        self._asking = False
-
-    def applied(self, command: Command) -> None:
-        """Schedule a check if `command` moved a replica away. New partitions are also reported as settled, and checking
-        all replicas for each of thousands would be slow.
-        """
-        if isinstance(command, FinishReassign) and self._replicas.me.node not in command.goal:
-            self.due = True
-
-    def tick(self, controller: Controller) -> None:
-        if not self.due or self._asking:
-            return
-        me, state = self._replicas.me.node, controller.state
-        gone = state.departed(me, self._replicas.held())
-        groups = [group for group in gone if not self._leads(state, group)][:ASKED_AT_ONCE]
-        if not groups:
-            self.due = bool(gone)
-        elif controller.knows_all:
-            self._delete(groups, controller)
-        elif controller.leader not in (None, me):
-            self._asking = True
-            asked = self._ask(controller.leader, "departed", [me, groups])
-            asked.addCallbacks(self._delete, lambda _gone: None, (controller,)).addBoth(self._over)
-
-    def _over(self, _outcome: object) -> None:
-        self._asking = False
-
-    def _delete(self, groups: list[GroupID], controller: Controller) -> None:
-        """Delete the replicas that the controller has released, except those that were reassigned to this node meanwhile."""
-        gone = controller.state.departed(self._replicas.me.node, groups)
-        self._replicas.delete(*(group for group in gone if not self._leads(controller.state, group)))
-
-    def _leads(self, state: ClusterState, group: GroupID) -> bool:
-        """Whether this node leads the group, and its partition still exists."""
-        replica = self._replicas.groups.get(group)
-        return replica is not None and replica.leads and group in state.topics.by_group

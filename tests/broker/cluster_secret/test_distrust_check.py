@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.cluster_secret.node_security import AFTER_S, DistrustCheck
+from nebula.broker.cluster_secret.distrust_check import AFTER_S, DistrustCheck
 from nebula.broker.kafka.connection_limits import ConnectionLimits
 
 

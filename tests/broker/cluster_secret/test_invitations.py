@@ -9,7 +9,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.cluster_secret.node_security import Invitations
+from nebula.broker.cluster_secret.invitations import Invitations
 from nebula.broker.trust.secret import Secret
 from nebula.broker.trust.token import LASTS_S, JoinToken, NoToken, authority_of, digest_of
 from nebula.cluster.access.tokens import MAX_JOIN_TOKENS

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.membership import LoneReplicas, lost_partner, votes
+from nebula.broker.control.lone_replicas import LoneReplicas, lost_partner, votes
 from nebula.cluster.commands import Command, CreateTopic, Reassign, RegisterNode, encode
 from nebula.cluster.state import ClusterState
 from nebula.model import START, NebulaError, Position, Voter

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.membership import ReplicaRemoval
+from nebula.broker.control.replica_removal import ReplicaRemoval
 from nebula.cluster.commands import CreateTopic, DeleteTopic, FinishReassign, Reassign, RegisterNode
 from nebula.model import NebulaError
 from nebula.storage import CorruptLog

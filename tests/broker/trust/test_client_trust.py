@@ -11,7 +11,7 @@ from OpenSSL import SSL
 from twisted.internet.defer import fail, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.cluster_secret.node_security import PreviousCertificate
+from nebula.broker.cluster_secret.previous_certificate import PreviousCertificate
 from nebula.broker.trust.client_trust import ClientTrust, client_authorities
 from nebula.broker.trust.node_trust import RENEWED_AFTER
 from nebula.broker.trust.secret import Secret

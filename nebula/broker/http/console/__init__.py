@@ -8,7 +8,8 @@ that `nebula.broker.http.console.responses` describes, and `nebula.broker.http` 
 - `cluster`, `raft`, `topics`, `groups`, `transactions`, `permissions`: the handlers of the paths.
 - `search`, `partition_search`: record search. `console_users`: authentication and authorization.
 - `queues`: the jobs of share groups. `tiers`: the state of tiered storage. `schedules`: scheduled records.
-- `actions`, `record_actions`: state-changing actions. `internal_calls`: the Kafka requests that they make.
+- `actions`, `record_actions`, `acl_actions`, `node_actions`, `transaction_actions`: state-changing actions.
+- `internal_calls`: the Kafka requests that they make.
 - `chaos`, `injected_faults`: fault injection in development clusters.
 - `responses`: the types of the API's responses. `static`: the files that browsers load.
 - `tables`: parameters, paging, differences between responses, and the outcomes of actions.

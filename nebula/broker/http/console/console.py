@@ -22,7 +22,8 @@ from nebula import __version__
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.http.console.actions import Actions, Granter, NodeRemoval, TransactionAborter
+from nebula.broker.http.console.acl_actions import Granter
+from nebula.broker.http.console.actions import Actions
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.cluster import ClusterHandlers
 from nebula.broker.http.console.console_users import ConsoleUsers
@@ -31,6 +32,7 @@ from nebula.broker.http.console.groups import GroupDetails, GroupHandlers
 from nebula.broker.http.console.internal_calls import FORM as ERRAND
 from nebula.broker.http.console.internal_calls import InternalCalls, with_retries
 from nebula.broker.http.console.merged_events import Bundle, MergedEvents, bundled, recent_changes
+from nebula.broker.http.console.node_actions import NodeRemoval
 from nebula.broker.http.console.partition_search import LOOK, RAW, SPAN, PartitionSearcher, RecordFilter, SearchedPiece
 from nebula.broker.http.console.permissions import AclHandlers, needed
 from nebula.broker.http.console.raft import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, RaftHandlers
@@ -55,6 +57,7 @@ from nebula.broker.http.console.tables import ROWS, BadRequest, moment, near, nu
 from nebula.broker.http.console.tiers import CALL as TIER_CALL
 from nebula.broker.http.console.tiers import TierHandlers
 from nebula.broker.http.console.topics import TopicHandlers, no_topic
+from nebula.broker.http.console.transaction_actions import TransactionAborter
 from nebula.broker.http.console.transactions import transactions
 from nebula.broker.http.source import Query, Tell
 from nebula.broker.kafka.api_table import Calls

@@ -32,6 +32,8 @@ VERSIONS = {
 """The calls that are made, and in which version. Their requests have no bytes, so they can also travel between nodes."""
 FORM = (str, dict, str, str)
 """The parameters of the peer call "errand": the API, the request body, the principal, and its address."""
+TIMEOUT_MS = 10_000
+"""The `timeout_ms` of requests that wait for the controller."""
 CALL_S = 15.0
 ELECTION_S = 2.0
 CallNode = Callable[[NodeName, str, object], Awaitable[Any]]

@@ -11,7 +11,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console import actions, record_actions
+from nebula.broker.http.console import record_actions, transaction_actions
 from nebula.cli.main import root
 from nebula.cli.running import run
 from nebula.errors.client import ProducerFenced, TransactionAborted
@@ -137,6 +137,6 @@ class WorkflowTests(SynchronousTestCase):
             "the list", lambda: [row["producer"] for row in self.broker.request("/api/transactions")["rows"]] == [77]
         )
         self.assertIn("error", self.broker.act("transaction-abort", transaction="77"))
-        self.patch(actions, "HANGS_S", 0)
+        self.patch(transaction_actions, "HANGS_S", 0)
         eventually("the abort", lambda: self.broker.act("transaction-abort", transaction="77").get("done"))
         self.assertEqual(self.records("bills"), [(None, b"visible", ())])

@@ -1,0 +1,63 @@
+"""Join tokens, with which new nodes obtain the cluster secret."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from hmac import compare_digest
+from typing import Any
+
+from nebula.broker.control.change_refusals import result_or_raise
+from nebula.broker.control.view import ClusterView
+from nebula.broker.trust.token import LASTS_S
+from nebula.cluster.access.tokens import AddJoinToken, JoinTokenCommand, JoinTokens, RevokeJoinToken
+from nebula.levels import JOIN_TOKEN_COMMANDS
+
+
+class Invitations:
+    """The join tokens that this node accepts.
+
+    They are part of the cluster's state, so they survive restarts and a revocation reaches nodes that were down. Until level 5 is
+    finalized, `nebula token` gives them to each node, which keeps them in memory.
+    """
+
+    def __init__(self, view: ClusterView, wall_ms: Callable[[], int], secret: Callable[[], str]) -> None:
+        """:param secret: returns the name of the cluster secret in use."""
+        self._view = view
+        self._wall_ms = wall_ms
+        self._secret = secret
+        self._in_memory = JoinTokens()
+
+    async def add(self, token_id: str, digest: str) -> None:
+        """Accept the token with this id and digest for an hour."""
+        await self._apply(AddJoinToken(token_id, digest, self._secret(), self._wall_ms() + int(LASTS_S * 1000)))
+
+    async def revoke(self, token_id: str) -> None:
+        self._in_memory.apply(RevokeJoinToken(token_id))
+        await self._apply(RevokeJoinToken(token_id))
+
+    async def _apply(self, command: JoinTokenCommand) -> None:
+        if self._view.finalized(JOIN_TOKEN_COMMANDS):
+            result_or_raise(await self._view.submit(command))
+        else:
+            self._in_memory.apply(command)
+
+    def admits(self, token_id: str, digest: str) -> bool:
+        known = self._valid().get(token_id)
+        return known is not None and compare_digest(known.digest.encode(), digest.encode())
+
+    def rows(self) -> list[dict[str, Any]]:
+        """The valid tokens, for `nebula token list`."""
+        now = self._wall_ms()
+        return [
+            {"id": each.token_id, "left_s": round((each.expires_ms - now) / 1000)} for each in self._valid().values()
+        ]
+
+    def _valid(self) -> dict[str, AddJoinToken]:
+        replicated = (
+            self._view.state.access.join_tokens.rows if self._view.caught_up else {}
+        )  # a revocation may be pending
+        return {
+            token_id: token
+            for token_id, token in (self._in_memory.rows | replicated).items()
+            if token.expires_ms > self._wall_ms() and token.secret == self._secret()
+        }

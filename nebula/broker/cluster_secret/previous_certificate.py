@@ -1,0 +1,39 @@
+"""Certificates for clients that still trust the authority from before a rotation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from twisted.python.failure import Failure
+
+from nebula.broker.replicas.environment import CallPeer, ServeCall
+from nebula.broker.trust.client_trust import ClientTrust
+from nebula.model import NebulaError, NodeName
+
+
+class PreviousCertificate:
+    """Fetches the cross-signed certificates from other nodes. Clients may still trust the authority from before a rotation, and a node
+    that joined after the rotation cannot sign with it."""
+
+    def __init__(self, trust: ClientTrust, connected: Callable[[], Iterable[NodeName]], ask: CallPeer) -> None:
+        self._trust = trust
+        self._connected = connected
+        self._ask = ask
+        self._asked: set[NodeName] = set()
+
+    def serve_peers(self, serve: ServeCall) -> None:
+        """Register what other nodes ask."""
+        serve("former", lambda: self._trust.former, None)
+
+    def tick(self) -> None:
+        """Called about once a second: ask each node once, until one has something."""
+        if self._trust.former:
+            return
+        for name in set(self._connected()) - self._asked:
+            self._asked.add(name)
+            self._ask(name, "former", None).addCallback(self._trust.adopt).addErrback(self._failed, name)
+
+    def _failed(self, failure: Failure, name: NodeName) -> None:
+        """Ask it again."""
+        failure.trap(NebulaError)
+        self._asked.discard(name)

@@ -1,0 +1,44 @@
+"""The report on how well a node is secured, which `nebula doctor` requests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from nebula.broker.kafka.connection import ANONYMOUS, KafkaConnection
+from nebula.broker.trust.client_trust import client_authorities
+from nebula.broker.trust.node_trust import NodeTrust
+from nebula.broker.trust.stage import SecurityStage
+from nebula.broker.trust.token import authority_of
+from nebula.model import NodeName
+
+SHOWN = 3
+"""Addresses of clients that are named."""
+
+
+def security_report(
+    trust: NodeTrust | None,
+    others: Mapping[NodeName, SecurityStage],
+    clients: Iterable[KafkaConnection],
+    *,
+    auth_required: bool,
+    reached_at: str,
+) -> dict[str, Any]:
+    """``{"stage", "secret", "accepts", "number", "certificate", "authority", "without", "guarded", "open_clients",
+    "from", "reached_at"}``.
+
+    :param others: the verified stages of the other registered nodes. :param auth_required: whether clients must authenticate.
+    :param reached_at: an address that other machines may reach; empty if there is none.
+    """
+    bare = [each for each in clients if each.certificate is None or each.principal == ANONYMOUS]
+    return {
+        "stage": trust.stage if trust is not None else SecurityStage.OPEN,
+        "secret": trust.secrets[0].name if trust is not None else None,
+        "accepts": [secret.name for secret in trust.secrets[1:]] if trust is not None else [],
+        "number": max(secret.number for secret in trust.secrets) if trust is not None else 0,
+        "certificate": client_authorities(trust.secrets[:1]).decode() if trust is not None else None,
+        "authority": authority_of(trust.secrets[0]) if trust is not None else None,
+        "without": sorted(name for name, stage in others.items() if stage is SecurityStage.OPEN) if trust is not None else [],
+        "guarded": auth_required, "open_clients": len(bare), "from": sorted({each.address for each in bare})[:SHOWN],
+        "reached_at": reached_at,
+    }  # fmt: skip

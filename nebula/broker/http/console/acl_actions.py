@@ -1,0 +1,85 @@
+"""The console's actions that add and remove ACLs."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+
+from nebula.broker.http.console.internal_calls import InternalCalls
+from nebula.broker.http.console.permissions import operation_of, principal_of, resource_of, words
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, text
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, describe_rule
+from nebula.errors.permissions import user
+
+DENY, ALLOW = 2, 3
+"""Kafka's numbers."""
+
+
+def rule_of(body: ActionBody) -> Rule:
+    """Parse an ACL from the fields that /api/rights uses. :raises BadRequest: it is invalid."""
+    resource, name = resource_of(text(body, "kind"), str(body.get("name") or ""))
+    return Rule(
+        principal_of(text(body, "user")), str(body.get("host") or ANYWHERE), operation_of(text(body, "do")), resource,
+        Pattern.PREFIXED if body.get("prefix") else Pattern.LITERAL, name, body.get("allow") is not False,
+    )  # fmt: skip
+
+
+class Granter:
+    """Adds and removes ACLs for the console."""
+
+    def __init__(
+        self,
+        snapshot: ClusterSnapshot,
+        internal_calls: InternalCalls,
+        check: Callable[[Caller, Operation, Resource, str], None],
+    ) -> None:
+        self._snapshot = snapshot
+        self._internal_calls = internal_calls
+        self._check = check
+
+    async def add(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        rule = rule_of(body)
+        if rule in self._snapshot.state.access.acls.rules:
+            raise BadRequest(f"This ACL already exists: {describe_rule(rule)}.", "", 409)
+        if doing:
+            row = {
+                "principal": rule.principal, "host": rule.host, "operation": rule.operation, "resource_type": rule.resource,
+                "resource_name": rule.name, "resource_pattern_type": rule.pattern,
+                "permission_type": ALLOW if rule.allow else DENY,
+            }  # fmt: skip
+            await self._internal_calls.run("CreateAcls", {"creations": [row]}, reader, "results")
+        return ActionOutcome(
+            f"{'Added' if doing else 'This would be added'}: {describe_rule(rule)}.", _rule_command("add", rule, True)
+        )
+
+    async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        """Remove a rule, and no other that is like it."""
+        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        rule, acls = rule_of(body), self._snapshot.state.access.acls
+        if rule not in acls.rules:
+            raise BadRequest(f"There is no such ACL: {describe_rule(rule)}.", "", 404)
+        alike = acls.listed(Filter(rule.principal, None, rule.operation, rule.resource, Pattern.ANY, rule.name))
+        if doing:
+            row = {
+                "principal_filter": rule.principal, "host_filter": rule.host, "operation": rule.operation,
+                "resource_type_filter": rule.resource, "resource_name_filter": rule.name, "pattern_type_filter": rule.pattern,
+                "permission_type": ALLOW if rule.allow else DENY,
+            }  # fmt: skip
+            await self._internal_calls.run("DeleteAcls", {"filters": [row]}, reader, "filter_results")
+        said = "Removed" if doing else "This would be removed"
+        return ActionOutcome(f"{said}: {describe_rule(rule)}.", _rule_command("remove", rule, len(alike) > 1))
+
+
+def _rule_command(do: str, rule: Rule, exact: bool) -> str:
+    """The command that does it. `exact`: it must name all that the rule says."""
+    line = ["nebula", "acl", do, user(rule.principal), words(rule.operation.name), words(rule.resource.name)]
+    line += [rule.name] if rule.resource is not Resource.CLUSTER else []
+    if exact:
+        line += ["--prefix"] * (rule.pattern is Pattern.PREFIXED) + ["--deny"] * (not rule.allow)
+        line += ["--host", rule.host] if rule.host != ANYWHERE else []
+    if do == "remove":
+        line += ["--exact"] * exact + ["--yes"]
+    return shlex.join(line)

@@ -1,0 +1,128 @@
+"""The console's actions that drain and remove a node."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from attrs import define
+
+from nebula.broker.http.console.internal_calls import TIMEOUT_MS, InternalCalls
+from nebula.broker.http.console.responses.changes import ChangedValue
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, near, text
+from nebula.broker.kafka.apis.configs import BROKERS, ORDER
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.broker.monitoring.partition_health import partitions_in_words
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.placement import drained
+from nebula.errors.words import counted
+from nebula.levels import DRAIN_ORDER
+from nebula.model import NodeName
+
+PARTITIONS_PER_REQUEST = 200
+"""Partitions in one request."""
+
+
+@define(eq=False, repr=False, slots=False)
+class NodeRemoval:
+    """Leaderships and replicas leave a node, and then the node leaves the cluster."""
+
+    _snapshot: ClusterSnapshot
+    _internal_calls: InternalCalls
+    _hand_over: Callable[[NodeName], Awaitable[object]]
+    """Has a node give away what it leads."""
+    _check: Callable[[Caller, Operation, Resource, str], None]
+
+    def _node(self, body: ActionBody, reader: Caller) -> NodeName:
+        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        name = text(body, "node")
+        if name not in self._snapshot.news:
+            raise BadRequest(f"There is no node {name!r}.", near(name, self._snapshot.news), 404)
+        return name
+
+    async def give_up(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        """Transfer a node's leaderships to others. Partitions that prefer it return after a few seconds."""
+        name = self._node(body, reader)
+        if name not in self._snapshot.heard:
+            raise BadRequest(f"{name} is unreachable.", "Other nodes take over its leaderships if they can.", 409)
+        led = [health.expected.name for health in self._snapshot.health.values() if health.leader == name]
+        if doing:
+            await self._hand_over(name)
+        gives = "transfers" if doing else "would transfer"
+        return ActionOutcome(f"{name} {gives} the leadership of {partitions_in_words(led)} to other nodes.")
+
+    async def drain(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        """Move all of a node's replicas to the other nodes."""
+        name, state = self._node(body, reader), self._snapshot.state
+        partitions = {
+            (topic.name, index): info.goal
+            for topic in state.topics.topics.values()
+            for index, info in enumerate(topic.partitions)
+        }
+        others = [
+            other for other in self._snapshot.news if other != name and other in self._snapshot.heard - state.drained
+        ]
+        moves, stuck = drained(partitions, name, others, bool(body.get("fewer")), state.racks)
+        if stuck:
+            names = ", ".join(f"{topic}-{index}" for topic, index in stuck[:3])
+            said = f"No other node can take the replicas of {names}{' and others' if len(stuck) > 3 else ''}."
+            raise BadRequest(
+                said,
+                "Start another node first, or set `fewer` to lower the replication factor of these partitions.",
+                409,
+            )
+        if doing and state.finalized(DRAIN_ORDER):
+            order = {"name": f"{ORDER}drain", "config_operation": 0, "value": name}
+            me = {
+                "resource_type": BROKERS,
+                "resource_name": str(self._snapshot.id_of(self._snapshot.me)),
+                "configs": [order],
+            }
+            ask = {"resources": [me], "validate_only": False}
+            await self._internal_calls.run("IncrementalAlterConfigs", ask, reader, "responses")
+        rows = list(moves.items())
+        for first in range(0, len(rows) if doing else 0, PARTITIONS_PER_REQUEST):
+            await self._move(rows[first : first + PARTITIONS_PER_REQUEST], reader)
+        changes = tuple[ChangedValue, ...](
+            {"what": f"{topic}-{index}", "from": ", ".join(partitions[topic, index]), "to": ", ".join(replicas)}
+            for (topic, index), replicas in moves.items()
+        )
+        count = counted(len(moves), "replica")
+        return ActionOutcome(
+            f"{count} {'move' if doing else 'would move'} from {name} to other nodes.",
+            f"nebula members drain {name}",
+            changes,
+        )
+
+    async def _move(self, moves: list[tuple[tuple[str, int], list[NodeName]]], reader: Caller) -> None:
+        topics: dict[str, list[dict[str, object]]] = {}
+        for (topic, index), replicas in moves:
+            row = {"partition_index": index, "replicas": [self._snapshot.id_of(each) for each in replicas]}
+            topics.setdefault(topic, []).append(row)
+        ask = {
+            "topics": [{"name": topic, "partitions": parts} for topic, parts in topics.items()],
+            "timeout_ms": TIMEOUT_MS,
+        }
+        await self._internal_calls.run("AlterPartitionReassignments", ask, reader, "responses.partitions")
+
+    def _check_gone(self, name: NodeName) -> None:
+        """:raises BadRequest: the node cannot be removed yet."""
+        partitions = (info for topic in self._snapshot.state.topics.topics.values() for info in topic.partitions)
+        copies = sum(name in info.listed for info in partitions)
+        if copies:
+            raise BadRequest(
+                f"{name} has replicas of {counted(copies, 'partition')}.", "Drain it first, then stop it.", 409
+            )
+        if name in self._snapshot.heard:
+            raise BadRequest(f"{name} is still running.", "Stop it first.", 409)
+
+    async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        """Unregister a node that was drained and stopped."""
+        name = self._node(body, reader)
+        if not doing:
+            self._check_gone(name)
+        else:
+            await self._internal_calls.run("UnregisterBroker", {"broker_id": self._snapshot.id_of(name)}, reader)
+        return ActionOutcome(
+            f"{name} {'was' if doing else 'would be'} removed from the cluster.", f"nebula members remove {name} --yes"
+        )

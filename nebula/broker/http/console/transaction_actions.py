@@ -1,0 +1,79 @@
+"""The console's action that aborts a transaction."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+
+from attrs import define
+
+from nebula.broker.http.console.internal_calls import InternalCalls
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, text
+from nebula.broker.http.console.transactions import LocalTransactions, open_everywhere
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.broker.monitoring.health_checks import HANGS_S
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS_TOPIC
+from nebula.model import NodeName
+
+
+@define(eq=False, repr=False, slots=False)
+class TransactionAborter:
+    """Aborts an open transaction with the same requests as `nebula txn abort` (KIP-664)."""
+
+    _snapshot: ClusterSnapshot
+    _internal_calls: InternalCalls
+    _ask: Callable[[NodeName], Awaitable[LocalTransactions]]
+    _check: Callable[[Caller, Operation, Resource, str], None]
+
+    async def abort(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        name = text(body, "transaction")
+        self._check(reader, Operation.DESCRIBE, Resource.TRANSACTIONAL_ID, name)
+        reports = await open_everywhere(self._snapshot, self._ask)
+        coordinated = {row[2]: row[1] for report in reports.values() for row in report["coordinated"]}
+        if name in coordinated:
+            self._check(reader, Operation.WRITE, Resource.TRANSACTIONAL_ID, name)
+            if doing:
+                await self._fence(name, reader)
+        else:
+            self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+            rows = [row for report in reports.values() for row in report["held"] if str(row[1]) == name]
+            # A transaction that any coordinator may still commit must not be ended behind its back.
+            if not rows or rows[0][1] in coordinated.values() or max(row[0] for row in rows) < HANGS_S:
+                raise BadRequest(f"There is no open or hanging transaction {name!r}.", "It may have ended.", 404)
+            if not self._all_coordinators_in(reports):
+                raise BadRequest("A transaction coordinator is not responding.", "Retry when it is available.", 503)
+            for _seconds, producer, topic, partition in rows if doing else ():
+                await self._write_marker(producer, topic, partition, reader)
+        return ActionOutcome(
+            f"The transaction {name} {'was' if doing else 'would be'} aborted.",
+            shlex.join(["nebula", "txn", "abort", name, "--yes"]),
+            warning="read_committed consumers never receive its records, and its producer must start a new transaction.",
+        )
+
+    def _all_coordinators_in(self, reports: Mapping[NodeName, LocalTransactions]) -> bool:
+        topic = self._snapshot.state.topics.topics.get(TRANSACTIONS_TOPIC)
+        return topic is None or all(each.leader in reports for each in self._snapshot.of_topic(topic))
+
+    async def _fence(self, name: str, reader: Caller) -> None:
+        request = {"transactional_id": name, "producer_id": -1, "producer_epoch": -1, "transaction_timeout_ms": 60_000}
+        coordinator = partial(self._internal_calls.coordinator, name, TRANSACTIONS_TOPIC)
+        await self._internal_calls.run("InitProducerId", request, reader, "", coordinator)
+
+    async def _write_marker(self, producer: int, topic: str, partition: int, reader: Caller) -> None:
+        leader = partial(self._internal_calls.leader, topic, partition)
+        topics = [{"name": topic, "partition_indexes": [partition]}]
+        run = self._internal_calls.run
+        described = await run("DescribeProducers", {"topics": topics}, reader, "topics.partitions", leader)
+        for row in described["topics"][0]["partitions"][0]["active_producers"]:
+            if row["producer_id"] == producer and row["current_txn_start_offset"] >= 0:
+                marker = {
+                    "producer_id": producer,
+                    "producer_epoch": row["producer_epoch"],
+                    "transaction_result": False,
+                    "topics": topics,
+                    "coordinator_epoch": max(0, row["coordinator_epoch"]),
+                }
+                await run("WriteTxnMarkers", {"markers": [marker]}, reader, "markers.topics.partitions", leader)
