@@ -17,7 +17,7 @@ soak.rare_marks = lambda: marks
 raise SystemExit(soak.main())
 """
 """The soak with one kind of world, and with some of the marks."""
-TRUNCATION, CACHING = "a follower truncates a conflicting tail", "write caching loses a committed entry"
+TRUNCATION, COMPACTION = "a follower truncates a conflicting tail", "recovery finds an interrupted compaction"
 
 
 def soak(*marks: str) -> subprocess.CompletedProcess[str]:
@@ -34,7 +34,7 @@ class SoakTests(SynchronousTestCase):
 
     def test_it_fails_if_a_mark_is_never_reached(self) -> None:
         """If this failed, simulations could stop reaching a rare branch, and nobody would notice."""
-        ran = soak(TRUNCATION, CACHING)
+        ran = soak(TRUNCATION, COMPACTION)
         self.assertEqual(ran.returncode, 1, ran)
-        self.assertIn(f"NOT REACHED: {CACHING} (nebula/raft/follower.py:", ran.stdout)
+        self.assertIn(f"NOT REACHED: {COMPACTION} (nebula/storage/recovery.py:", ran.stdout)
         self.assertIn("; 0 failed", ran.stdout)

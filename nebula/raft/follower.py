@@ -77,7 +77,6 @@ class Follower:
                 raise InvariantBroken(
                     f"group {raft.group}: the leader contradicts the log at {position}, below the commit {raft.commit}"
                 )
-            mark_rare("write caching loses a committed entry")
             raft.regressed = (raft.regressed[0] if raft.regressed is not None else raft.commit), position
             raft.commit = position
         mark_rare("a follower truncates a conflicting tail")
