@@ -446,7 +446,7 @@ TRANSACTIONS = (
            transitions.fence, "epoch=row.epoch + 1, ", "",
            (Test("cluster.test_transaction_states.TakeoverTests.test_too_late"),)),
     Mutant("a coordinator's answer counts though its transaction has ended meanwhile",
-           TransactionCoordinators.admit, "if ends.get(asker.producer_id) == before:", "if True:",
+           TransactionCoordinators.admit, " == before:", " == before or True:",
            (Test(f"{TRANSACTED}.OlderDialectTests.test_an_end_while_the_coordinator_is_asked"),)),
     Mutant("a coordinator that was replaced answers from memory",
            TransactionCoordinators._confirm, "await shard.replica.confirmed()", "pass",
