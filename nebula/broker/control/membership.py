@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from twisted.internet.defer import Deferred
+from twisted.logger import Logger
 
 from nebula.broker.control.assigned_replicas import TURN_S, AssignedReplicas
 from nebula.broker.control.cluster_formation import LISTEN_S, ClusterFormation
