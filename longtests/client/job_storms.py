@@ -141,7 +141,11 @@ class DueRecords:
 
     def judge(self, world):
         client = world.client
-        eventually("no schedule is pending", lambda: client.schedules("reminders", limit=0)[0].pending == 0, CALM_S)
+        eventually(
+            "no schedule is pending",
+            lambda: time.sleep(1) or client.schedules("reminders", limit=0)[0].pending == 0,
+            CALM_S,
+        )
         arrivals = [(int(each.value), each.timestamp / 1000) for each in client.consume("reminders", timeout=25)]
         counts = Counter(number for number, _at in arrivals)
         late_s = [at - self._due[number] for number, at in arrivals]

@@ -27,6 +27,8 @@ LARGE_BATCH = 16
 """The number of records from which a batch is worth reading ahead in."""
 AHEAD_MS, MAX_AHEAD_RECORDS, MAX_AHEAD_BYTES = 3000, 5000, 8 << 20
 """The limits of reading ahead. Without it, a batch whose records are due at scattered times would be read once for each."""
+KEEP_AHEAD_MS = 60_000
+"""How long such records are kept. An overloaded node delivers them late, and must not have to decode them again."""
 
 
 class ScheduleReader:
@@ -172,7 +174,7 @@ class ScheduleReader:
 
     def expire(self, now_ms: int) -> None:
         """Forget the records that were read ahead and not used."""
-        if abs(now_ms - self._upcoming_at_ms) > AHEAD_MS or len(self._ahead) > 2 * MAX_AHEAD_RECORDS:
+        if abs(now_ms - self._upcoming_at_ms) > KEEP_AHEAD_MS or len(self._ahead) > 2 * MAX_AHEAD_RECORDS:
             self._ahead, self._ahead_bytes, self._upcoming = {}, 0, []
 
 
