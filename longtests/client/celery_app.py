@@ -36,7 +36,6 @@ app = create_app(
         Queue("feeds", Exchange("media", "topic"), routing_key="feed.#"),
         Broadcast("everyone"),
     ],
-    worker_direct=True,
     **json.loads(os.environ.get(SETTINGS, "{}")),
 )
 

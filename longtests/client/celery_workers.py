@@ -30,14 +30,16 @@ class Deployment(ExitStack):
 
     def __init__(self, url: str, **settings: Any) -> None:
         super().__init__()
-        self._settings = {"broker_url": url, **settings}
+        self._settings = {"broker_url": url, "broker_connection_timeout": TIMEOUT_S, **settings}
         self._folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.app = self.enter_context(celery_app.create_app(**self._settings))
 
     def task(self, name: str, *arguments: Any) -> Signature:
         return self.app.tasks[name].s(*arguments)
 
-    def start_worker(self, name: str, *flags: str, mingle: bool = False) -> subprocess.Popen[bytes]:
+    def start_worker(
+        self, name: str, *flags: str, queues: str = "celery", mingle: bool = False
+    ) -> subprocess.Popen[bytes]:
         """Start the worker NAME@test in its own process group, and wait until it is ready."""
         command = [
             sys.executable,
@@ -51,7 +53,7 @@ class Deployment(ExitStack):
             "-n",
             f"{name}@test",
         ]
-        command += [*flags, *([] if mingle else ["--without-mingle"])]
+        command += [*flags, "-Q", queues, *([] if mingle else ["--without-mingle"])]
         environ = {"PYTHONPATH": str(ROOT), "C_FORCE_ROOT": "1", celery_app.SETTINGS: json.dumps(self._settings)}
         with open(self._folder / name, "wb") as log:
             worker = subprocess.Popen(

@@ -18,20 +18,21 @@ from kombu.exceptions import OperationalError
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.client.celery_workers import TIMEOUT_S, Deployment, RunLog, broker_url, kill
+from nebula.celery.topics import end_offset
 from nebula.client import Acl
 from nebula.errors.client import AuthenticationFailed, InvalidArgument, RecordTooLarge
 from nebula.testing.processes import ProcessCluster, eventually, free_base
 from tests.cli.running import nebula
-from tests.interop.shared import fresh, shared
+from tests.interop.shared import fresh, is_gone, shared, wait_for_topic
 
 SETTINGS = {"RETENTION_CHECK": "1"}
 
 
 @cache
 def shared_deployment() -> Deployment:
-    deployment = Deployment(broker_url(shared(__name__, settings=SETTINGS), ""))
+    deployment = Deployment(broker_url(shared(__name__, settings=SETTINGS), ""), worker_direct=True)
     atexit.register(deployment.close)
-    deployment.start_worker("shared", "-c", "2", "--task-events")
+    deployment.start_worker("shared", "-c", "2", "--task-events", queues="celery,mail:high,feeds")
     return deployment
 
 
@@ -121,7 +122,7 @@ class FeatureTests(CeleryCase):
     def test_expiry_and_time_limit(self) -> None:
         """If this failed, a task's options would not reach the worker."""
         self.assertRaises(TaskRevokedError, self.task("add", 1, 1).apply_async(countdown=1, expires=0.5).get, TIMEOUT_S)
-        limited = self.task("hold", self.runs.path).apply_async(soft_time_limit=0.2)
+        limited = self.task("hold", self.runs.path).apply_async(soft_time_limit=1)
         self.assertRaises(SoftTimeLimitExceeded, limited.get, TIMEOUT_S)
 
     def test_lost_pool_process(self) -> None:
@@ -224,8 +225,8 @@ class WorkerTests(CeleryCase):
     def test_broadcast_and_revoke(self) -> None:
         """If this failed, a broadcast would reach only one worker, a revoked task would run, or a new worker would not ask for those."""
         deployment = self.deploy()
-        deployment.start_worker("a", "-P", "solo")
-        deployment.start_worker("b", "-P", "gevent", mingle=True)
+        deployment.start_worker("a", "-P", "solo", queues="celery,everyone")
+        deployment.start_worker("b", "-P", "gevent", queues="celery,everyone", mingle=True)
         eventually("the request of b", lambda: "sync with b@test" in deployment.log("a"))
         deployment.task("mark", self.runs.path).apply_async(exchange="everyone", routing_key="any")
         self.assertEqual(sorted(run["worker"] for run in self.runs.wait(2)), ["a@test", "b@test"])
@@ -272,9 +273,7 @@ class WorkerTests(CeleryCase):
         deployment = self.deploy(broker_transport_options={"client": {"delivery_timeout": 5}})
         with deployment.app.connection() as connection:
             deployment.app.events.Receiver(connection).queue(connection).declare()
-        worker = deployment.start_worker(
-            "only", "-c", "1", "--task-events", "--heartbeat-interval", "1", "-Q", "celery"
-        )
+        worker = deployment.start_worker("only", "-c", "1", "--task-events", "--heartbeat-interval", "1")
         deployment.task("hold", self.runs.path).apply_async(ignore_result=True)
         self.runs.wait(1)
         self.cluster.kill("n1")
@@ -322,7 +321,10 @@ class WorkerTests(CeleryCase):
         deployment.start_worker("only", "-P", "solo")
         self.assertEqual(deployment.task("add", 1, 2).apply_async(countdown=0.5).get(TIMEOUT_S), 3)
         self.assertNotIn("word-of-shop", deployment.log("only"))
-        self.assertRaises(AuthenticationFailed, Connection(broker_url(cluster, "", "shop:wrong@"), ssl=tls).connect)
+        self.assertRaises(
+            AuthenticationFailed,
+            Connection(broker_url(cluster, "", "shop:wrong@"), ssl=tls, connect_timeout=TIMEOUT_S).connect,
+        )
 
 
 class ErrorTests(CeleryCase):
@@ -339,6 +341,36 @@ class ErrorTests(CeleryCase):
         self.assertRaises(InvalidArgument, Connection(broker_url(self.cluster, "a.b")).connect)
         self.assertRaises(InvalidArgument, Connection(url, ssl={"cert_reqs": 0}).connect)
         self.assertRaises(TypeError, Connection(url, transport_options={"client": {"timeuot": 1}}).connect)
+
+    def test_tls_in_the_url(self) -> None:
+        """If this failed, a URL that asks for TLS would connect without it."""
+        url = broker_url(self.cluster, "").split(";")[0]
+        self.enterContext(Connection(f"{url}?ssl=false")).ensure_connection(max_retries=5)
+        self.assertRaises(ConnectionError, Connection(f"{url}?ssl=true").connect)
+        self.assertRaises(InvalidArgument, Connection(f"{url}?ssl=maybe").connect)
+
+    def test_ignored_options(self) -> None:
+        """If this failed, an option without an effect would go unnoticed."""
+        deployment = self.deploy(broker_transport_options={"visibility_timeout": 60, "max_retries": 3})
+        with self.assertLogs("nebula.celery") as logs:
+            deployment.task("mark", self.runs.path).delay()
+        self.assertIn("['visibility_timeout']", logs.output[0])
+
+    def test_deleted_topic(self) -> None:
+        """If this failed, a deleted queue would return with the default retention, which deletes waiting tasks."""
+        mark = self.deploy(broker_transport_options={"client": {"delivery_timeout": 3}}).task("mark", self.runs.path)
+        mark.delay()
+        self.client.delete_topic(self.topic)
+        eventually("the deletion", lambda: is_gone(self.cluster, self.topic))
+        mark.delay()
+        wait_for_topic(self.cluster, self.topic)
+        self.assertEqual(self.client.topic_configs(self.topic)["retention.ms"].value, "-1")
+
+    def test_slow_election(self) -> None:
+        """If this failed, a control command would fail because a topic has no leader for some seconds."""
+        responses = iter([{0: (-1, -1)}, {0: (0, -1)}, {0: (0, 7)}])
+        self.patch(self.client, "offsets", lambda _topic: next(responses))
+        self.assertEqual(end_offset(self.client, self.topic), 7)
 
     def test_refused_tasks(self) -> None:
         """If this failed, a task that no worker can get would be accepted."""

@@ -19,6 +19,11 @@ from nebula.client import NebulaClient
 from nebula.errors.client import InvalidArgument
 
 DEFAULT_HOST, DEFAULT_PORT, DEFAULT_NAMESPACE = "127.0.0.1", 7001, "celery"
+TRANSPORT_OPTIONS = {
+    "client", "max_retries", "interval_start", "interval_step", "interval_max", "connect_retries_timeout", "errback", "callback",
+    "body_encoding",
+}  # fmt: skip
+"""The options that have an effect. kombu implements all but the first."""
 RESULT_QUEUE = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 """The names of the queues of ``rpc://``. A worker knows no more than the name of such a queue."""
 
@@ -90,6 +95,10 @@ def namespace_of(connection: Connection) -> CeleryNamespace:
     settings |= connection.transport_options.get("client", {})
     key = repr((os.getpid(), addresses, name, settings, connection.ssl or None))
     if key not in _namespaces:
+        if ignored := sorted(connection.transport_options.keys() - TRANSPORT_OPTIONS):
+            messages.log.warning(
+                "Nebula ignores the broker_transport_options %s. Put settings of its client under 'client'", ignored
+            )
         arguments: dict[str, Any] = {"ssl_context": tls_context(connection.ssl), **settings}
         _namespaces.setdefault(key, CeleryNamespace(NebulaClient(addresses, **arguments), name))
     return _namespaces[key]
@@ -97,6 +106,10 @@ def namespace_of(connection: Connection) -> CeleryNamespace:
 
 def tls_context(use_ssl: Any) -> ssl.SSLContext | None:
     """The context for Celery's `broker_use_ssl`. The server's certificate is always verified."""
+    if isinstance(use_ssl, str):  # from the query of the URL
+        if use_ssl.lower() not in ("true", "1", "false", "0"):
+            raise InvalidArgument(f"the broker URL has ssl={use_ssl}: use ssl=true or ssl=false")
+        use_ssl = use_ssl.lower() in ("true", "1")
     if not use_ssl:
         return None
     options = {} if use_ssl is True else use_ssl

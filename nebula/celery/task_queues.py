@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Literal
 
-from nebula.celery.topics import NamespaceTopics, live_keys
+from nebula.celery.topics import NamespaceTopics, known_offsets, live_keys
 from nebula.client import Consume, Message, NebulaClient, TopicPartition
 from nebula.client.core.backlog import WorkItem
 from nebula.client.core.feed import FeedOptions
@@ -33,9 +33,7 @@ def enable_dead_letters(client: NebulaClient, topics: NamespaceTopics, queue: st
 
 def queue_length(client: NebulaClient, topic: str) -> int:
     """The number of unacknowledged records. It can include transaction markers, which follow scheduled tasks."""
-    offsets = client.offsets(topic)
-    if any(min(ends) < 0 for ends in offsets.values()):
-        raise ConnectionError(f"the topic {topic} has no leader")
+    offsets = known_offsets(client, topic)
     lengths = {partition: high - low for partition, (low, high) in offsets.items()}
     with suppress(InvalidGroup):  # no worker has consumed the queue yet
         for row in client.group_lag(topic):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from hashlib import sha256
@@ -10,6 +11,7 @@ from hashlib import sha256
 from nebula.client import NebulaClient
 from nebula.errors.client import InvalidArgument, TopicExists
 
+RETRY_S = 0.1
 HOUR_MS = 3_600_000
 QUEUE_CONFIGS = {"retention.ms": -1, "nebula.retention.consumed": "true"}
 """A task waits for any time, and is deleted when it is finished."""
@@ -36,7 +38,6 @@ class NamespaceTopics:
             )
         self._client = client
         self._namespace = namespace
-        self._existing: set[str] = set()
 
     def queue_name(self, queue: str) -> str:
         return f"{self._namespace}.{escaped(queue)}"
@@ -60,19 +61,28 @@ class NamespaceTopics:
 
     def _ensure(self, topic: str, configs: Mapping[str, object]) -> str:
         """Create a missing topic. Listing comes first, so that an existing topic needs no permission to create it."""
-        if topic not in self._existing and topic not in self._client.topics():
+        exists = self._client._core.cluster.metadata.partitions(topic)  # the client notices a deletion
+        if not exists and topic not in self._client.topics():
             with suppress(TopicExists):
                 self._client.create_topic(topic, 1, configs=configs)
-        self._existing.add(topic)
         return topic
 
 
+def known_offsets(client: NebulaClient, topic: str) -> dict[int, tuple[int, int]]:
+    """The start and end of each partition, after any election. :raises ConnectionError: the client's timeout has expired."""
+    deadline = time.monotonic() + client._core.settings.timeout
+    while True:
+        offsets = client.offsets(topic)
+        if all(min(ends) >= 0 for ends in offsets.values()):
+            return offsets
+        if time.monotonic() >= deadline:
+            raise ConnectionError(f"the topic {topic} has no leader")
+        time.sleep(RETRY_S)
+
+
 def end_offset(client: NebulaClient, topic: str) -> int:
-    """The end of a topic with one partition. :raises ConnectionError: its leader does not respond."""
-    end = client.offsets(topic)[0][1]
-    if end < 0:
-        raise ConnectionError(f"the topic {topic} has no leader")
-    return end
+    """The end of a topic with one partition."""
+    return known_offsets(client, topic)[0][1]
 
 
 def live_keys(client: NebulaClient, topic: str) -> list[bytes]:
