@@ -141,7 +141,8 @@ def main() -> None:
             if arguments.command == "relay":
                 relay(engine, client)
             else:
-                client.run(partial(book, engine), TOPIC, group="ledger")
+                # Only a malformed event is a dead letter. A database error stops the consumer, and the event stays uncommitted.
+                client.run(partial(book, engine), TOPIC, group="ledger", errors=(KeyError, TypeError, ValueError))
 
 
 if __name__ == "__main__":

@@ -95,6 +95,8 @@ class OutboxTests(SynchronousTestCase):
         self.wait_for("SELECT count(*) FROM outbox", 0)
         records = self.cluster.client(tracing=provider).consume(outbox.TOPIC, until_end=True)
         self.assertEqual([trace.get_current_span().get_span_context().trace_id for _record in records], traces * 2)
+        without_database = self.start("--database", f"{self.url}/missing", "book")
+        self.assertEqual(without_database.wait(TIMEOUT_S), 1)
         self.start("book")
         self.assertEqual(self.start("deposit", "ada", "100").wait(TIMEOUT_S), 0)
         self.wait_for("SELECT max(cents) FROM ledger", 100)
