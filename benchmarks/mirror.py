@@ -2,9 +2,9 @@
 
     python benchmarks/mirror.py [--mb 200] [--rate 20] [--seconds 10] [--partitions 4] [--batch 16000]
 
-First the mirror copies a backlog of `--mb`. Then a producer writes `--rate` MB/s to the source. Lag is the time from the source's
-acknowledgement of a batch until a consumer of the mirror could read it. CPU time is that of the mirror's process, with one replica.
-It includes the responses to the polls for its offsets, which matter with hundreds of partitions.
+First the mirror copies a backlog of `--mb`. Then an idempotent producer writes `--rate` MB/s to the source, evenly to all partitions. Lag
+is the time from the source's acknowledgement of a batch until a consumer of the mirror could read it, in a random partition. CPU time is
+that of the mirror's process, with one replica. The creation of the topic is reported separately.
 
 The goals are 12 ms of CPU per MB with the defaults, and 25 ms with `--partitions 1000 --batch 1000`.
 """
@@ -13,81 +13,144 @@ from __future__ import annotations
 
 import argparse
 import os
+import random
 import statistics
 import tempfile
-import threading
 import time
 from collections import deque
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
+from typing import NamedTuple
+
+from many_partitions import PATIENCE_S, cpu_s
 
 from nebula.client import NebulaClient
+from nebula.client.core.offsets import LATEST
+from nebula.records.record import build_batch
 from nebula.testing.processes import eventually
 from nebula.testing.watched import WatchedCluster
+from nebula.testing.wireclient import WireClient
 
 TOPIC = "traffic"
 RECORD_BYTES = 1000
 SAMPLE_S = 0.05
+PRODUCE, INIT_PRODUCER_ID = 0, 22
 
 
-def cpu_seconds(cluster: WatchedCluster) -> float:
-    fields = Path(f"/proc/{cluster.processes['n1'].pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+class ClusterPair(NamedTuple):
+    """Two clusters of one node, and a client of each. The new cluster knows the old one as the source `old`."""
+
+    old: WatchedCluster
+    new: WatchedCluster
+    source: NebulaClient
+    target: NebulaClient
+
+    def mirror_cpu_s(self) -> float:
+        return cpu_s(self.new.processes["n1"].pid)
 
 
-def total(client: NebulaClient) -> int:
-    """The number of records in the topic."""
-    return sum(end for _start, end in client.offsets(TOPIC).values())
+@contextmanager
+def cluster_pair() -> Iterator[ClusterPair]:
+    with tempfile.TemporaryDirectory() as folder, WatchedCluster(1) as old:
+        sources = Path(folder, "sources.toml")
+        sources.write_text(f'[old]\nbrokers = "{old.bootstrap}"\n')
+        with (
+            WatchedCluster(1, settings={"SOURCES_FILE": str(sources)}) as new,
+            NebulaClient(old.bootstrap, timeout=PATIENCE_S) as source,
+            NebulaClient(new.bootstrap, timeout=PATIENCE_S) as target,
+        ):
+            yield ClusterPair(old, new, source, target)
 
 
-def publish(client: NebulaClient, count: int) -> None:
-    value = os.urandom(RECORD_BYTES)
-    client.publish_many(TOPIC, [(b"%d" % number, value) for number in range(count)])
+class EvenProducer:
+    """Sends the same batch to all partitions in each request, which takes little CPU time away from the nodes."""
+
+    def __init__(self, wire: WireClient, partitions: int, batch_bytes: int) -> None:
+        self._wire = wire
+        self._values = [os.urandom(RECORD_BYTES) for _ in range(max(1, batch_bytes // RECORD_BYTES))]
+        self._id = wire.call(INIT_PRODUCER_ID, 1, {"transactional_id": None, "transaction_timeout_ms": 0})[
+            "producer_id"
+        ]
+        assert self._id >= 0
+        self.partitions = partitions
+        self.end = 0
+        """The end offset of every partition."""
+
+    @property
+    def megabytes(self) -> float:
+        return self.end * self.partitions * RECORD_BYTES / 1e6
+
+    def send(self) -> None:
+        records = [(None, value, (), int(time.time() * 1000)) for value in self._values]
+        batch = build_batch(records, producer_id=self._id, producer_epoch=0, base_sequence=self.end)
+        rows = [{"index": number, "records": batch} for number in range(self.partitions)]
+        topics = [{"name": TOPIC, "partition_data": rows}]
+        body = {"transactional_id": None, "acks": -1, "timeout_ms": 60_000, "topic_data": topics}
+
+        def is_acknowledged() -> bool:
+            (response,) = self._wire.call(PRODUCE, 9, body)["responses"]
+            return not any(row["error_code"] for row in response["partition_responses"])
+
+        eventually("the source takes the batches", is_acknowledged, PATIENCE_S)
+        self.end += len(records)
 
 
-def copy_backlog(source: NebulaClient, target: NebulaClient, mirror: WatchedCluster, megabytes: int) -> None:
-    for _ in range(0, megabytes, 10):
-        publish(source, 10_000_000 // RECORD_BYTES)
-    count = total(source)
-    target.order(1, "mirror-create", '{"name": "old", "topics": "none"}')  # loads the client
-    began = time.monotonic()
-    cpu = cpu_seconds(mirror)
-    target.order(1, "mirror-create", '{"name": "old"}')
-    eventually("the topic exists", lambda: TOPIC in target.topics())
-    while total(target) < count:
-        time.sleep(2 * SAMPLE_S)
-    copied = count * RECORD_BYTES / 1e6
-    used_ms = (cpu_seconds(mirror) - cpu) * 1000
+def wait_for_copy(pair: ClusterPair, end: int) -> None:
+    """Poll one partition at a time, because a poll of all would add to the mirror's CPU time."""
+    with pair.new.client("n1") as wire:
+        while behind := [number for number, (_start, high) in pair.target.offsets(TOPIC).items() if high < end]:
+            eventually(
+                "a partition is copied",
+                lambda: time.sleep(SAMPLE_S) or wire.offset_at(TOPIC, behind[-1], LATEST) == end,
+                PATIENCE_S,
+            )
+
+
+def copy_backlog(pair: ClusterPair, producer: EvenProducer, megabytes: int) -> None:
+    while producer.megabytes < megabytes:
+        producer.send()
+    cpu = pair.mirror_cpu_s()
+    pair.target.order(1, "mirror-create", '{"name": "old"}')
+    with pair.new.client("n1") as wire:
+        eventually("the topic exists", lambda: wire.offset_at(TOPIC, producer.partitions - 1, LATEST) >= 0, PATIENCE_S)
+    print(f"creation of the mirror and its topic: {pair.mirror_cpu_s() - cpu:.1f} s of CPU")
+    cpu, began = pair.mirror_cpu_s(), time.monotonic()
+    left = producer.megabytes - sum(end for _start, end in pair.target.offsets(TOPIC).values()) * RECORD_BYTES / 1e6
+    if left <= 0:
+        raise SystemExit("The backlog was copied while the topic was created. Raise --mb.")
+    wait_for_copy(pair, producer.end)
+    used_ms = (pair.mirror_cpu_s() - cpu) * 1000
     print(
-        f"backlog of {copied:.0f} MB: {copied / (time.monotonic() - began):.0f} MB/s, {used_ms / copied:.1f} ms of CPU per MB"
+        f"backlog of {left:.0f} MB: {left / (time.monotonic() - began):.0f} MB/s, {used_ms / left:.1f} ms of CPU per MB"
     )
 
 
-def follow(source: NebulaClient, target: NebulaClient, mirror: WatchedCluster, rate: float, seconds: float) -> None:
+def follow(pair: ClusterPair, producer: EvenProducer, rate: float, seconds: float) -> None:
     acknowledged: deque[tuple[float, int]] = deque()
-    first = total(source)
+    first, cpu, began = producer.megabytes, pair.mirror_cpu_s(), time.monotonic()
 
     def produce() -> None:
-        count = first
         while (elapsed := time.monotonic() - began) < seconds:
-            due = first + int(min(elapsed * rate * 1e6, (count - first) * RECORD_BYTES + rate * 1e5) / RECORD_BYTES)
-            if due > count:
-                publish(source, due - count)
-                count = due
-                acknowledged.append((time.monotonic(), count))
-            time.sleep(0.01)
+            time.sleep(max(0.0, (producer.megabytes - first) / rate - elapsed))
+            producer.send()
+            acknowledged.append((time.monotonic(), producer.end))
 
-    began = time.monotonic()
-    cpu = cpu_seconds(mirror)
-    producer = threading.Thread(target=produce)
-    producer.start()
     lags = []
-    while producer.is_alive() or acknowledged:
-        copied = total(target)
-        while acknowledged and acknowledged[0][1] <= copied:
-            lags.append(time.monotonic() - acknowledged.popleft()[0])
-        time.sleep(SAMPLE_S)
-    megabytes = (total(source) - first) * RECORD_BYTES / 1e6
-    used_ms = (cpu_seconds(mirror) - cpu) * 1000
+    with ThreadPoolExecutor(1) as thread, pair.new.client("n1") as wire:
+        producing = thread.submit(produce)
+        number = 0
+        while not producing.done() or acknowledged:
+            copied = wire.offset_at(TOPIC, number, LATEST)
+            while acknowledged and acknowledged[0][1] <= copied:
+                lags.append(time.monotonic() - acknowledged.popleft()[0])
+                number = random.randrange(producer.partitions)
+            time.sleep(SAMPLE_S)
+        producing.result()
+    wait_for_copy(pair, producer.end)
+    megabytes = producer.megabytes - first
+    used_ms = (pair.mirror_cpu_s() - cpu) * 1000
     print(
         f"steady at {megabytes / seconds:.1f} MB/s: lag p50 {statistics.median(lags):.2f} s, maximum {max(lags):.2f} s (goal: under 1),"
         f" {used_ms / megabytes:.1f} ms of CPU per MB"
@@ -100,22 +163,14 @@ def main() -> None:
     parser.add_argument("--rate", type=float, default=20, help="MB/s of the steady load")
     parser.add_argument("--seconds", type=float, default=10, help="duration of the steady load")
     parser.add_argument("--partitions", type=int, default=4)
-    parser.add_argument("--batch", type=int, default=16_000, help="bytes at which the producer ends a batch")
+    parser.add_argument("--batch", type=int, default=16_000, help="bytes of values in each batch")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, WatchedCluster(1) as old:
-        sources = Path(folder, "sources.toml")
-        sources.write_text(f'[old]\nbrokers = "{old.bootstrap}"\n')
-        with (
-            WatchedCluster(1, settings={"SOURCES_FILE": str(sources)}) as new,
-            NebulaClient(old.bootstrap, batch_bytes=options.batch) as source,
-            NebulaClient(new.bootstrap) as target,
-        ):
-            source.create_topic(TOPIC, options.partitions)
-            print(
-                f"{options.partitions} partitions, records of {RECORD_BYTES} bytes, batches of up to {options.batch} bytes"
-            )
-            copy_backlog(source, target, new, options.mb)
-            follow(source, target, new, options.rate, options.seconds)
+    with cluster_pair() as pair, pair.old.client("n1") as wire:
+        pair.source.create_topic(TOPIC, options.partitions)
+        print(f"{options.partitions} partitions, records of {RECORD_BYTES} bytes, batches of {options.batch} bytes")
+        producer = EvenProducer(wire, options.partitions, options.batch)
+        copy_backlog(pair, producer, options.mb)
+        follow(pair, producer, options.rate, options.seconds)
 
 
 if __name__ == "__main__":

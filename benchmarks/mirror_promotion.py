@@ -11,19 +11,18 @@ from __future__ import annotations
 import argparse
 import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+
+from many_partitions import PATIENCE_S, cpu_s
+from mirror import cluster_pair
 
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.client import NebulaClient
 from nebula.client.core.commits import CommittedOffset
 from nebula.model import TopicPartition
 from nebula.testing.processes import eventually
-from nebula.testing.watched import WatchedCluster
-
-PATIENCE_S = 600
 
 
 def use(source: NebulaClient, options: argparse.Namespace, offset: int) -> None:
@@ -45,35 +44,33 @@ def main() -> None:
     parser.add_argument("--partitions", type=int, default=10, help="of each topic")
     parser.add_argument("--groups", type=int, default=1000)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, WatchedCluster(1) as old:
-        sources = Path(folder, "sources.toml")
-        sources.write_text(f'[old]\nbrokers = "{old.bootstrap}"\n')
-        with (
-            WatchedCluster(1, settings={"SOURCES_FILE": str(sources)}) as new,
-            NebulaClient(old.bootstrap, timeout=PATIENCE_S) as source,
-            NebulaClient(new.bootstrap, timeout=PATIENCE_S) as target,
-        ):
-            for topic in range(options.topics):
-                source.create_topic(f"t{topic}", options.partitions)
-            use(source, options, 1)
-            target.order(1, "mirror-create", '{"name": "old"}')
+    with cluster_pair() as (old, new, source, target):
+        for topic in range(options.topics):
+            source.create_topic(f"t{topic}", options.partitions)
+        use(source, options, 1)
+        target.order(1, "mirror-create", '{"name": "old"}')
 
-            def has_caught_up() -> bool:
-                time.sleep(1)
-                return not target.report("mirrors")["mirrors"][0]["obstacles"]
+        def has_caught_up() -> bool:
+            time.sleep(1)
+            return not target.report("mirrors")["mirrors"][0]["obstacles"]
 
-            eventually("the mirror has caught up", has_caught_up, PATIENCE_S)
-            use(source, options, 2)
-            began = time.monotonic()
-            subprocess.run(
-                [Path(sys.executable).with_name("nebula"), "mirror", "promote", "old", "-b", new.bootstrap], check=True
-            )
-            seconds = time.monotonic() - began
-            for group in map("g{}".format, range(options.groups)):
-                if target.group_offsets(group) != source.group_offsets(group):
-                    raise SystemExit(f"the offsets of {group} differ after the promotion")
-            count = options.topics * options.partitions
-            print(f"promotion of {count} partitions and {options.groups} groups: {seconds:.1f} s (goal: 15)")
+        def nodes_cpu_s() -> float:
+            return sum(cpu_s(cluster.processes["n1"].pid) for cluster in (old, new))
+
+        eventually("the mirror has caught up", has_caught_up, PATIENCE_S)
+        use(source, options, 2)
+        cpu, began = nodes_cpu_s(), time.monotonic()
+        subprocess.run(
+            [Path(sys.executable).with_name("nebula"), "mirror", "promote", "old", "-b", new.bootstrap], check=True
+        )
+        cpu, seconds = nodes_cpu_s() - cpu, time.monotonic() - began
+        for group in map("g{}".format, range(options.groups)):
+            if target.group_offsets(group) != source.group_offsets(group):
+                raise SystemExit(f"the offsets of {group} differ after the promotion")
+        print(
+            f"promotion of {options.topics * options.partitions} partitions and {options.groups} groups: {seconds:.1f} s (goal: 15),"
+            f" {cpu:.1f} s of CPU in both nodes"
+        )
 
 
 if __name__ == "__main__":
