@@ -243,6 +243,15 @@ class ReferenceTests(SynchronousTestCase):
         self.assertEqual(missing, "")
         self.assertRegex(notes, "not verified: the ends .* no intact description .*: clicks-1$")
 
+    def test_a_topic_whose_uploads_are_paused(self) -> None:
+        """If this failed, the whole history of such a topic would fill the new disks without a warning."""
+        self.assertNotIn("stay on the disks", self.reported()[1])
+        self.catalog.topics["clicks"].configs.update(
+            {"remote.storage.enable": "true", "remote.log.copy.disable": "true"}
+        )
+        self.place.write("catalogs/1.json", self.catalog.encode())
+        self.assertIn("all its records will stay on the disks", self.reported()[1])
+
     def test_a_lost_first_object_and_a_corrupt_description(self) -> None:
         """If this failed, the lost records would pass as expired ones."""
         self.describe()
@@ -302,7 +311,11 @@ class ReferenceTests(SynchronousTestCase):
         self.assertNotIn("is_before_0_3", fields)
         self.assertFalse(Catalog.decode(self.catalog.encode()).is_before_0_3)
         del fields["topics"]["clicks"]["epochs"]
-        self.assertTrue(Catalog.decode(json.dumps(fields).encode()).is_before_0_3)
+        old = Catalog.decode(json.dumps(fields | {"share_groups": {"mailers": []}}).encode())
+        self.assertTrue(old.is_before_0_3)
+        restorer = Restorer(mock.MagicMock(), self.place, old)
+        restorer.groups()
+        self.assertRegex(" ".join(restorer.notes), "before 0.3.0.* again: mailers")
 
     def test_retention_during_a_check(self) -> None:
         """If this failed, a check that takes long would report objects that the cluster has expired meanwhile."""

@@ -104,6 +104,18 @@ class TheStore(RepairCase):
         self.offload()
         self.assert_all_readable()
 
+    def test_nothing_is_deleted_in_another_store(self):
+        """After a change of the endpoint, retention would delete objects in a store that does not have the cluster's marker."""
+        self.fill(8)
+        other = SimulatedBucket(self.scene.clock, random.Random(1))
+        for name in self.bucket.names():
+            other.store(name, self.bucket.objects[name])
+        self.leader.node.tiers._context.store.bucket._bucket = other
+        self.do(self.admin.delete_records("t", 0, 8))
+        self.wait("the store is refused", lambda: "is not the cluster's" in self.advice())
+        self.scene.run_for(4)
+        self.assertEqual(other.names(), self.bucket.names())
+
     def test_a_bucket_from_before_the_marker(self):
         """An upgraded cluster would stop uploading, or would record a mistyped prefix as its bucket."""
         self.fill(8)

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 from twisted.internet.defer import Deferred, gatherResults
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control import assigned_replicas
@@ -271,6 +272,7 @@ class Failures(TierCase):
             member.machine.files.capacity = 1 << 30
         self.scene.run_for(11)  # the nodes note their free space
         self.bucket.fault = "refuses"
+        logged = self.enterContext(capturedLogs())
         local_start = self.replica.local_start
         for _ in range(3):
             self.produce(10)
@@ -286,6 +288,8 @@ class Failures(TierCase):
         self.offload()
         self.assert_all_readable()
         self.assertEqual((self.problems(), self.metric("nebula_tier_pending_seconds")), ("", 0))
+        self.scene.run_for(2)
+        self.assertRegex(" ".join(map(formatEvent, logged)), "object store fail.* the store refuses.* no longer fail")
 
     def test_a_store_that_hangs(self):
         """Each partition would wait for its own timeout, and the node would take hours to notice that the store is back."""

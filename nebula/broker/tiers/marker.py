@@ -10,6 +10,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from functools import partial
+from typing import TypeVar
 
 from twisted.internet.defer import Deferred, gatherResults
 
@@ -18,7 +19,7 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.tiers.store import TierStore
+from nebula.broker.tiers.store import StoreOperation, TierStore
 from nebula.buckets import ObjectMissing, ObjectStore, StoreError
 from nebula.cluster.commands import RecordTierStore
 from nebula.levels import TIER_METADATA
@@ -26,6 +27,7 @@ from nebula.model import NebulaError, NodeName, Offset
 from nebula.records.tier_metadata import marker_path
 from nebula.records.tier_objects import ObjectName, partition_prefix
 
+T = TypeVar("T")
 CALL = "tier_marker"
 """The peer call that is served by `StoreMarker.objection`."""
 SAMPLED = 4
@@ -100,13 +102,23 @@ class StoreMarker:
 
         :raises StoreError: the upload has failed, or has gone to another store.
         """
+        return await self._request("put", partial(_put, path, encode))
+
+    async def delete(self, paths: list[str]) -> None:
+        """Delete objects, after reading the marker. :raises StoreError: the deletion has failed, or the store is another one."""
+        await self._request("delete", partial(_delete, paths))
+
+    async def _request(self, operation: StoreOperation, work: Callable[[str, ObjectStore], T]) -> T:
+        """Call `work` on a thread with the marker's path, which is empty below level 6. It raises `ObjectMissing` for the marker."""
         recorded = self._view.state.tier_store
-        marker = marker_path(self._identity.cluster, recorded.store_id) if recorded is not None else ""
-        size, has_marker = await self._store.request("put", partial(_put, path, encode, marker))
-        if recorded is not None and not has_marker:
+        if recorded is None:
+            return await self._store.request(operation, partial(work, ""))
+        marker = marker_path(self._identity.cluster, recorded.store_id)
+        try:
+            return await self._store.request(operation, partial(work, marker))
+        except ObjectMissing:
             self._found[recorded.store_id] = False
-            raise StoreError(f"{self._store.bucket.url}/{marker} does not exist")
-        return size
+            raise StoreError(f"{self._store.bucket.url}/{marker} does not exist") from None
 
     async def record(self, is_ordered: bool) -> None:
         """Make this node's store the cluster's.
@@ -169,7 +181,15 @@ def _exists(path: str, bucket: ObjectStore) -> bool:
     return True
 
 
-def _put(path: str, encode: Encoder, marker: str, bucket: ObjectStore) -> tuple[int, bool]:
+def _put(path: str, encode: Encoder, marker: str, bucket: ObjectStore) -> int:
     data = encode()
     bucket.put(path, data)
-    return len(data), not marker or _exists(marker, bucket)
+    if marker:
+        bucket.get(marker)
+    return len(data)
+
+
+def _delete(paths: list[str], marker: str, bucket: ObjectStore) -> None:
+    if marker:
+        bucket.get(marker)
+    bucket.delete(paths)

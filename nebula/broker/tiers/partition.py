@@ -395,7 +395,7 @@ class TieredPartition(ColdReader):
         """Delete objects, once the logs of a majority durably begin after them (tier rule 4)."""
         await self.replica.delete_records(max(name.end for name in expired))
         paths = [f"{self.prefix}/{name}" for name in expired]
-        await self._tracked("delete", self._context.store.request("delete", lambda bucket: bucket.delete(paths)))
+        await self._tracked("delete", self._context.marker.delete(paths))
         objects.remove(expired)
         for name in self.corrupt.keys() & set(expired):
             del self.corrupt[name]
@@ -413,7 +413,7 @@ class TieredPartition(ColdReader):
             try:
                 await self._cache.load(self, listed)
             except (DecodeError, ObjectMissing):
-                await self._context.store.request("delete", lambda bucket: bucket.delete([path]))
+                await self._context.marker.delete([path])
             else:
                 raise TierRefused(f"{path} has offset {offset} and is intact, so nothing is skipped.")
             objects = await self._listed_for_skip(offset)

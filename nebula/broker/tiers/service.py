@@ -246,7 +246,7 @@ class Tiers(ReplicaListener):
             if self._is_controller and self._is_unrecorded:
                 await context.marker.record(is_ordered=False)
             for topic_id in self._to_empty():
-                await self._empty(context.store, topic_id)
+                await self._empty(context.store, context.marker, topic_id)
             has_failed = context.marker.is_wrong
         except (StoreError, NebulaError):
             pass  # the store or the marker has recorded its failure, and the next probe tries again
@@ -285,7 +285,7 @@ class Tiers(ReplicaListener):
         since = self._clock.seconds() - LATE_UPLOAD_S
         return sorted(topic_id for topic_id in self._unneeded() if self._emptied.get(topic_id, since) <= since)
 
-    async def _empty(self, store: TierStore, topic_id: str) -> None:
+    async def _empty(self, store: TierStore, marker: StoreMarker, topic_id: str) -> None:
         """Delete a topic's descriptions and objects. The second time, which is for late uploads, the cluster also forgets them."""
         prefix = f"{cluster_prefix(self._identity.cluster)}/{topic_id}"
         numbers = await store.request("list", lambda bucket: bucket.folders(prefix))
@@ -294,13 +294,12 @@ class Tiers(ReplicaListener):
             *(f"{prefix}/{each}" for each in numbers),
         ):
             paths = await store.request("list", partial(_paths, folder))
-            await self._replicas.groups[
-                CONTROLLER
-            ].confirmed()  # under another controller, the topic may be tiered again
+            # Under another controller, the topic may be tiered again.
+            await self._replicas.groups[CONTROLLER].confirmed()
             if topic_id not in self._unneeded():
                 return
             for first in range(0, len(paths), MAX_DELETED):
-                await store.request("delete", partial(_delete, paths[first : first + MAX_DELETED]))
+                await marker.delete(paths[first : first + MAX_DELETED])
         # A topic that still exists may upload objects with the same names, which a late deletion must not remove.
         if topic_id in self._emptied and not (numbers and topic_id in self._view.state.topics.by_id):
             await self._view.submit(ForgetTier(topic_id))
@@ -366,7 +365,7 @@ class Tiers(ReplicaListener):
             await store.request("put", lambda bucket: bucket.put(path, data))
             paths = await store.request("list", partial(_paths, folder))
             is_same = await store.request("get", lambda bucket: bucket.get(path) == data)
-            await store.request("delete", partial(_delete, paths))
+            await store.request("delete", lambda bucket: bucket.delete(paths))
             await self._verify(self._context.marker)
             if self._is_controller and self._is_unrecorded:
                 with suppress(NebulaError):  # a refusal is among the health problems
@@ -411,7 +410,3 @@ class Tiers(ReplicaListener):
 
 def _paths(prefix: str, bucket: ObjectStore) -> list[str]:
     return [each.name for each in bucket.list(prefix)]
-
-
-def _delete(paths: list[str], bucket: ObjectStore) -> None:
-    bucket.delete(paths)

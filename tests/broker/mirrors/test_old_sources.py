@@ -7,9 +7,10 @@ from typing import Any
 
 import lz4.frame
 from kafka.record import legacy_records
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.mirrors.access_copy import copy_quotas
 from nebula.broker.mirrors.comparison import Comparison, limited
 from nebula.broker.mirrors.fetch_session import LEADER_ONLY, MAX_FETCH_BYTES, FetchSession, WantedPartition
 from nebula.broker.mirrors.source_logs import Diverged, check_epoch, source_batches
@@ -18,7 +19,7 @@ from nebula.broker.mirrors.types import MirrorRefused
 from nebula.client.core.admin import Config
 from nebula.client.core.connection import NodeResponse
 from nebula.cluster.mirrors import MIRROR, is_same_topic
-from nebula.errors.client import ConnectionLost, TimedOut
+from nebula.errors.client import ConnectionLost, TimedOut, UnsupportedByBroker
 from nebula.model import InvalidBatch, TopicPartition
 from nebula.records.record import read_records
 from nebula.wire import errors
@@ -97,6 +98,12 @@ class ConfigTests(SynchronousTestCase):
         )
         self.assertEqual(copied.decisive["cleanup.policy"], "archive")
         self.assertEqual([note.partition(" is ")[2][:10] for note in copied.notes], ["copied as ", "not copied"])
+
+    def test_no_quota_api(self) -> None:
+        """If this failed, `--access` would fail every round with Kafka before 2.6, and so prevent the promotion."""
+        client = SimpleNamespace(cluster=None, call=lambda _work: fail(UnsupportedByBroker("API 48")))
+        (note,) = self.successResultOf(copy_quotas(client, None))
+        self.assertIn("quotas are not copied", note)
 
     def test_long_lists(self) -> None:
         """If this failed, notes or obstacles would be dropped without a trace, or would fill the screen."""
