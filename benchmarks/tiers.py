@@ -17,6 +17,7 @@ import os
 import statistics
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -251,6 +252,16 @@ def backup_command(*arguments: str) -> tuple[float, int]:
     return time.monotonic() - began, peak_kb * 1024 // 10**6
 
 
+def disk_rate(megabytes: int) -> float:
+    """MB/s of a file that is synced after every 4 MB, which is the amount that a restore has in flight."""
+    data, began = os.urandom(4 * 10**6), time.monotonic()
+    with tempfile.TemporaryFile(buffering=0) as file:
+        for _ in range(0, megabytes, 4):
+            file.write(data)
+            os.fdatasync(file)
+        return file.tell() / 1e6 / (time.monotonic() - began)
+
+
 def restore(megabytes: int) -> None:
     with running(1) as (cluster, client, server):
         client.create_topic("cold", 4, 1)
@@ -264,9 +275,13 @@ def restore(megabytes: int) -> None:
             NebulaClient(new.bootstrap) as new_client,
         ):
             options = ("--s3-keys-file", proxy.keys_file, "-b", new.bootstrap, "-c", "remote.storage.enable=false")
+            node_cpu, command_cpu = cpu_s(new.processes["n1"].pid), sum(os.times()[2:4])
             seconds, peak = backup_command("restore", server.url, *options)
+            node_cpu, command_cpu = cpu_s(new.processes["n1"].pid) - node_cpu, sum(os.times()[2:4]) - command_cpu
             assert new_client.offsets("cold") == expected
         print(f"restore: {megabytes / seconds:.0f} MB/s, {peak} MB of memory, {proxy.requests['get']} downloads")
+        print(f"CPU per MB: {command_cpu * 1000 / megabytes:.1f} ms in the command, {node_cpu * 1000 / megabytes:.1f} ms in the node")
+    print(f"the disk alone: {disk_rate(min(megabytes, 500)):.0f} MB/s")
 
 
 def backup(partitions: int) -> None:
