@@ -114,7 +114,15 @@ class _Handler(BaseHTTPRequestHandler):
         key = unquote(url.path).removeprefix(f"/{BUCKET}").lstrip("/") or query.get("prefix", "")
         body = self._read_body(int(self.headers.get("Content-Length", 0)))
         request = Request(kind, key, query, {name.lower(): value for name, value in self.headers.items()}, body)
-        response = next(filter(None, (rule(request) for rule in self.server.rules)), None) or self._forward(body)
+        if response := next(filter(None, (rule(request) for rule in self.server.rules)), None):
+            self._respond(kind, response, len(response.body))
+        else:
+            self._forward(kind, body)
+
+    do_GET = do_PUT = do_POST = do_DELETE = _serve
+
+    def _respond(self, kind: str, response: Response, size: int) -> None:
+        """Send a response. The caller sends the rest of its body, if that has fewer than `size` bytes."""
         with self.server.lock:
             self.server.requests[kind] += 1
             self.server.refusals[kind] += response.status >= 400
@@ -122,11 +130,9 @@ class _Handler(BaseHTTPRequestHandler):
         for name, value in response.headers:
             if name.lower() not in ("content-length", "transfer-encoding", "connection"):
                 self.send_header(name, value)
-        self.send_header("Content-Length", str(len(response.body)))
+        self.send_header("Content-Length", str(size))
         self.end_headers()
         self.wfile.write(response.body)
-
-    do_GET = do_PUT = do_POST = do_DELETE = _serve
 
     def _read_body(self, size: int) -> bytes:
         body = bytearray()
@@ -140,12 +146,17 @@ class _Handler(BaseHTTPRequestHandler):
                     time.sleep(len(part) / self.server.upload_rate)
         return bytes(body)
 
-    def _forward(self, body: bytes) -> Response:
+    def _forward(self, kind: str, body: bytes) -> None:
+        """Pass a request on. A body of known size is streamed, which leaves more CPU time to a benchmark."""
         connection = HTTPConnection(self.server.target, timeout=60)
         try:
             connection.request(self.command, self.path, body or None, dict(self.headers))
             response = connection.getresponse()
-            return Response(response.status, response.read(), response.getheaders())
+            whole = b"" if response.length else response.read()
+            self._respond(kind, Response(response.status, whole, response.getheaders()), response.length or len(whole))
+            buffer = memoryview(bytearray(1 << 18))
+            while size := response.readinto(buffer):
+                self.wfile.write(buffer[:size])
         finally:
             connection.close()
 
