@@ -12,10 +12,11 @@ from nebula.backup.catalog import BackupFailed
 from nebula.backup.making import ChunkName, chunks, moments, readable
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.tier_references import TierChunk, TierListing, committed_batches, current_topic
-from nebula.model import DecodeError, InvalidBatch, Offset
+from nebula.model import Buffer, DecodeError, InvalidBatch, Offset
 from nebula.records.batch import Header, crc_ok, walk
 
 BackupChunk = ChunkName | TierChunk
+ChunkContent = Iterator[tuple[Header, Buffer]]
 DOWNLOADS = 16
 """Objects of up to 8 MiB that are downloaded ahead. At 200 ms for each, that allows 600 MB/s."""
 CHUNK_WEIGHT = 4
@@ -42,19 +43,23 @@ def uncovered(row: Iterable[BackupChunk], at: Offset, end: Offset) -> Iterator[G
         yield Gap(at, end, "their file is missing")
 
 
-def _content(store: Place, chunk: BackupChunk) -> bytes:
-    return committed_batches(store, chunk) if isinstance(chunk, TierChunk) else store.read(chunk.name)
+def _content(store: Place, chunk: BackupChunk) -> ChunkContent:
+    """Read a chunk now, and return its unchecked batches."""
+    if isinstance(chunk, TierChunk):
+        return committed_batches(store, chunk)
+    data = memoryview(store.read(chunk.name))
+    return ((header, data[at : at + header.size]) for at, header in walk(data))
 
 
 def read_ahead(
     store: Place, row: Sequence[BackupChunk], downloads: int = DOWNLOADS
-) -> Iterator[tuple[BackupChunk, Callable[[], bytes]]]:
+) -> Iterator[tuple[BackupChunk, Callable[[], ChunkContent]]]:
     """Yield each chunk with a function that returns its content, or raises. In a bucket, the next ones are downloaded meanwhile."""
     if not isinstance(store, BackupBucket) or len(row) < 2:
         yield from ((chunk, partial(_content, store, chunk)) for chunk in row)
         return
     pool = ThreadPoolExecutor(downloads, "download")
-    ahead: deque[tuple[BackupChunk, Future[bytes]]] = deque()
+    ahead: deque[tuple[BackupChunk, Future[ChunkContent]]] = deque()
     try:
         for chunk in row:
             ahead.append((chunk, pool.submit(_content, store, chunk)))
@@ -71,22 +76,23 @@ def _weight(chunk: BackupChunk) -> int:
 
 
 def whole_batches(
-    chunk: BackupChunk, content: Callable[[], bytes], lost: Callable[[Gap], object]
+    chunk: BackupChunk, content: Callable[[], ChunkContent], lost: Callable[[Gap], object]
 ) -> Iterator[tuple[memoryview, Header]]:
     """Yield the intact batches of a chunk. `lost` is called with each gap between them."""
     behind, why = chunk.first, ""
+    size = 0
     try:
-        data = memoryview(content())
-        for where, header in walk(data):
+        for header, batch in content():
+            where, size = size, size + len(batch)
             # The checksum does not cover a batch's offset. The first batch may begin before its chunk does.
             placed = (behind if where else 0) <= header.base_offset < chunk.end and chunk.first < header.end_offset
-            if not placed or not crc_ok(data, where):
+            if not placed or not crc_ok(batch):
                 why = why or f"{chunk.name} is corrupt at byte {where}"
                 continue
             if why:
                 lost(Gap(behind, header.base_offset, why))
             behind, why = header.end_offset, ""
-            yield data[where : where + header.size], header
+            yield memoryview(batch), header
     except (InvalidBatch, DecodeError) as corrupt:
         why = why or f"{chunk.name} is corrupt: {corrupt}"
     except OSError as error:

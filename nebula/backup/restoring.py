@@ -343,16 +343,18 @@ class Restorer:
         self, topic: str, tp: TopicPartition, first: Offset, at: Offset, end: Offset
     ) -> Iterator[tuple[bytes, Offset]]:
         """Batches from `at` on as they are sent, and where the log ends with them."""
-        data = bytearray()
+        parts: list[bytearray] = []
+        size = 0
         for batch, base, after in _from_offset(self._batches(topic, tp, max(at, first), end), at):
-            if data and len(data) + len(batch) > SENT:
-                yield bytes(data), at
-                data.clear()
-            data += placed(batch, base)
+            if parts and size + len(batch) > SENT:
+                yield b"".join(parts), at
+                parts, size = [], 0
+            parts.append(placed(batch, base))
+            size += len(batch)
             at = after
-        if at < end or not data:  # the last records were removed: an empty batch covers their offsets
-            data += placed(filler(end - 1, end, 0), end - 1)
-        yield bytes(data), end
+        if at < end or not parts:  # the last records were removed: an empty batch covers their offsets
+            parts.append(placed(filler(end - 1, end, 0), end - 1))
+        yield b"".join(parts), end
 
     def _batches(
         self, topic: str, tp: TopicPartition, at: Offset, end: Offset

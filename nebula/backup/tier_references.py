@@ -22,6 +22,7 @@ from nebula.client.core.committed_batches import kept
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import effective
 from nebula.model import DecodeError, Offset
+from nebula.records.batch import Header
 from nebula.records.tier_metadata import METADATA, PartitionDescription, description_path, descriptions_prefix
 from nebula.records.tier_objects import TIERS, ObjectName, TierObject, cluster_prefix, outermost
 
@@ -195,8 +196,8 @@ class TierListing:
         return self._log_starts[key]
 
 
-def committed_batches(store: Place, chunk: TierChunk) -> bytes:
-    """An object's batches as a chunk would have them.
+def committed_batches(store: Place, chunk: TierChunk) -> Iterator[tuple[Header, bytearray]]:
+    """Download an object, and return its batches as a chunk would have them. Each is copied only when it is needed.
 
     :raises nebula.model.DecodeError: it is corrupt. :raises FileNotFoundError: it has been deleted.
     """
@@ -204,7 +205,7 @@ def committed_batches(store: Place, chunk: TierChunk) -> bytes:
     with store_errors(f"{store.path}/{chunk.name}"):
         found = TierObject(chunk.parsed, store.store.get(chunk.name))
     aborted = [{"producer_id": row[0], "first_offset": row[1]} for row in found.between(chunk.first, chunk.end)]
-    return b"".join(batch for _header, batch in kept(found.batches, aborted, chunk.first, chunk.end))
+    return kept(found.batches, aborted, chunk.first, chunk.end)
 
 
 class CurrentTopic(NamedTuple):
