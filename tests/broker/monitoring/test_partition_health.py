@@ -284,6 +284,12 @@ class VerdictTests(SynchronousTestCase):
             (seen,) = ClusterAssessment(snapshot, links, lambda _name: 5.0).seen()
             self.assertEqual(remedy([seen._replace(empty=False)]), said)
 
+    def test_a_full_disk_while_the_store_is_down(self) -> None:
+        """Broken: the first advice is to shorten retention, which deletes the history in the bucket and frees no space."""
+        outage = {"kind": "store", "about": "n1", "status": "warn", "text": "The store fails.", "todo": "Check it."}
+        found = verdict([node._replace(disk_full=True) for node in UP], [], [], problems=[outage])
+        self.assertRegex(found["todo"], "^Repair tiered storage.* deletes its history in the bucket")
+
     def test_disks(self) -> None:
         """Broken: publishes are refused for want of room, and nobody is told where."""
         full = [NodeSeen("n1", "up", None, 1.0, True), *UP[1:]]
