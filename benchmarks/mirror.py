@@ -64,15 +64,30 @@ def cluster_pair() -> Iterator[ClusterPair]:
             yield ClusterPair(old, new, source, target)
 
 
+def produce_to_all(wire: WireClient, topic: str, partitions: int, batch: bytearray) -> None:
+    """Send one batch to all partitions of a node in one request, which takes little CPU time. Repeat it for those without a leader."""
+    left = list(range(partitions))
+
+    def is_acknowledged() -> bool:
+        topics = [{"name": topic, "partition_data": [{"index": number, "records": batch} for number in left]}]
+        body = {"transactional_id": None, "acks": -1, "timeout_ms": 60_000, "topic_data": topics}
+        (response,) = wire.call(PRODUCE, 9, body)["responses"]
+        left[:] = [row["index"] for row in response["partition_responses"] if row["error_code"]]
+        if left:
+            time.sleep(0.5)
+        return not left
+
+    eventually("all partitions have taken the batch", is_acknowledged, PATIENCE_S)
+
+
 class EvenProducer:
-    """Sends the same batch to all partitions in each request, which takes little CPU time away from the nodes."""
+    """An idempotent producer that sends the same batches to all partitions."""
 
     def __init__(self, wire: WireClient, partitions: int, batch_bytes: int) -> None:
         self._wire = wire
         self._values = [os.urandom(RECORD_BYTES) for _ in range(max(1, batch_bytes // RECORD_BYTES))]
-        self._id = wire.call(INIT_PRODUCER_ID, 1, {"transactional_id": None, "transaction_timeout_ms": 0})[
-            "producer_id"
-        ]
+        response = wire.call(INIT_PRODUCER_ID, 1, {"transactional_id": None, "transaction_timeout_ms": 0})
+        self._id = response["producer_id"]
         assert self._id >= 0
         self.partitions = partitions
         self.end = 0
@@ -85,15 +100,7 @@ class EvenProducer:
     def send(self) -> None:
         records = [(None, value, (), int(time.time() * 1000)) for value in self._values]
         batch = build_batch(records, producer_id=self._id, producer_epoch=0, base_sequence=self.end)
-        rows = [{"index": number, "records": batch} for number in range(self.partitions)]
-        topics = [{"name": TOPIC, "partition_data": rows}]
-        body = {"transactional_id": None, "acks": -1, "timeout_ms": 60_000, "topic_data": topics}
-
-        def is_acknowledged() -> bool:
-            (response,) = self._wire.call(PRODUCE, 9, body)["responses"]
-            return not any(row["error_code"] for row in response["partition_responses"])
-
-        eventually("the source takes the batches", is_acknowledged, PATIENCE_S)
+        produce_to_all(self._wire, TOPIC, self.partitions, batch)
         self.end += len(records)
 
 

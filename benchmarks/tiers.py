@@ -21,18 +21,19 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import lru_cache
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer
 from confluent_kafka import TopicPartition as KafkaPartition
 from many_partitions import PATIENCE_S, cpu_s
+from mirror import produce_to_all
 from sizes import long_turns, page, step
 
 from nebula import NebulaClient
 from nebula.buckets import NODE_RETRIES, open_bucket
 from nebula.model import TopicPartition
 from nebula.records.batch import walk
+from nebula.records.record import build_batch
 from nebula.records.tier_objects import ObjectName, cluster_prefix
 from nebula.testing.processes import eventually
 from nebula.testing.watched import WatchedCluster
@@ -46,13 +47,18 @@ TIERED = {"remote.storage.enable": "true"}
 LOCAL_START, FIRST_PENDING = -4, -6
 RECORDS_PER_S = 500
 HOURS_PER_YEAR = 8760
+FULLY_LISTED = 32
+GZIP = 1
 
 
 @contextmanager
 def running(nodes: int) -> Iterator[tuple[WatchedCluster, NebulaClient, S3Server]]:
     with S3Server() as server:
         settings = {"RETENTION_CHECK": "2", "TIER": server.url, "TIER_KEYS_FILE": server.keys_file}
-        with WatchedCluster(nodes, settings=settings) as cluster, NebulaClient(cluster.bootstrap) as client:
+        with (
+            WatchedCluster(nodes, settings=settings) as cluster,
+            NebulaClient(cluster.bootstrap, timeout=PATIENCE_S) as client,
+        ):
             yield cluster, client, server
             long_turns(cluster)
 
@@ -234,7 +240,7 @@ def wait_for_uploads(client: NebulaClient) -> None:
     ends = {number: end for number, (_first, end) in client.offsets("cold").items()}
 
     def is_uploaded() -> bool:
-        time.sleep(0.5)
+        time.sleep(0.5 + len(ends) / 1000)
         return {row["partition"]: row["uploaded"] for row in client.report("tier/topics/cold")["partitions"]} == ends
 
     eventually("all is uploaded", is_uploaded, PATIENCE_S)
@@ -285,26 +291,31 @@ def restore(megabytes: int) -> None:
 
 
 def backup(partitions: int) -> None:
-    """The proxy makes up the listing: one object for each of a partition's records."""
-    with running(1) as (cluster, client, server):
-        client.create_topic("cold", partitions, 1, TIERED | {"nebula.tier.upload.ms": "1000"})
-        producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    """The proxy makes up the listing: one object for each of a partition's records.
+
+    Only the first backup lists the whole history, which would take minutes. So it sees the year of most partitions as one object.
+    """
+    with running(1) as (cluster, client, server), cluster.client("n1") as wire:
+        client.create_topic("cold", partitions, 1, TIERED | {"nebula.tier.upload.ms": "0"})
         folder = f"{cluster_prefix(client.cluster_id())}/{client.describe_topic('cold').id.hex()}"
         names: list[str] = []
-        in_folder = lru_cache(64)(lambda prefix: [prefix + name for name in names])
+
+        def in_folder(prefix: str) -> list[str]:
+            if len(names) == HOURS_PER_YEAR and int(prefix.split("/")[-2]) >= FULLY_LISTED:
+                return [f"{prefix}{ObjectName(HOURS_PER_YEAR, 0, 1, 1)}"]
+            return [prefix + name for name in names]
+
         with s3_proxy.S3Proxy(server, s3_proxy.generated_listing(folder, in_folder)) as proxy:
             for title, hours in (
-                ("the first backup", HOURS_PER_YEAR),
+                (f"the first backup, with the history of {min(partitions, FULLY_LISTED)} partitions", HOURS_PER_YEAR),
                 ("an hour later", 1),
                 ("without new objects", 0),
             ):
-                for partition in range(partitions):
-                    for _ in range(hours):
-                        producer.produce("cold", b"", partition=partition)
-                    assert not producer.flush(PATIENCE_S)
+                if hours:
+                    records = [(None, b"", (), int(time.time() * 1000))] * hours
+                    produce_to_all(wire, "cold", partitions, build_batch(records, codec=GZIP))
                 wait_for_uploads(client)
                 names += [str(ObjectName(offset + 1, offset, 1, 1)) for offset in range(len(names), len(names) + hours)]
-                in_folder.cache_clear()
                 proxy.requests.clear()
                 time.sleep(1)  # a restore point is named by its second
                 seconds, peak = backup_command(
