@@ -124,7 +124,10 @@ def copy_backlog(pair: ClusterPair, producer: EvenProducer, megabytes: int) -> N
         eventually("the topic exists", lambda: wire.offset_at(TOPIC, producer.partitions - 1, LATEST) >= 0, PATIENCE_S)
     print(f"creation of the mirror and its topic: {pair.mirror_cpu_s() - cpu:.1f} s of CPU")
     cpu, began = pair.mirror_cpu_s(), time.monotonic()
-    left = producer.megabytes - sum(end for _start, end in pair.target.offsets(TOPIC).values()) * RECORD_BYTES / 1e6
+    left = (
+        producer.megabytes
+        - sum(max(0, end) for _start, end in pair.target.offsets(TOPIC).values()) * RECORD_BYTES / 1e6
+    )
     if left <= 0:
         raise SystemExit("The backlog was copied while the topic was created. Raise --mb.")
     wait_for_copy(pair, producer.end)

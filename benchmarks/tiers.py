@@ -237,11 +237,11 @@ def replica(gigabytes: int) -> None:
 
 
 def wait_for_uploads(client: NebulaClient) -> None:
-    ends = {number: end for number, (_first, end) in client.offsets("cold").items()}
-
     def is_uploaded() -> bool:
-        time.sleep(0.5 + len(ends) / 1000)
-        return {row["partition"]: row["uploaded"] for row in client.report("tier/topics/cold")["partitions"]} == ends
+        ends = {number: end for number, (_first, end) in client.offsets("cold").items()}
+        time.sleep(0.5 + len(ends) / 500)
+        uploaded = {row["partition"]: row["uploaded"] for row in client.report("tier/topics/cold")["partitions"]}
+        return uploaded == ends and -1 not in ends.values()
 
     eventually("all is uploaded", is_uploaded, PATIENCE_S)
 
@@ -295,7 +295,7 @@ def backup(partitions: int) -> None:
 
     Only the first backup lists the whole history, which would take minutes. So it sees the year of most partitions as one object.
     """
-    with running(1) as (cluster, client, server), cluster.client("n1") as wire:
+    with running(1) as (cluster, client, server):
         client.create_topic("cold", partitions, 1, TIERED | {"nebula.tier.upload.ms": "0"})
         folder = f"{cluster_prefix(client.cluster_id())}/{client.describe_topic('cold').id.hex()}"
         names: list[str] = []
@@ -313,7 +313,8 @@ def backup(partitions: int) -> None:
             ):
                 if hours:
                     records = [(None, b"", (), int(time.time() * 1000))] * hours
-                    produce_to_all(wire, "cold", partitions, build_batch(records, codec=GZIP))
+                    with cluster.client("n1") as wire:
+                        produce_to_all(wire, "cold", partitions, build_batch(records, codec=GZIP))
                 wait_for_uploads(client)
                 names += [str(ObjectName(offset + 1, offset, 1, 1)) for offset in range(len(names), len(names) + hours)]
                 proxy.requests.clear()
