@@ -20,7 +20,7 @@ from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import back_up, put_back
 from tests.broker.mirrors.pair import Pair
-from tests.broker.test_schedules import HOUR, SCHEDULES, folder, status, values
+from tests.broker.test_schedules import SCHEDULES, folder, status, values
 from tests.cli.running import nebula
 
 FIRST, SECOND, OWN = TopicPartition("jobs", 0), TopicPartition("jobs", 1), TopicPartition(SCHEDULES, 0)
@@ -72,7 +72,7 @@ class RestoreTests(SynchronousTestCase):
 
     def test_a_reused_id_and_an_interruption(self):
         """If this failed, recovering a record would replace the next schedule of its ID, or a second run would repeat or forget it."""
-        self.client.publish("jobs", "k", "again", at=5 * HOUR, schedule_id="first")
+        self.client.publish("jobs", "k", "again", at=time.time() + 5 * 3600, schedule_id="first")
         place, other = place_at(self.backup_with({FIRST: self.before[FIRST]})), self.new.client()
         with mock.patch.object(other, "alter_topic_configs", side_effect=TimedOut("no response")):
             (missing,) = put_back(other, place).missing
