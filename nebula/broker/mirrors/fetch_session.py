@@ -14,7 +14,7 @@ from nebula.errors.client import ClientError, ConnectionLost, TimedOut, from_kaf
 from nebula.model import Offset, TopicPartition
 from nebula.wire import errors
 
-MIN_FETCH_BYTES, FIRST_FETCH_BYTES, MAX_FETCH_BYTES = 16 << 10, 1 << 20, 8 << 20
+MIN_FETCH_BYTES, FIRST_FETCH_BYTES, MAX_FETCH_BYTES = 16 << 10, 1 << 20, 16 << 20
 """The size of a response adapts to the link and to the source's quota. Its first batch is sent even if it is larger."""
 MIN_PARTITION_BYTES = 1 << 20
 """Partitions with a backlog share a response, down to this size. So a turn of all of them takes as long as for Kafka's consumer."""

@@ -38,7 +38,7 @@ SILENT_S = 15.0
 """After this time without a response, the lag is unknown."""
 THROTTLED_RESPONSES = 5
 """After so many responses in a row that a quota has emptied, the status says so."""
-GATHER_S, GATHER_PER_PARTITION_S, MAX_GATHER_S = 0.05, 0.0003, 0.5
+GATHER_S, GATHER_PER_PARTITION_S, MAX_GATHER_S = 0.05, 0.00045, 0.5
 """The pause after a response that was not full. Fewer, larger fetches take less CPU time, and each costs some for every partition."""
 COMMIT_WAIT_S = 0.5
 """How long a loop waits for commits. A partition that takes longer is left out of the next fetch."""
