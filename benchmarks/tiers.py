@@ -286,7 +286,9 @@ def restore(megabytes: int) -> None:
             node_cpu, command_cpu = cpu_s(new.processes["n1"].pid) - node_cpu, sum(os.times()[2:4]) - command_cpu
             assert new_client.offsets("cold") == expected
         print(f"restore: {megabytes / seconds:.0f} MB/s, {peak} MB of memory, {proxy.requests['get']} downloads")
-        print(f"CPU per MB: {command_cpu * 1000 / megabytes:.1f} ms in the command, {node_cpu * 1000 / megabytes:.1f} ms in the node")
+        print(
+            f"CPU per MB: {command_cpu * 1000 / megabytes:.1f} ms in the command, {node_cpu * 1000 / megabytes:.1f} ms in the node"
+        )
     print(f"the disk alone: {disk_rate(min(megabytes, 500)):.0f} MB/s")
 
 

@@ -34,7 +34,7 @@ from nebula.raft.messages import Ballot, RaftMessage
 from nebula.raft.tail import LogView, Tail
 from nebula.records import control
 from nebula.records.batch import stamp
-from nebula.records.entries import DATA, MARKER, VOTERS, Entry, StartRecord
+from nebula.records.entries import DATA, MARKER, VOTERS, Entry, Followed, StartRecord
 
 MAX_TERM_JUMP = 1 << 24
 """The maximum number of terms by which a peer may be ahead: half a year of one election per second. A faulty peer might
@@ -207,9 +207,12 @@ class RaftNode:
                 self.become_follower(message.term, led_by)
         STEPS[type(message)](self, sender, message)
 
-    def propose(self, buf: bytearray | memoryview, width: int, kind: int = DATA) -> Position:
+    def propose(
+        self, buf: bytearray | memoryview, width: int, kind: int = DATA, followed: Followed | None = None
+    ) -> Position:
         """Append a batch: stamp it and return where it ends.
 
+        :param followed: `buf` has several stamped batches, which `follow_entry` has found to continue this log.
         :raises NotLeading: not the leader, or handing over. :raises Overloaded: too much is uncommitted.
         """
         if self.lead is None or self.lead.target is not None:
@@ -220,7 +223,7 @@ class RaftNode:
         stamp(buf, before.offset, self.term)
         end = Position(self.term, before.offset + width)
         self.lead.track_uncommitted(end, len(buf))
-        self.add(Entry(end, buf, kind))
+        self.add(Entry(end, buf, kind, followed))
         return end
 
     def change(self, voters: tuple[Voter, ...], learners: tuple[Voter, ...], in_marker: bool = False) -> Position:

@@ -30,12 +30,13 @@ from nebula.cluster.configs import effective
 from nebula.cluster.mirrors import MIRROR, MirroredLog, MirrorLosses, ReportMirrorLoss
 from nebula.cluster.topics import Topic
 from nebula.levels import CHECKED_MIRRORS
-from nebula.model import InvalidBatch, NotLeading, Offset
-from nebula.records.batch import Header, read_header
+from nebula.model import InvalidBatch, NotLeading, Offset, Position
+from nebula.records.batch import HEADER_SIZE, Header, read_header
 from nebula.records.compaction import WIDEST, filler
+from nebula.records.entries import follow_entry
 
 BATCH_UNITS, BYTES_PER_UNIT = 10, 2000
-"""The cost of reading a batch, and that of appending it, in units of `Pace`."""
+"""The cost of reading a batch, and that of appending it, in units of `Pace`. Reading joined batches takes one more for each."""
 NO_LOSSES = MirrorLosses()
 
 
@@ -64,7 +65,7 @@ class PartitionCopy:
         self._comparison: TailComparison | None = None
         self._loading: list[TailComparison | Failure] | None = None
         """Receives the next comparison. If the last batch is in tiered storage, that takes a download."""
-        self._pending: list[bytearray] = []
+        self._pending: list[tuple[Header, bytearray]] = []
         """The batches that `read` has left for `append`."""
         self._pending_end: Offset = 0
         self.unchecked_epoch = NO_EPOCH
@@ -208,14 +209,15 @@ class PartitionCopy:
         epochs = [each for each in log.epochs if each[1] < self._end][-1:]
         end = self._end
         risks_tombstones = bool(row["records"]) and self._risks_tombstones()
-        for header, batch in source_batches(row["records"] or memoryview(b""), row.get("aborted_transactions") or ()):
+        records, aborted = row["records"] or memoryview(b""), row.get("aborted_transactions") or ()
+        for header, batch in source_batches(records, aborted, Position(self.term, max(end, self.position))):
             after = header.end_offset
             if after <= self.position:
                 continue
             if self._comparison is not None and header.base_offset < self._comparison.end:
                 self._compare(header, batch, epochs)
             elif batch is not None:
-                self._pending.append(batch)
+                self._pending.append((header, batch))
             if after > end:
                 if risks_tombstones and (header.base_offset > self.position or header.count < header.width):
                     risks_tombstones = False
@@ -223,7 +225,8 @@ class PartitionCopy:
                 _extend(epochs, header.leader_epoch, end)
                 end = after
             self.position = after
-            if pace.spend(BATCH_UNITS + header.length // BYTES_PER_UNIT):
+            max_batches = min(header.count, header.size // HEADER_SIZE)
+            if pace.spend(BATCH_UNITS + header.length // BYTES_PER_UNIT + max_batches):
                 await pace.rest()
         if self._comparison is not None and self.position >= self._comparison.end:
             self._comparison.finish(self._source_start)
@@ -262,8 +265,7 @@ class PartitionCopy:
         pending, self._pending = self._pending, []
         if self._end < self._pending_end:
             self._check_unchanged()
-            for batch in pending:
-                header = read_header(batch)
+            for header, batch in pending:
                 if header.base_offset != self._end:
                     self._fill(header.base_offset)
                 if header.count > header.last_offset_delta + 1:
@@ -287,11 +289,18 @@ class PartitionCopy:
             self._append(gap, read_header(gap))
 
     def _append(self, batch: bytearray, header: Header) -> None:
+        """Append one batch, or joined ones. `header` is the source's, and may still name a producer."""
+        own = read_header(batch)
+        followed = None
+        if own.length < header.length:
+            entry, size = follow_entry(batch, Position(self.term, self._end))
+            assert entry is not None and size == len(batch)
+            own, followed = header, entry.followed
         self._end += header.last_offset_delta + 1
         if self._end < self._pending_end:
-            return self.replica.append_then(batch, header, _ignore_commit)
+            return self.replica.append_then(batch, own, _ignore_commit, followed)
         committed: Deferred[None] = Deferred()
-        self.replica.append_then(batch, header, lambda _offset, _error: committed.callback(None))
+        self.replica.append_then(batch, own, lambda _offset, _error: committed.callback(None), followed)
         self.committed = committed
 
     def follow_source(self) -> None:

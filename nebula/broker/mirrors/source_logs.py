@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from nebula.broker.mirrors.joined_batches import joined
 from nebula.broker.mirrors.sources import SourceClient
 from nebula.broker.mirrors.types import MirrorRefused
 from nebula.client.core.apis import LIST_OFFSETS, by_topic
@@ -16,7 +17,7 @@ from nebula.client.core.building import AbortedBatches
 from nebula.client.core.committed_batches import without_producer
 from nebula.client.core.offsets import EARLIEST, LATEST, fetch_batches
 from nebula.errors.client import ClientError
-from nebula.model import InvalidBatch, Offset, TopicPartition
+from nebula.model import InvalidBatch, Offset, Position, TopicPartition
 from nebula.records.batch import HEADER_SIZE, MAGIC_AT, Header, crc_ok, read_header
 from nebula.records.legacy import converted, message_size
 
@@ -33,9 +34,12 @@ class Diverged(MirrorRefused):
     """The source's log cannot continue the mirror's."""
 
 
-def source_batches(data: memoryview, aborted: Sequence[dict[str, int]] = ()) -> Iterator[SourceBatch]:
+def source_batches(
+    data: memoryview, aborted: Sequence[dict[str, int]] = (), join_from: Position | None = None
+) -> Iterator[SourceBatch]:
     """The whole batches of a fetch response, whose last one may be cut off. Messages of the formats v0 and v1 are converted.
 
+    :param join_from: from this offset on, batches are `joined` for a log in this term.
     :raises InvalidBatch: one is corrupt.
     """
     hidden = AbortedBatches(aborted) if aborted else None
@@ -48,6 +52,11 @@ def source_batches(data: memoryview, aborted: Sequence[dict[str, int]] = ()) -> 
             yield from ((read_header(batch), batch) for batch in converted(data[at:end]))
         elif size - at < HEADER_SIZE or (end := at + (header := read_header(data, at)).size) > size:
             return
+        elif (
+            join_from and header.base_offset >= join_from.offset and (run := joined(data[at:], header, join_from.term))
+        ):
+            end = at + len(run[1])
+            yield run
         elif not crc_ok(data, at):
             raise InvalidBatch(f"the source's batch at offset {header.base_offset} has a wrong checksum")
         elif (hidden is not None and hidden.covers(data, at, header)) or header.is_control or not header.count:

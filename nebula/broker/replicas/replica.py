@@ -46,7 +46,7 @@ from nebula.raft.leader import majority
 from nebula.raft.messages import REPLICATION, Append, HeartbeatReply
 from nebula.records.batch import Header, read_header
 from nebula.records.control import read_end
-from nebula.records.entries import MARKER, TRANSACTION_END, Entry
+from nebula.records.entries import DATA, MARKER, TRANSACTION_END, Entry, Followed
 from nebula.records.schedules import target_of
 from nebula.storage import NebulaLog
 from nebula.storage.disk import is_full
@@ -595,8 +595,13 @@ class Appends:
         self.append_then(batch, header, done)
         return waiter
 
-    def append_then(self, batch: bytearray | memoryview, header: Header, done: CommitCallback) -> None:
-        """Append one checked batch; `done` (see `CommitWaiters`) may be called before this returns. Raises what `append` does."""
+    def append_then(
+        self, batch: bytearray | memoryview, header: Header, done: CommitCallback, followed: Followed | None = None
+    ) -> None:
+        """Append one checked batch; `done` (see `CommitWaiters`) may be called before this returns. Raises what `append` does.
+
+        :param followed: see `RaftNode.propose`. The batches have no producer, and `header` covers the offsets of all.
+        """
         replica, raft, waiters = self._replica, self._replica.raft, self._waiters
         lead = raft.lead
         if lead is None or lead.target is not None or replica.stopped:  # before sequence numbers
@@ -611,7 +616,7 @@ class Appends:
             raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
         width = header.last_offset_delta + 1
         if header.producer_id < 0:
-            end = raft.propose(batch, width)
+            end = raft.propose(batch, width, DATA, followed)
             base = end.offset - width
         else:
             known = replica.producers.state.check(header)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from hypothesis import given
+from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.mirrors.source_logs import Diverged, source_batches
 from nebula.broker.mirrors.tail_comparison import TailComparison
-from nebula.model import InvalidBatch
-from nebula.records.batch import read_header, stamp
+from nebula.model import InvalidBatch, Position
+from nebula.records.batch import TRANSACTIONAL, read_header, stamp
+from nebula.records.compaction import filler
 from nebula.records.record import build_batch
 
 
@@ -70,3 +73,52 @@ class ResponseTests(SynchronousTestCase):
             self.assertEqual([each for _header, each in source_batches(memoryview(first + second[:size]))], [first])
         second[-1] ^= 1
         self.assertRaises(InvalidBatch, list, source_batches(memoryview(first + second)))
+
+
+KINDS = ("plain", "idempotent", "transactional", "empty", "gap", "epoch")
+
+
+def response(kinds: list[str]) -> bytearray:
+    """Batches of two offsets each. "gap" comes after a missing offset, and "epoch" is the first of a new leader."""
+    data, offset, epoch = bytearray(), 0, 3
+    for kind in kinds:
+        offset += kind == "gap"
+        epoch += kind == "epoch"
+        fields = {"producer_id": 7, "producer_epoch": 1, "base_sequence": offset} if kind in KINDS[1:3] else {}
+        made = build_batch(
+            [(b"k", b"v", (), offset)] * 2, attributes=TRANSACTIONAL * (kind == "transactional"), **fields
+        )
+        made = bytearray(filler(offset, offset + 2, 0)) if kind == "empty" else made
+        stamp(made, offset, epoch)
+        data += made
+        offset += 2
+    return data
+
+
+class JoiningTests(SynchronousTestCase):
+    def copied(self, data: bytearray, join_from: Position | None) -> tuple[bytes, dict[int, int]]:
+        """The bytes that a log in term 9 gets, and the source's epoch of each offset."""
+        log, epochs = b"", {}
+        for header, batches in source_batches(memoryview(data), [{"producer_id": 7, "first_offset": 8}], join_from):
+            epochs |= dict.fromkeys(range(header.base_offset, header.end_offset), header.leader_epoch)
+            if batches is not None:
+                stamp(batches, header.base_offset, 9)
+                log += batches
+        return log, epochs
+
+    @given(st.lists(st.sampled_from(KINDS[:2]) | st.sampled_from(KINDS), max_size=12), st.integers(0, 80))
+    def test_equal_to_single_batches(self, kinds: list[str], cut: int) -> None:
+        """If this failed, joined batches would keep a producer, hide a gap or a new epoch, or include aborted records."""
+        data = response(kinds)[: -cut or None]
+        self.assertEqual(self.copied(data, Position(9, 0)), self.copied(data, None))
+
+    def test_only_new_batches_are_joined(self) -> None:
+        """If this failed, small batches would be copied slowly, or the mirror's last one would not be compared by itself."""
+        found = source_batches(memoryview(response(["idempotent"] * 5)), (), Position(9, 3))
+        self.assertEqual([header.end_offset for header, _batches in found], [2, 4, 10])
+
+    def test_corruption(self) -> None:
+        """If this failed, a corrupt batch would get a valid checksum when it loses its producer."""
+        data = response(["idempotent"] * 3)
+        data[-1] ^= 1
+        self.assertRaises(InvalidBatch, self.copied, data, Position(9, 0))
