@@ -19,6 +19,7 @@ from confluent_kafka import Producer
 from nebula.client import Message, NebulaClient
 from nebula.records.schedules import AT, KEY, schedule_topic
 from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.watched import WatchedCluster
 
 TOPIC, VALUE, DAY_S = "jobs", b"x" * 100, 86400
 
@@ -81,7 +82,7 @@ def main() -> None:
     parser.add_argument("--rate", type=int, default=2000, help="records that become due per second")
     parser.add_argument("--seconds", type=float, default=20, help="for how long they become due")
     options = parser.parse_args()
-    cluster = ProcessCluster(3)
+    cluster = WatchedCluster(3)
     try:
         cluster.start()
         with NebulaClient(cluster.bootstrap) as client:
