@@ -88,7 +88,7 @@ class PrivateQueue:
 
 
 class PrivateReader:
-    """A consumer of a private queue, with the interface of `nebula.celery.task_queues.TaskReader`."""
+    """A consumer of a private queue, with the interface of `TaskReader`."""
 
     def __init__(self, queue: PrivateQueue, wake: Callable[[], None]) -> None:
         self._queue = queue

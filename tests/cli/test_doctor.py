@@ -12,6 +12,7 @@ from nebula.cli.findings import Finding
 from nebula.client import NebulaClient
 from nebula.errors import AuthenticationFailed, ServerError
 from nebula.errors.client import CertificateRefused, ConnectionRefused
+from nebula.testing.processes import eventually
 from tests.cli.live import Live
 
 
@@ -155,8 +156,13 @@ class DoctorTests(Live):
         self.assertIn("BAD", (await self.ran("doctor", "-v")).out)
         await self.until("One more failure would stop writes", "explain", "orders-0")
         with NebulaClient(self.cluster.bootstrap) as client:
-            (row,) = (await deferToThread(client.report, "raft?topic=orders&partition=0"))["rows"]
-        self.assertEqual(row["in_sync"], ["n2", "n3"])
+
+            def is_reported() -> bool:  # the client may ask another node than `explain` did
+                return [row["in_sync"] for row in client.report("raft?topic=orders&partition=0")["rows"]] == [
+                    ["n2", "n3"]
+                ]
+
+            await deferToThread(eventually, "n1 has left the ISR", is_reported)
         await self.good("topic", "alter", "orders", "-c", "min.insync.replicas=3")
         await self.until("Too few replicas are in sync to accept writes", "explain", "orders-0")
 

@@ -80,7 +80,7 @@ def compare_appends(extension: Any, rng: random.Random) -> bool:
     """Give a follower an append, which is corrupt now and then. Return whether the fast path is to accept it."""
     run, harness = bytes(some_run(rng)), Harness(extension)
     with patch.object(reference, "_TRANSACTIONAL", 0):  # the fast path accepts these too
-        size, end, newest, last, count, *_ = reference.follow(run, 5, 3, 0)
+        size, end, newest, last, *_ = reference.follow(run, 5, 3, 0)
     append = Append(3, Position(3, 5), Run((run,), Position(3, end), len(run)), Position(3, 2), 4)
     frame, is_corrupt = bytearray(raft_frame((9, append))), rng.random() < 0.3
     if is_corrupt:
@@ -92,8 +92,8 @@ def compare_appends(extension: Any, rng: random.Random) -> bool:
     is_accepted = bool(run) and size == len(run)
     if not is_corrupt and is_accepted:
         progress, reply = harness.progress(9), framed(raft_frame((9, AppendReply(3, Position(3, end), 4))))
-        found = progress.end_offset, progress.newest_ms, progress.last_position, progress.batches, progress.commit
-        assert found == (end, newest, last, count, 2), run.hex()
+        found = progress.end_offset, progress.newest_ms, progress.last_position, progress.nbytes, progress.commit
+        assert found == (end, newest, last, size, 2), run.hex()
         assert (harness.files[9], harness.sent[OUTBOUND], leftovers) == (run, reply, []), run.hex()
     elif not is_corrupt:
         expected = b"", b"", [(LEFTOVER_FRAME, INBOUND, frame)]
