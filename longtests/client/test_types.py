@@ -55,6 +55,8 @@ errors: list[ClientError] = [NoSuchTopic("t"), PollTooRare()]
 NoSuchTopic().no_such_attribute  # wrong
 """
 """Each client's forms. Exactly the lines marked as wrong must be reported."""
+UNTYPED_TASKS = "\n# pyright: reportFunctionMemberAccess=false\n"
+"""Celery has no annotations, so pyright takes a task for a plain function."""
 
 
 class TypeTests(SynchronousTestCase):
@@ -72,7 +74,7 @@ class TypeTests(SynchronousTestCase):
         }
         self.assertGreater(len(programs), 12)
         for name, text in programs.items():
-            (self.folder / name).write_text(text)
+            (self.folder / name).write_text(text + UNTYPED_TASKS * ("@app.task" in text))
         self.wrong = {
             ("forms.py", number) for number, line in enumerate(FORMS.splitlines(), 1) if line.endswith("# wrong")
         }
