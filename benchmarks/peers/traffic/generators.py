@@ -52,7 +52,7 @@ class Plan(NamedTuple):
     share: bool = False
     prefetch: int = 0
     has_backlog: bool = False
-    """Whether the consumers may fall behind. The rate of the result is then theirs."""
+    """Whether the consumers may fall behind. The rate of the result is then theirs, and it has no end-to-end latency."""
     consumed_topic: str = ""
     replayed_topic: str = ""
 
@@ -121,9 +121,9 @@ def generate(command: list[str], plan: Plan, pids: list[int], log: Path) -> Resu
     if report is None:
         raise NoFigure(f"the generator ended without a result: {log.read_text()[-500:]}")
     acks = sorted(report["ack_us"])
-    deliveries = sorted(report["end_to_end_us"])
-    expected = 1 if plan.has_backlog else len(acks) * plan.groups
-    if report["failed"] or not 0 < report["sent"] == len(acks) or len(deliveries) < expected:
+    deliveries = [] if plan.has_backlog else sorted(report["end_to_end_us"])
+    is_consumed = report["consumed_in_time"] if plan.has_backlog else len(deliveries) >= len(acks) * plan.groups
+    if report["failed"] or not 0 < report["sent"] == len(acks) or not is_consumed:
         counts = f"{report['failed']} failed, {len(acks)} were acknowledged and {len(deliveries)} consumed"
         raise NoFigure(f"of {report['sent']} records for {plan.groups} groups, {counts}")
     elapsed, nodes_cpu, own_cpu, growth = (end - begin for begin, end in zip(*samples, strict=True))

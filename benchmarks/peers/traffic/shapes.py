@@ -46,7 +46,7 @@ SHAPES = {
         Load("commit-each", plan={"commit_each": True}),
         Load("txn-12", 12, plan={"transaction_ms": 100}),
         Load("txn-100", plan={"transaction_ms": 100}),
-        Load("streams", 12, plan={"consumed_topic": COPIES}),
+        Load("streams", 12, plan={"consumed_topic": COPIES, "warm_up_s": 15}),
         Load("queue", 12, members=8, plan={"share": True}),
         Load("one-job", 12, 6000, members=32, plan={"share": True, "prefetch": 1, "size": 200, "has_backlog": True}),
         Load("replay", plan={"replayed_topic": REPLAYED}),
