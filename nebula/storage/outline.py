@@ -109,9 +109,9 @@ class Outlined(ABC):
         """Producer state at the log's start."""
         return self.outline.start.producers
 
-    def record_at(self, position: Position, visible: Offset, producers: bytes) -> StartRecord:
-        """The start record of a log that begins at `position`, where the producers have the state `producers`."""
-        return self.outline.record_at(position, visible, producers)
+    def record_at(self, place: Position, visible: Offset, producers: bytes) -> StartRecord:
+        """The start record of a log that begins at `place`, where the producers have the state `producers`."""
+        return self.outline.record_at(place, visible, producers)
 
     def configs(self) -> list[GroupMembers]:
         return list(self.outline.configs)
@@ -121,9 +121,9 @@ class Outlined(ABC):
         """Whether the group has only one voter."""
         return self.outline.is_alone
 
-    def contains(self, position: Position) -> bool:
-        """Whether `position` is in the closed offset range of its term in this log. This is the consistency check of AppendEntries."""
-        return self.outline.contains(position, self.end())
+    def contains(self, place: Position) -> bool:
+        """Whether `place` is in the closed offset range of its term in this log. This is the consistency check of AppendEntries."""
+        return self.outline.contains(place, self.end())
 
     def last_in_term(self, term: Term) -> Position:
         """Where `term` ends in this log, or the nearest earlier term that is here."""
