@@ -329,7 +329,7 @@ class Cluster:
         return from_kafka(code, missing(user, operation, resource, name) if lacks else what)
 
     async def missing_topics(self, names: list[str], deadline: float) -> list[str]:
-        """Those of these topics that do not exist now. None is created."""
+        """Return the topics among `names` that do not exist now. No topic is created."""
 
         async def ask() -> list[str]:
             await self.refresh(names)
