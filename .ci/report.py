@@ -8,6 +8,7 @@ import re
 import sys
 from collections import Counter
 from pathlib import Path
+from textwrap import indent
 
 BAD = ("failures", "errors", "skips", "expectedFailures", "todos", "unexpectedSuccesses")
 
@@ -31,8 +32,10 @@ passed, bad = 0, 0
 for step in ("tests", "longtests"):
     text = (folder / f"{step}.log").read_text(errors="replace")
     # trial writes the names of the tests that ended in the same way below their traceback
-    for reason, names in re.findall(r"^(.*)\n\n((?:(?:long)?tests\.[\w.]+\n)+)(?=[-=]{70,}$)", text, re.M):
-        print(f"\nFAILED: {' '.join(names.split())}\n    {reason[:300]}")
+    for block in re.split(r"^[-=]{79}\n", text, flags=re.M):
+        if found := re.fullmatch(r"(\[[A-Z]+\]\n.*?)\n((?:(?:long)?tests\.[\w.]+\n)+)", block, re.S):
+            reason = re.sub(r"\A.*?^Traceback[^\n]*\n(?: [^\n]*\n)*", "", found[1], flags=re.S | re.M)
+            print(f"\nFAILED: {' '.join(found[2].split())}\n{indent(reason.strip()[:900], '    ')}")
     ends = re.findall(r"^(?:PASSED|FAILED) \((.*)\)$", text, re.M)
     counts = dict(pair.split("=") for pair in ends[-1].split(", ")) if ends else {"errors": 1}
     passed += int(counts.get("successes", 0))
