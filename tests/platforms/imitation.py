@@ -4,6 +4,7 @@ It imitates missing names and limits. It does not imitate kqueue, APFS or Winsoc
 """
 
 import ctypes  # noqa: F401
+import fcntl
 import os
 import resource
 import select
@@ -55,6 +56,7 @@ def macos() -> None:
     remove(socket, "TCP_KEEPIDLE")
     real_bind = socket.socket.bind
     real_setrlimit = resource.setrlimit
+    real_lockf = fcntl.lockf
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 
     def bind(self: socket.socket, address: Any) -> None:
@@ -67,6 +69,15 @@ def macos() -> None:
             raise ValueError("current limit exceeds maximum limit")
         real_setrlimit(which, limits)
 
+    def lockf(descriptor: int, command: int, length: int = 0, start: int = 0) -> None:
+        """A locked byte reserves a port number. Tests that run at the same time reserve theirs as Linux does."""
+        real_lockf(descriptor, command, length, start)
+        if length == 1:
+            with socket.socket(socket.AF_UNIX) as reservation:
+                real_bind(reservation, f"\0nebula-ports-{start}")
+                reservation.detach()
+
+    fcntl.lockf = lockf
     real_setrlimit(resource.RLIMIT_NOFILE, (256, hard))
     socket.socket.bind = bind
     resource.setrlimit = setrlimit

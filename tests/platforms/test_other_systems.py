@@ -12,6 +12,7 @@ from tempfile import TemporaryDirectory
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing import Broker, ExternalBroker
+from nebula.testing.processes import free_base
 
 HERE = Path(__file__).parent
 SUITE = """
@@ -43,6 +44,11 @@ class OtherSystemsTests(ImitationTestCase):
     def test_macos(self) -> None:
         """Broken: the test broker, the client or a command needs a feature that only Linux has."""
         self.assertIn("passed on darwin", self.python("macos", str(HERE / "tour.py")))
+
+    def test_imitation_avoids_reserved_ports(self) -> None:
+        """Broken: a cluster that imitates macOS takes the ports of another test that runs at the same time."""
+        program = f"from nebula.platforms import reserve_port_number; print(reserve_port_number({free_base(1)}))"
+        self.assertEqual(self.python("macos", "-c", program), "False\n")
 
     def test_windows(self) -> None:
         """Broken: the client or a command needs POSIX, or `nebula dev` ends in a traceback."""
