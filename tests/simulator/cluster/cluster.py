@@ -24,6 +24,8 @@ from unittest import mock
 
 from twisted.logger import LogLevel, globalLogPublisher
 
+from nebula.broker.control import membership
+from nebula.broker.control.assigned_replicas import AssignedReplicas
 from nebula.broker.control.controller import Controller
 from nebula.broker.kafka import client_sockets, connection_limits, quotas, server
 from nebula.broker.process.stalls import LONG_S, STEP_S, Stack, doing, interrupt, stack_of
@@ -53,6 +55,10 @@ REMEMBERED = 60
 """What happened last, as the text of a failure tells it."""
 MEASURING = client_sockets, connection_limits, quotas, server
 """Modules that ask the machine how long a client's request takes. Here it takes no time."""
+TIME_SLICED = {
+    each.__code__ for each in (AssignedReplicas._open_some, AssignedReplicas._configure_all, membership._some)
+}
+"""Loops that end their turn by the node's clock. That does not advance during a simulated event, so they are no stalls."""
 EXPECTED = ("NEB-1301", "NEB-1303", "NEB-1304", "NEB-1306", "NEB-1308")
 """Errors that nodes log of disks that fail, rot or are full, and of descriptors that have run out."""
 SNAPSHOT_BYTES = 600
@@ -166,6 +172,8 @@ class SimulatedCluster:
         event = frame
         while event is not None and event.f_code is not Process._run.__code__:
             if event.f_code is SimulatedCluster._check.__code__ or "importlib" in event.f_code.co_filename:
+                return
+            if event.f_code in TIME_SLICED:
                 return
             event = event.f_back
         if (
