@@ -120,6 +120,7 @@ class Court:
         self.counts = Counter[str]()
         self.tally = Tally()
         self.differing = Counter[str]()
+        self.differing_programs: list[tuple[str, Program]] = []
         self.unsteady: list[str] = []
         """Each program whose difference did not repeat: its name, the kind, and both values."""
         self.stuck: list[str] = []
@@ -275,6 +276,7 @@ class Court:
         async def judge(name: str, program: Program) -> None:
             try:
                 if finding := await self.judge(name, program):
+                    self.differing_programs.append((name, program))
                     kinds[finding.kind] += 1
                     if kinds[finding.kind] == 1:
                         found(name, None, finding)

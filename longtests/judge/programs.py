@@ -123,6 +123,8 @@ PUBLISH_CONFIGS = {
     **dict.fromkeys(
         ("max.message.bytes", "message.timestamp.after.max.ms", "message.timestamp.before.max.ms", "min.insync.replicas"), NUMBERS
     ),
+    # Kafka applies this limit to its own markers. With a small one, a pause of its process leaves a transaction hanging.
+    "message.timestamp.before.max.ms": tuple("30000" if 0 <= int(each) < 30_000 else each for each in NUMBERS),
     **{name: TOPIC_CONFIGS[name] for name in ("cleanup.policy", "compression.type", "message.timestamp.type")},
 }  # fmt: skip
 """Those that decide what becomes of a publish."""

@@ -46,12 +46,25 @@ def _findings(programs: Iterable[tuple[str, Program]], right: Broker, judged: Br
     return found
 
 
+def _differing(programs: list[tuple[str, Program]], right: Broker, judged: Broker) -> list[tuple[str, Program]]:
+    """The programs that differ while many play at once. Some steps give Kafka a fixed time, so these must also differ on quiet brokers."""
+
+    async def sit() -> list[tuple[str, Program]]:
+        async with court(right, judged) as judging:
+            await judging.judge_all(programs, lambda name, _shrunk, finding: print(f"# {name}\n{finding}"), shrink_s=0)
+            assert not judging.stuck, judging.stuck
+            return judging.differing_programs
+
+    return asyncio.run(sit())
+
+
 class PlayTests(SynchronousTestCase):
     """With both brokers."""
 
     def test_seeds_and_kept_programs(self) -> None:
         """If this failed, a program that works with Kafka would meet something else here. `python -m longtests.judge SEED` shows it."""
-        found = _findings([*kept(), *((str(seed), program_of(seed)) for seed in SEEDS)], *_both().sides)
+        programs = [*kept(), *((str(seed), program_of(seed)) for seed in SEEDS)]
+        found = _findings(_differing(programs, *_both().sides), *_both().sides)
         self.assertFalse(found, "\n" + "\n".join(found))
         self.assertEqual(_both().nebula.surprises(), [])
 
