@@ -15,9 +15,9 @@ NEVER = (1 << 63) - 1
 """An offset that is never reached, and an allowance without a limit."""
 CLIENT, INBOUND_PEER, OUTBOUND_PEER = range(3)
 """Kinds of connections. The fast path reads from a peer's inbound connection, and writes to an outbound one."""
-LEFTOVER_CONNECTION, LEFTOVER_UNSENT, LEFTOVER_ENCRYPTED, LEFTOVER_FRAME, LEFTOVER_TLS_ERROR = range(5)
+LEFTOVER_CONNECTION, LEFTOVER_UNSENT, LEFTOVER_ENCRYPTED, LEFTOVER_FRAME, LEFTOVER_TLS_ERROR, LEFTOVER_PERMIT = range(6)
 """Kinds of work that the fast path leaves to Python: a whole connection, bytes to send, bytes to send that TLS has encrypted already, a
-peer's frame, and OpenSSL's code of a fatal error."""
+peer's frame, OpenSSL's code of a fatal error, and a `PermitRequest`."""
 
 
 # ── partitions ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -149,6 +149,18 @@ class TransactionPermit(NamedTuple):
     epoch: int
     groups: dict[GroupID, int]
     """For each partition, 1 once it has accepted a batch under this permit, and 0 before. The fast path sets that too."""
+
+
+class PermitRequest(NamedTuple):
+    """The first batch of a transaction in a partition. Its produce request is held until Python calls `resume`."""
+
+    name: bytes
+    """The transactional ID."""
+    producer_id: int
+    epoch: int
+    group: int
+    version: int
+    """The version of the produce request."""
 
 
 class UnstableTransaction(NamedTuple):

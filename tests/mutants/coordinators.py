@@ -10,6 +10,7 @@ from nebula.broker.coordinators.transaction_markers import MarkerWriter
 from nebula.broker.coordinators.transaction_shard import TransactionShard
 from nebula.broker.coordinators.verified_partitions import VerifiedPartitions
 from nebula.broker.kafka.apis.share_fetch import ShareFetchAttempts
+from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.kafka.connection import RefusedBatches
 from nebula.client.core.transactions import ClientTransactions
 from nebula.cluster.transactions.delegation import Delegation
@@ -64,7 +65,10 @@ COORDINATORS = (
            (Test(f"{COSTS}.VerificationTests.test_one_partition_was_not_added"),)),
     Mutant("a permit outlives a marker of the fast path",
            MarkerWriter._request, "self._ending(producer_id, epoch)", "pass",
-           (Test(f"{COSTS}.ClusterTests.test_python_handles_one_batch_for_each_leader"),)),
+           (Test(f"{COSTS}.ClusterTests.test_python_handles_no_batch"),)),
+    Mutant("a held request does not wait for its permit",
+           ClientSockets._request_held, "await shortcut.obtain_permit(request)", "False",
+           (Test(f"{COSTS}.ClusterTests.test_python_handles_no_batch"),)),
     Mutant("a permit's use is not recorded",
            VerifiedPartitions.use, "dict.fromkeys(used, 1)", "",
            (Test(f"{COSTS}.DelegationTests.test_only_used_partitions_get_markers"),)),

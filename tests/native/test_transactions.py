@@ -15,6 +15,8 @@ from nebula.cluster.producers import ProducerState
 from nebula.model import NebulaError, Position
 from nebula.native import reference
 from nebula.native.boundary import (
+    LEFTOVER_CONNECTION,
+    LEFTOVER_PERMIT,
     NEVER,
     FetcherSetup,
     FetchPosition,
@@ -40,12 +42,15 @@ def request(api: int, version: int, body: dict[str, Any]) -> bytes:
     return b"".join(map(bytes, wire.encode_request(api, version, 1, "c", body)))
 
 
+def produce_request(batch: bytes, name: str = "a") -> bytes:
+    topics = [{"name": "t", "partition_data": [{"index": 0, "records": bytes(batch)}]}]
+    return request(0, 7, {"transactional_id": name, "acks": -1, "timeout_ms": 1000, "topic_data": topics})
+
+
 def produce(harness: Harness, batch: bytes, name: str = "a", **limits: Any) -> bool:
     """Send a batch with the transactional ID `name`, and return whether the fast path has accepted it."""
-    topics = [{"name": "t", "partition_data": [{"index": 0, "records": bytes(batch)}]}]
     harness.connect(CLIENT, grants=GRANTS, identity=b"\0\1c\0\1" + name.encode())
-    body = {"transactional_id": name, "acks": -1, "timeout_ms": 1000, "topic_data": topics}
-    harness.run([{CLIENT: request(0, 7, body)}], **limits)
+    harness.run([{CLIENT: produce_request(batch, name)}], **limits)
     return bool(harness.release(CLIENT).produces)
 
 
@@ -159,6 +164,44 @@ def compare_transactions(extension: Any, rng: random.Random, count: int = 60) ->
     comparison = Comparison(extension, rng)
     steps = rng.choices(["batch", "marker", "reply", "fetch", "refresh"], [8, 4, 3, 4, 1], k=count)
     return {(step, getattr(comparison, step)()) for step in steps}
+
+
+class HeldRequestTests(SynchronousTestCase):
+    """A transaction's first request has arrived before its permit, and the second one has followed."""
+
+    def setUp(self) -> None:
+        self.harness = harness = Comparison(compiled_extension(), random.Random(0)).harness
+        harness.connect(CLIENT, grants=GRANTS, identity=b"\0\1c\0\1a")
+        who = {"attributes": TRANSACTIONAL, "producer_id": 4, "producer_epoch": 2}
+        self.sent = [produce_request(build_batch([(None, b"v", (), NOW)], base_sequence=at, **who)) for at in (0, 1)]
+        leftovers = [harness.run([{CLIENT: each}]).leftovers for each in self.sent]
+        self.assertEqual(leftovers, [[(LEFTOVER_PERMIT, CLIENT, (b"a", 4, 2, GROUP, 7))], []])
+        self.permits = {4: TransactionPermit(b"a", 2, {GROUP: 0})}
+
+    def resume(self) -> None:
+        self.harness.extension.resume(self.harness.handle, CLIENT)
+
+    def test_a_permit_admits_both(self) -> None:
+        """If this failed, each transaction's first requests would take Python's path, or wait for the client's next request."""
+        self.resume()
+        self.assertEqual(self.harness.run([{}], permits=self.permits).leftovers, [])
+        self.assertEqual((self.harness.release(CLIENT).produces, self.harness.progress(GROUP).end_offset), (2, 2))
+
+    def test_without_a_permit_python_gets_both(self) -> None:
+        """If this failed, a fenced producer would never get its error."""
+        self.resume()
+        self.assertEqual(self.harness.run([{}]).leftovers, [(LEFTOVER_CONNECTION, CLIENT, None)])
+        self.assertEqual(self.harness.release(CLIENT).received, b"".join(self.sent))
+
+    def test_a_released_connection_is_not_resumed(self) -> None:
+        """If this failed, the next wait would use a connection that is freed."""
+        self.resume()
+        self.assertEqual(self.harness.release(CLIENT).received, b"".join(self.sent))
+        self.assertEqual(self.harness.run([{}], permits=self.permits).appended, [])
+
+    def test_the_buffer_is_bounded(self) -> None:
+        """If this failed, a client would fill the node's memory while its coordinator is unavailable."""
+        self.assertEqual(self.harness.run([{CLIENT: bytes(4 << 20)}]).leftovers, [(LEFTOVER_CONNECTION, CLIENT, None)])
 
 
 class TransactionTests(SynchronousTestCase):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 
@@ -42,7 +43,7 @@ from nebula.cluster.transactions.records import TOPIC
 from nebula.cluster.transactions.reservations import Partitions
 from nebula.cluster.transactions.transitions import NO_ID, ProducerIdNeeded
 from nebula.levels import TRANSACTION_PARTITIONS
-from nebula.model import NebulaError, NodeName, NotLeading, TopicPartition
+from nebula.model import GroupID, NebulaError, NodeName, NotLeading, TopicPartition
 from nebula.wire import errors
 
 ENTER_CALL, VERIFY_CALL = "enter_transaction", "verify_transaction"
@@ -231,6 +232,14 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         raise TransactionRefused(
             errors.CONCURRENT_TRANSACTIONS, "the producer's transactions end faster than they begin"
         )
+
+    async def obtain_permit(self, group: GroupID, name: str, asker: ProducerEpoch, *, add: bool) -> bool:
+        """Enter a locally led partition, and return whether the producer has a permit now. Without one, its batch needs `admit`."""
+        replica = self._replicas.groups.get(group)
+        if replica is not None and replica.tp is not None and self._cluster.finalized(TRANSACTION_PARTITIONS):
+            with suppress(NebulaError):  # `admit` meets the same error, and reports it
+                await self._entries.submit(((name, asker), add), [(replica.tp.topic, replica.tp.partition)])
+        return bool(self._verified.of(name, asker))
 
     async def _enter_all(self, key: tuple[NamedProducer, bool], partitions: list[TransactionPartition]) -> bool:
         """Enter several partitions at once. Return False if only some may be in the transaction, so that each has to ask."""

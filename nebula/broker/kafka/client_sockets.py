@@ -8,16 +8,18 @@ A produce request with one plain batch has a shortcut in Python (`ProduceShortcu
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Protocol
 
+from twisted.internet.defer import Deferred
+
 from nebula import wire
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.connection import Caller, KafkaConnection, header_of
+from nebula.broker.kafka.connection import Caller, KafkaConnection
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Session
 from nebula.broker.kafka.quotas import ClientQuotas
@@ -29,7 +31,16 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
 from nebula.model import Buffer, NebulaError, Offset, Position
-from nebula.native.boundary import CLIENT, NEVER, ConnectionSetup, Grants, PendingAck, Released, TopicGrant
+from nebula.native.boundary import (
+    CLIENT,
+    NEVER,
+    ConnectionSetup,
+    Grants,
+    PendingAck,
+    PermitRequest,
+    Released,
+    TopicGrant,
+)
 from nebula.records.batch import HEADER_SIZE, plain_batch, read_header
 from nebula.wire.fast_produce import Layout, SingleBatch
 
@@ -39,6 +50,8 @@ if TYPE_CHECKING:
 
 MAX_SKIPPED_REQUESTS = 63
 """A client whose requests the fast path could not handle is attached less and less often, down to once in this many requests."""
+PERMIT_RETRY_S = 1.0
+"""Seconds for which a client's requests do not wait for a permit after it got none. Small transactions of KIP-890 never get one."""
 SILENT_S = 3.0
 """A client without a whole request for so long is taken back, because Python watches idle and stuck clients (`IdleClients`)."""
 
@@ -53,6 +66,8 @@ class AttachedClient:
     session: Session | None
     request_count: int = 0
     """The requests that the fast path had handled at the last tick."""
+    was_held: bool = False
+    """Whether one of its requests has lacked nothing but a permit."""
 
 
 class ClientSockets:
@@ -75,6 +90,7 @@ class ClientSockets:
         if fast_path is not None and shortcut is not None:
             fast_path.current_rules = shortcut.current_rules
             fast_path.partitions.find_topic = shortcut.find_topic
+            fast_path.request_held = partial(self._request_held, fast_path, shortcut)
 
     def ready(self, connection: RespondingConnection) -> None:
         """Let `connection` send at the end of the turn, so that the responses to pipelined requests leave together."""
@@ -89,18 +105,29 @@ class ClientSockets:
 
     def offer(self, connection: RespondingConnection) -> None:
         """Let the fast path handle the next requests of a client whose produce request or fetch Python has handled."""
-        if connection.writable.skipped and not self._has_new_permit(connection.writable):
+        if connection.writable.skipped:
             connection.writable.skipped -= 1
         elif self._fast_path is not None:
             self._fast_path.offer(connection, partial(self._attach, self._fast_path, connection))
 
-    def _has_new_permit(self, writable: WritableTopics) -> bool:
-        """Whether the fast path may now accept the first batches of this client's transaction. True once for each permit."""
-        permit = self._fast_path.permits.get(writable.producer_id) if self._fast_path is not None else None
-        if permit is None or not permit.groups or permit is writable.permit:
-            return False
-        writable.permit = permit
-        return True
+    def _request_held(
+        self, fast_path: FastPath, shortcut: ProduceShortcut, connection: RespondingConnection, request: PermitRequest
+    ) -> None:
+        """Ask for the permit that a request on the fast path lacks, and then let the request continue."""
+        client = self._attached[connection]
+        client.was_held = True
+        if self._reactor.seconds() < connection.writable.next_permit_at:
+            return fast_path.resume(client.fd)
+
+        async def obtain() -> None:
+            try:
+                if not await shortcut.obtain_permit(request):
+                    connection.writable.next_permit_at = self._reactor.seconds() + PERMIT_RETRY_S
+            finally:
+                if self._attached.get(connection) is client:
+                    fast_path.resume(client.fd)
+
+        Deferred.fromCoroutine(obtain())
 
     def _attach(self, fast_path: FastPath, connection: RespondingConnection) -> None:
         writable = connection.writable
@@ -163,7 +190,7 @@ class ClientSockets:
                 acks = []
         identity = released.ungranted_identity
         was_granted = identity is not None and self._grant(fast_path, connection, identity, released.received)
-        if was_granted or handled:
+        if was_granted or handled or client.was_held:
             connection.writable.skipped = connection.writable.backoff = 0
         else:
             connection.writable.back_off()
@@ -271,8 +298,7 @@ class WritableTopics:
         "caller",
         "identity",
         "is_fetching",
-        "permit",
-        "producer_id",
+        "next_permit_at",
         "skipped",
     )
 
@@ -286,9 +312,8 @@ class WritableTopics:
         """The holder of the grants."""
         self.is_fetching = False
         """Whether the connection was offered to the fast path after a fetch request."""
-        self.producer_id = -1
-        self.permit: object = None
-        """The producer of the request that was last considered for a grant, and the permit with which it was last offered."""
+        self.next_permit_at = 0.0
+        """See `PERMIT_RETRY_S`."""
         self.skipped = 0
         self.backoff = 0
         """The number of requests until the connection is next offered to the fast path, and the previous such interval."""
@@ -325,7 +350,9 @@ class ProduceShortcut:
         authorizer: Authorizer,
         quotas: ClientQuotas,
         wall_ms: Callable[[], int],
+        obtain_permit: Callable[[PermitRequest], Awaitable[bool]],
     ) -> None:
+        self.obtain_permit = obtain_permit
         self._cluster, self._replicas, self._authorizer = cluster, replicas, authorizer
         self._quotas, self._wall_ms = quotas, wall_ms
 
@@ -391,8 +418,6 @@ class ProduceShortcut:
             known = fast_path.partitions.topic(topic.name)
             if not known.accepts_produce:
                 return False
-            if transaction and (header := header_of(data["partition_data"][0]["records"])):
-                connection.writable.producer_id = header.producer_id
             grants[TopicGrant.key(name, topic_id)] = TopicGrant(name.encode() or topic_id, known.groups)
         return len(grants) > count
 

@@ -106,7 +106,10 @@ class ServiceHost:
         self._set_up_security(trust, jobs)
         self.partitions = PartitionServers(cluster, replicas, peers, listeners, settings.rack)
         self.follower_reads = FollowerReads(replicas, peers.call, serve, clock.seconds)
-        self.produce_shortcut = ProduceShortcut(cluster, replicas, self.authorizer, self.quotas, self.wall_ms)
+        batches = TransactionalBatches(self.transactions)
+        self.produce_shortcut = ProduceShortcut(
+            cluster, replicas, self.authorizer, self.quotas, self.wall_ms, batches.obtain_permit
+        )
         sessions = Sessions(random.SystemRandom(), time.monotonic)
         self.fetches = FetchHandover(cluster, replicas, self.authorizer, self.quotas, sessions, settings.rack)
         self.backlog = PublishQueues(reactor)
@@ -116,7 +119,6 @@ class ServiceHost:
         self.level = ClusterLevel(cluster, peers, self.schemas.prepare_level)
         self.publisher = InProcessPublisher(cluster, replicas, self.topics, peers, reactor, self.wall_ms, self.schemas)
         self.letters = DeadLetters(cluster, self.topics, self.publisher, reactor)
-        batches = TransactionalBatches(self.transactions)
         produce = ProduceApi(
             cluster,
             replicas,

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from fcntl import ioctl
+from math import inf
 from termios import FIONREAD, TIOCOUTQ
 from time import perf_counter
 from typing import Any
@@ -47,6 +48,8 @@ FIRST_RESPONSE = 256 << 10
 PRODUCE = b"\0\0"
 """The first bytes of a produce request: its API key."""
 FETCH = wire.NUMBERS["Fetch"]
+BEFORE_FIRST_BATCH = {wire.NUMBERS["AddPartitionsToTxn"]: 0, wire.NUMBERS["EndTxn"]: 5}
+"""The APIs after which a producer sends a transaction's first batch, often on the same connection, and the first such version."""
 MAX_PENDING_RESPONSES = 256
 """Pending responses per connection before reading pauses; librdkafka pipelines far fewer."""
 END_SOON_S = 0.2
@@ -325,6 +328,8 @@ class ClientProtocol(FramedProtocol):
         response.fill(chunks)
         if request.api_key == FETCH and self.open:
             self.writable.is_fetching = True
+            self._server.sockets.offer(self)
+        elif self.writable.identity and self.open and request.version >= BEFORE_FIRST_BATCH.get(request.api_key, inf):
             self._server.sockets.offer(self)
 
     def _failed(self, failure: Failure, request: wire.Request) -> None:

@@ -31,6 +31,7 @@ from nebula.native.boundary import (
     DeferredEntries,
     Endpoint,
     JournalLease,
+    PermitRequest,
     Released,
     TransactionPermit,
     WaitLimits,
@@ -110,6 +111,8 @@ class FastPath:
         """How far the cluster's state was applied, and whether ACLs were checked, when the clients' grants were last withdrawn."""
         self.permits: dict[int, TransactionPermit] = {}
         """Set by the transaction coordinators, which also keep it current."""
+        self.request_held: Callable[[Any, PermitRequest], None] = lambda connection, _request: connection.take_back()
+        """Set by the Kafka server. It is called for a client whose request lacks a permit, and calls `resume`."""
         self.clients: dict[int, AttachableConnection] = {}
         self._connections: dict[int, tuple[AttachableConnection, Callable[[Released], None] | None]] = {}
         self._offered: dict[AttachableConnection, Callable[[], object]] = {}
@@ -245,6 +248,10 @@ class FastPath:
         """Return whether the fast path reads from this descriptor."""
         return fd in self._connections and self._connections[fd][0] not in self._outbound
 
+    def resume(self, fd: int) -> None:
+        """Let the next wait accept a client's held request, or return it to Python."""
+        self._extension.resume(self._handle, fd)
+
     def request_count(self, fd: int) -> int:
         """Return how many requests of a client the fast path has handled since it was attached."""
         return int(self._extension.request_count(self._handle, fd))
@@ -359,11 +366,13 @@ class FastPath:
         if error is not None:
             self._drain.disk_failed(error)
         self.partitions.follow_up()
-        for kind, _fd, connection, payload in leftovers:
+        for kind, fd, connection, payload in leftovers:
             if kind == boundary.LEFTOVER_FRAME:
                 connection.passed_on(payload)
             elif kind == boundary.LEFTOVER_TLS_ERROR:
                 connection.tls_failed(payload)
+            elif kind == boundary.LEFTOVER_PERMIT and fd in self.clients:
+                self.request_held(connection, PermitRequest._make(payload))
         for connection, received in returned:
             connection.returned(received)
 

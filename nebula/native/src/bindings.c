@@ -26,12 +26,31 @@ static void free_fast_path(PyObject *capsule) {
     }
     partitions_free(fp);
     void *allocations[] = {
-        fp->connections.items,     fp->with_pending_acks.items, fp->waiting_fetchers.items, fp->woken_fetchers.items,
-        fp->deferred.items,        fp->changed.items,           fp->appended.items,         fp->urgent.items,
-        fp->journal.table.data,    fp->journal.head.data,       fp->journal.parts.items,    fp->heard.items,
-        fp->in_turn.items,         fp->to_sync.items,           fp->sending.items,          fp->produce_topics.items,
-        fp->produce_batches.items, fp->deferred_messages.items, fp->gathered.data,          fp->fetch_response.data,
-        fp->tls_buffer.data,       fp->marker_batches.data,     fp->marker_results.items,   fp,
+        fp->connections.items,
+        fp->with_pending_acks.items,
+        fp->waiting_fetchers.items,
+        fp->woken_fetchers.items,
+        fp->deferred.items,
+        fp->changed.items,
+        fp->appended.items,
+        fp->urgent.items,
+        fp->journal.table.data,
+        fp->journal.head.data,
+        fp->journal.parts.items,
+        fp->heard.items,
+        fp->in_turn.items,
+        fp->to_sync.items,
+        fp->sending.items,
+        fp->produce_topics.items,
+        fp->produce_batches.items,
+        fp->deferred_messages.items,
+        fp->gathered.data,
+        fp->fetch_response.data,
+        fp->tls_buffer.data,
+        fp->marker_batches.data,
+        fp->marker_results.items,
+        fp->resumed.items,
+        fp,
     };
     for (size_t i = 0; i < LENGTH(allocations); i++) {
         free(allocations[i]);
@@ -219,6 +238,17 @@ PYTHON_FUNCTION(set_writable) {
     if (connection) {
         connection->is_writable = PyObject_IsTrue(args[2]) > 0;
         fp->acks_may_be_due |= connection->waiting.count > 0;
+    }
+    return none_or_exception();
+}
+
+/* resume(fast_path, fd): the next wait tries the client's held request again. */
+PYTHON_FUNCTION(resume) {
+    FastPath *fp = fast_path_argument("resume", args, nargs, 2);
+    Connection *connection = connection_argument(fp, args);
+    if (connection && connection->hold == HELD) {
+        connection->hold = RESUMED;
+        VECTOR_PUSH(fp->resumed, connection);
     }
     return none_or_exception();
 }

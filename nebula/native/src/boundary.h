@@ -81,6 +81,13 @@
     X(int64_t, epoch)               \
     X(PyObject *, groups)
 
+#define PermitRequest_FIELDS(X) \
+    X(PyObject *, name)         \
+    X(int64_t, producer_id)     \
+    X(int64_t, epoch)           \
+    X(int64_t, group)           \
+    X(int64_t, version)
+
 #define UnstableTransaction_FIELDS(X) \
     X(int64_t, producer_id)           \
     X(int64_t, first_offset)          \
@@ -225,6 +232,7 @@
     X(ReadableLog)         \
     X(PartitionProgress)   \
     X(TransactionPermit)   \
+    X(PermitRequest)       \
     X(UnstableTransaction) \
     X(MarkerRequest)       \
     X(AwaitedMarker)       \

@@ -26,6 +26,7 @@ void connection_free(FastPath *fp, Connection *connection) {
         fp->client_memory -= connection->capacity;
     }
     fp->connections.items[connection->endpoint.fd] = NULL;
+    VECTOR_REMOVE(fp->resumed, connection);
     fetcher_free(fp, connection);
     clear_reference(&connection->endpoint.tls_owner);
     clear_reference(&connection->grants);
@@ -95,6 +96,9 @@ void connection_feed(FastPath *fp, Connection *connection, struct iovec data) {
 
 /* Returns false if the connection has to return to Python. */
 static bool take_frames(FastPath *fp, Connection *connection) {
+    if (connection->hold == HELD) {
+        return connection->end - connection->start <= MAX_CLIENT_FRAME;
+    }
     while (connection->end - connection->start >= FRAME_LENGTH_SIZE && !has_failed(fp)) {
         const uint8_t *frame = connection->buffer + connection->start + FRAME_LENGTH_SIZE;
         size_t received = connection->end - connection->start - FRAME_LENGTH_SIZE;
@@ -111,7 +115,7 @@ static bool take_frames(FastPath *fp, Connection *connection) {
             /* A fetch stays in the buffer (invariant 7). Python handles requests that are pipelined behind one. */
             return size == received && fetch_take_request(fp, connection, reader_of(frame, size));
         } else if (!produce_take_request(fp, connection, reader_of(frame, size))) {
-            return false;
+            return connection->hold == HELD;
         }
         connection->start += FRAME_LENGTH_SIZE + size;
     }
@@ -125,6 +129,15 @@ void connection_take_frames(FastPath *fp, Connection *connection) {
     if (!take_frames(fp, connection) || (connection->kind == CLIENT && fp->client_memory > MAX_CLIENT_MEMORY)) {
         connection_return(fp, connection);
     }
+}
+
+void connections_take_resumed(FastPath *fp) {
+    for (size_t i = 0; i < fp->resumed.count; i++) {
+        if (fp->resumed.items[i]->hold == RESUMED) { /* otherwise a read in this turn has taken its frames */
+            connection_take_frames(fp, fp->resumed.items[i]);
+        }
+    }
+    fp->resumed.count = 0;
 }
 
 void connection_send(FastPath *fp, Connection *connection, const struct iovec *parts, size_t count) {

@@ -181,7 +181,15 @@ typedef enum {
     LEFTOVER_ENCRYPTED,  /* the same, after TLS */
     LEFTOVER_FRAME,      /* messages of a peer */
     LEFTOVER_TLS_ERROR,  /* OpenSSL's code of a fatal error */
+    LEFTOVER_PERMIT,     /* a PermitRequest, for which the connection is held */
 } LeftoverKind;
+
+/* The state of a client's next request. It is held at most once. */
+typedef enum {
+    NOT_HELD,
+    HELD,    /* in the buffer, until Python has asked for its transaction's permit */
+    RESUMED, /* it is accepted in the next turn, or goes to Python */
+} HoldState;
 
 struct Connection {
     Endpoint endpoint;
@@ -204,6 +212,7 @@ struct Connection {
     PyObject *ungranted_identity;
     int64_t allowance; /* bytes left of the advance on its quota */
     int64_t produces;
+    HoldState hold;
     int pending_requests;
     VECTOR(WaitingBatch) waiting;
     Buffer responses;
@@ -268,6 +277,7 @@ struct FastPath {
     int fatal_errno;      /* once it is set, the fast path does nothing any more */
     Connections with_pending_acks;
     bool acks_may_be_due;
+    Connections resumed;
     Connections waiting_fetchers;
     Connections woken_fetchers;
     double next_deadline; /* no waiting fetch expires before it */
@@ -363,6 +373,8 @@ void connection_free(FastPath *fp, Connection *connection);
 void connection_reserve(FastPath *fp, Connection *connection, size_t size);
 void connection_feed(FastPath *fp, Connection *connection, struct iovec data);
 void connection_take_frames(FastPath *fp, Connection *connection);
+/* Takes the frames of resumed connections. No connection is read after this in the same turn. */
+void connections_take_resumed(FastPath *fp);
 /* Python keeps what the socket does not take, and the connection is not writable until Python has sent that. */
 void connection_send(FastPath *fp, Connection *connection, const struct iovec *parts, size_t count);
 /* Takes over `payload`. */
@@ -371,7 +383,7 @@ void connection_return(FastPath *fp, Connection *connection);
 
 /* produce.c */
 
-/* Accepts a request whole, or returns false and changes nothing. */
+/* Accepts a request whole, or returns false and changes no partition. The connection may be held then. */
 bool produce_take_request(FastPath *fp, Connection *connection, Reader request);
 void produce_send_responses(FastPath *fp);
 /* Returns a list of PendingAck and forgets them. */
@@ -447,6 +459,7 @@ PYTHON_FUNCTION(set_unreadable);
 PYTHON_FUNCTION(take_progress);
 PYTHON_FUNCTION(add_connection);
 PYTHON_FUNCTION(set_writable);
+PYTHON_FUNCTION(resume);
 PYTHON_FUNCTION(request_count);
 PYTHON_FUNCTION(release);
 PYTHON_FUNCTION(simulate);

@@ -272,12 +272,14 @@ static void run_turn(FastPath *fp, const struct epoll_event *events, size_t coun
             append_new(python_events, Py_BuildValue("(iI)", fd, unhandled));
         }
     }
+    connections_take_resumed(fp);
     turn_end(fp);
 }
 
 static int timeout_ms(const FastPath *fp, double deadline) {
     double seconds = MIN_OF(deadline, fp->next_deadline) - fp->now;
-    return fp->needs_python || fp->in_turn.count || seconds <= 0 ? 0 : (int)(seconds * 1000 + 0.999);
+    bool has_work = fp->needs_python || fp->in_turn.count || fp->resumed.count;
+    return has_work || seconds <= 0 ? 0 : (int)(seconds * 1000 + 0.999);
 }
 
 static void run_turns(FastPath *fp, int epoll_fd, double deadline, double paused_after, PyObject *python_events) {

@@ -22,6 +22,7 @@ static PyMethodDef methods[] = {
     METHOD(take_progress),
     METHOD(add_connection),
     METHOD(set_writable),
+    METHOD(resume),
     METHOD(request_count),
     METHOD(release),
     METHOD(simulate),

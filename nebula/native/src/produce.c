@@ -24,6 +24,7 @@ typedef struct {
     bool has_response; /* acks is not 0 */
     int64_t allowance;
     bool lacks_grant;
+    ProduceBatch unpermitted; /* the batch that lacks nothing but a permit, if there is one */
 } ProduceRequest;
 
 /* Reads up to the topics. Returns false unless it is a produce request. */
@@ -66,14 +67,8 @@ static bool begins_transaction(const Partition *partition, const uint8_t *batch)
     return batch_is_transactional(batch) && !producers_in_transaction(partition->producers, batch);
 }
 
-/* Without a permit, the first batch of a transaction is left to Python, which asks the coordinator. */
-static bool continues_producer(const FastPath *fp, const ProduceRequest *request, const Partition *partition,
-                               const uint8_t *batch) {
+static bool continues_producer(const ProduceRequest *request, const Partition *partition, const uint8_t *batch) {
     if (batch_is_transactional(batch) && !request->transactional_id.iov_len) {
-        return false;
-    }
-    if (begins_transaction(partition, batch)
-        && !transactions_may_begin(fp, partition, request->transactional_id, batch)) {
         return false;
     }
     return batch_producer_id(batch) < 0
@@ -112,11 +107,17 @@ static bool read_partition(FastPath *fp, ProduceRequest *request, const TopicGra
     partition->request_number = fp->request_number;
     request->allowance -= size;
     if (size < BATCH_HEADER_SIZE || size > partition->capacity || request->allowance < 0
-        || !has_ordinary_header(batch, size) || !continues_producer(fp, request, partition, batch)
+        || !has_ordinary_header(batch, size) || !continues_producer(request, partition, batch)
         || !is_admitted(fp, &partition->admission, batch)) {
         return false;
     }
-    VECTOR_PUSH(fp->produce_batches, (ProduceBatch){partition, index, (uint8_t *)batch, (size_t)size});
+    ProduceBatch valid = {partition, index, (uint8_t *)batch, (size_t)size};
+    if (begins_transaction(partition, batch)
+        && !transactions_may_begin(fp, partition, request->transactional_id, batch)) {
+        request->unpermitted = valid;
+        return false;
+    }
+    VECTOR_PUSH(fp->produce_batches, valid);
     return true;
 }
 
@@ -246,6 +247,18 @@ static void queue_response(FastPath *fp, Connection *connection, const ProduceRe
     connection->pending_requests++;
 }
 
+static void hold_for_permit(FastPath *fp, Connection *connection, const ProduceRequest *request) {
+    PermitRequest wanted = {
+        .name = new_bytes(request->transactional_id.iov_base, request->transactional_id.iov_len),
+        .producer_id = batch_producer_id(request->unpermitted.batch),
+        .epoch = batch_producer_epoch(request->unpermitted.batch),
+        .group = request->unpermitted.partition->segment.group,
+        .version = request->version,
+    };
+    connection->hold = HELD;
+    leave_to_python(fp, LEFTOVER_PERMIT, connection, pack_PermitRequest(wanted));
+}
+
 bool produce_take_request(FastPath *fp, Connection *connection, Reader reader) {
     ProduceRequest request = {.reader = reader, .allowance = connection->allowance};
     if (connection->pending_requests >= MAX_PENDING_REQUESTS || !read_request_header(&request)) {
@@ -256,9 +269,12 @@ bool produce_take_request(FastPath *fp, Connection *connection, Reader reader) {
         if (request.lacks_grant) {
             assert(!connection->ungranted_identity);
             connection->ungranted_identity = new_bytes(request.identity.iov_base, request.identity.iov_len);
+        } else if (request.unpermitted.batch && connection->hold == NOT_HELD) {
+            hold_for_permit(fp, connection, &request);
         }
         return false;
     }
+    connection->hold = NOT_HELD;
     for (size_t i = 0; i < fp->produce_batches.count; i++) {
         accept_batch(fp, &fp->produce_batches.items[i]);
     }

@@ -65,6 +65,7 @@ static void simulate_turn(FastPath *fp, PyObject *arrivals) {
             connection_take_frames(fp, connection);
         }
     }
+    connections_take_resumed(fp);
     turn_end(fp);
 }
 
@@ -86,5 +87,6 @@ PYTHON_FUNCTION(simulate) {
         simulate_turn(fp, arrivals);
         Py_DecRef(arrivals);
     }
+    connections_take_resumed(fp); /* a real wait has at least one turn */
     return wait_end(fp);
 }

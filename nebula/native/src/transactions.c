@@ -1,7 +1,8 @@
 /* Transactions of a leader: their first batches, their markers, and the last stable offset.
 
    1. A batch begins a transaction only with a permit, which Python has from the coordinator
-      (`coordinators/verified_partitions.py`). The permit records that it was used.
+      (`coordinators/verified_partitions.py`). The permit records that it was used. Without one, the request is held
+      while Python asks for it, and goes to Python if that has not helped.
    2. Python requests markers. One that is fenced, or whose partition cannot take it now, is declined and left to
       Python. Python takes over the wait for a marker's commit whenever it takes the partition's progress.
    3. A transaction limits the last stable offset from its first batch until its marker is committed. */

@@ -22,6 +22,7 @@ from nebula.broker.coordinators.transaction_coordinators import (
 )
 from nebula.broker.coordinators.transaction_markers import MARKERS_CALL
 from nebula.broker.coordinators.transaction_shard import RESERVATION_S, TransactionShard
+from nebula.broker.kafka.client_sockets import PERMIT_RETRY_S
 from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.replicas.replica import Appends
 from nebula.cluster.transactions.delegation import MIN_PARTITIONS
@@ -122,7 +123,7 @@ class ClusterTests(SynchronousTestCase):
             self.assertEqual(cost(older, together=True), [3, 2, 0, 0, 0, 2])
             self.assertEqual(cost(newer, together=False), [3, WIDE * 2 // 3, 0, 0, 0, 2])  # one call for each request
 
-    def test_python_handles_one_batch_for_each_leader(self) -> None:
+    def test_python_handles_no_batch(self) -> None:
         """If this failed, Python would append each partition's first batch and its marker, or a permit would outlive its markers."""
         self.patch(native, "EXTENSION", compiled_extension())
         self.patch(reactor, "WITH_FAST_PATH", 1.0)
@@ -134,10 +135,11 @@ class ClusterTests(SynchronousTestCase):
             for newer in (False, True):
                 producer = Producer(scene, f"p{newer}", newer, RecordedTransactions())
                 scene.do(producer._take_over(), *(producer.transact(together=False) for _ in range(4)))
+                scene.run_for(PERMIT_RETRY_S)  # the first transactions of KIP-890 got no permit
                 before, patch = sum(path.produces for path in paths), self.patch(Appends, "end_transaction", None)
                 scene.do(producer.transact(together=False))
                 patch.restore()
-                self.assertEqual(sum(path.produces for path in paths) - before, WIDE - 3, newer)
+                self.assertEqual(sum(path.produces for path in paths) - before, WIDE, newer)
                 self.assertEqual([path.permits for path in paths], [{}] * 3)
 
 

@@ -45,8 +45,8 @@ class SimulatedReactor:
         self._deadline = math.inf
         self._readable: dict[End, None] = {}
         self._is_due = False
-        self._has_synced = False
-        """Whether the next wait has deferred batches to acknowledge."""
+        self._has_work = False
+        """Whether the next wait has deferred batches to acknowledge, or a held request to resume."""
         self._rng = random.Random(str(process.rng.getstate()[1][:4]))
         self.supports_fast_path = native.EXTENSION is not None and self._rng.random() < WITH_FAST_PATH
         self.unrest = self._rng.choice(UNREST)
@@ -95,9 +95,13 @@ class SimulatedReactor:
 
         def deferred_synced() -> None:
             FastPath.deferred_synced(fast_path)
-            self._has_synced = True
+            self._has_work = True
 
-        fast_path.deferred_synced = deferred_synced
+        def resume(fd: int) -> None:
+            FastPath.resume(fast_path, fd)
+            self._has_work = True
+
+        fast_path.deferred_synced, fast_path.resume = deferred_synced, resume
 
     def leaves_to_fast_path(self, end: End) -> bool:
         """Return whether the fast path reads what has arrived. It does so a moment later, together with what arrives until then."""
@@ -115,14 +119,14 @@ class SimulatedReactor:
         """A real reactor waits in the fast path after every event. Here it does so only if there is something to do."""
         if (
             self.fast_path is not None
-            and (self.fast_path.partitions.submitted or self.fast_path.partitions.markers.queued or self._has_synced)
+            and (self.fast_path.partitions.submitted or self.fast_path.partitions.markers.queued or self._has_work)
             and not self._is_due
         ):
             self._is_due = True
             self._process.later(0.0, self._play)
 
     def _play(self) -> None:
-        fast_path, self._is_due, self._has_synced = self.fast_path, False, False
+        fast_path, self._is_due, self._has_work = self.fast_path, False, False
         if fast_path is not None and not fast_path.stopped and self._process.alive:
             self._disturb(fast_path)
             fast_path.prepare()

@@ -38,6 +38,7 @@ from nebula.cluster.producers import ProducerError
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.cluster.transactions import ProducerEpoch, TransactionRefused
 from nebula.model import GroupID, InvalidBatch, NebulaError, Offset, TopicPartition
+from nebula.native.boundary import PermitRequest
 from nebula.raft import Overloaded
 from nebula.records.batch import (
     LOG_APPEND_TIME,
@@ -429,6 +430,11 @@ class TransactionalBatches:
     def holds(self, replica: Replica, producer_id: int) -> bool:
         """Whether a batch of this producer waits for the coordinator."""
         return (replica.group, producer_id) in self._waiting
+
+    async def obtain_permit(self, request: PermitRequest) -> bool:
+        """Ask for the permit of a batch that the fast path holds, and return whether there is one now."""
+        name, asker = request.name.decode(errors="replace"), ProducerEpoch(request.producer_id, request.epoch)
+        return await self._coordinators.obtain_permit(request.group, name, asker, add=request.version >= ADDS_SINCE)
 
     def take(
         self,
