@@ -88,6 +88,16 @@ FILES: Any = os if hasattr(os, "fdatasync") and hasattr(os, "posix_fallocate") e
 """The broker's file calls."""
 
 
+def is_cached(fd: int, offset: int) -> bool:
+    """Whether the byte at `offset` can be read without waiting for the disk. True where the system cannot tell."""
+    try:
+        if LINUX and hasattr(os, "RWF_NOWAIT"):
+            os.preadv(fd, [bytearray(1)], offset, os.RWF_NOWAIT)
+    except OSError as error:
+        return not isinstance(error, BlockingIOError)
+    return True
+
+
 def pread(fd: int, size: int, offset: int) -> bytes:
     """Read at an offset. On Windows this moves the file position, so threads must not share the descriptor."""
     if hasattr(os, "pread"):

@@ -63,6 +63,7 @@ from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.signals import stop
 from nebula.broker.process.stalls import StallProfiler
 from nebula.broker.process.turns import at_turn_end
+from nebula.broker.replicas.catch_up import CatchUpPacer
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.host import TICK, ReplicaHost
@@ -195,6 +196,7 @@ class NebulaNode(MultiService):
             disk=data.disk, directory=data.path, space=data.space, background=data.background, peers=self.peers,
             log_syncs=data.log_syncs, ballot_syncs=data.ballot_syncs, at_turn_end=partial(at_turn_end, self.reactor),
             clock=self.clock.seconds, rng=self.rng, stirred=partial(self._ticks.call_within, TICK),
+            catch_up=CatchUpPacer(self.reactor, self.peers.queued_bytes),
         )  # fmt: skip
         times = RaftSettings(election_timeout=s.election_timeout, heartbeat=s.heartbeat)
         self.jobs, self.surveys, self.searches = (self._thread() for _ in range(3))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula.model import InvariantBroken, Offset, Position, Voter
 from nebula.raft import messages as m
@@ -17,6 +17,13 @@ if TYPE_CHECKING:
 
 MAX_UNCOMMITTED = 64 << 20
 """Bytes that a leader accepts beyond the commit: a group that lost its majority must not grow (scenario 38)."""
+
+
+class ReadBudget(Protocol):
+    """Limits the committed entries that are read for followers. After a refusal, its owner must call `ready` again."""
+
+    def allows(self, follower: Voter) -> bool: ...
+    def spend(self, nbytes: int) -> None: ...
 
 
 class Leader:
@@ -263,8 +270,8 @@ class Leader:
 
     # ── sending ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def send(self) -> None:
-        """Send the heartbeats that are due, and as many appends as the windows allow."""
+    def send(self, budget: ReadBudget | None = None) -> None:
+        """Send the heartbeats that are due, and as many appends as the windows and the `budget` allow."""
         if self.beat_now:
             self.beat_now = False
             raft, start, settled = self.raft, self.raft.tail.log.log_start, self.settled
@@ -275,9 +282,11 @@ class Leader:
         end, latest = self.raft.tail.end(), None
         for voter, progress in self.peers.items():
             if progress.next < end or progress.is_probe_due:
-                latest = self._feed(voter, progress, end, latest)
+                latest = self._feed(voter, progress, end, latest, budget)
 
-    def _feed(self, voter: Voter, progress: Progress, end: Position, latest: m.Append | None) -> m.Append | None:
+    def _feed(
+        self, voter: Voter, progress: Progress, end: Position, latest: m.Append | None, budget: ReadBudget | None
+    ) -> m.Append | None:
         """Send as much as the window allows. `latest` was sent to another peer just now. Most peers are equally far, and get the same."""
         raft = self.raft
         while progress.next < end or progress.is_probe_due:
@@ -291,8 +300,13 @@ class Leader:
                 return latest
             is_empty = progress.state is EMPTY_PROBE_DUE
             if latest is None or latest.prev != progress.next or is_empty or not 0 < latest.run.size <= room:
+                paced_by = budget if progress.next < raft.commit and not is_empty else None
+                if paced_by is not None and not paced_by.allows(voter):
+                    return latest
                 limit = min(room, raft.settings.run_bytes)
                 run = Run((), progress.next, 0) if is_empty else raft.tail.run(progress.next, limit)
+                if paced_by is not None:
+                    paced_by.spend(run.size)
                 latest = m.Append(raft.term, progress.next, run, raft.commit, self.round)
             raft.promise(voter, latest)
             progress.sent(latest.run.end, latest.run.size, raft.now)

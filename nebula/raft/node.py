@@ -28,7 +28,7 @@ from nebula.model import (
 from nebula.raft import messages as m
 from nebula.raft.election import LeaderElector
 from nebula.raft.follower import Follower
-from nebula.raft.leader import Leader
+from nebula.raft.leader import Leader, ReadBudget
 from nebula.raft.membership import Membership
 from nebula.raft.messages import Ballot, RaftMessage
 from nebula.raft.tail import LogView, Tail
@@ -475,13 +475,13 @@ class RaftNode:
         out, self._out = self._out, []
         return out
 
-    def ready(self, *, write: bool = True) -> Ready:
+    def ready(self, *, write: bool = True, budget: ReadBudget | None = None) -> Ready:
         """Collect the pending effects (see `Ready` for the order they are carried out in).
 
         Without `write` the log is only cut, because its disk is full, and what is to be written stays pending.
         """
         if self.lead is not None:
-            self.lead.send()
+            self.lead.send(budget)
         out = self.answer()
         ballot = self.ballot if self.ballot is not self._durable and self.ballot is not self._asked else None
         if ballot is not None:

@@ -50,7 +50,7 @@ class ImmediateBackground:
 
 
 class LogJobs:
-    """The jobs of one log. There are few: at most one checkpoint, one start record, and `Sealed.UNWRITTEN` indexes."""
+    """The jobs of one log. There are few: at most one checkpoint, one start record, one deletion, and `Sealed.UNWRITTEN` indexes."""
 
     def __init__(self, background: Background) -> None:
         self._background = background

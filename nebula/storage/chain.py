@@ -131,6 +131,18 @@ class Chain:
         except CorruptLog as corruption:
             self.report_corruption(str(corruption))
 
+    def sealed_range(self, offset: Offset, max_bytes: int) -> tuple[File, int, int] | None:
+        """The file that a read at `offset` needs, and about where the read begins and ends in it. None unless it is a sealed segment.
+
+        :raises CorruptLog: the segment cannot be opened. That is not reported here.
+        """
+        if not self.rows[0].base.offset <= offset < self.rows[-1].base.offset:
+            return None
+        segment = self.rows[bisect_right(self.rows, offset, key=lambda s: s.base.offset) - 1]
+        file, index = self._sealed.get(segment)
+        start = index.by_offset(offset).at
+        return file, start, min(segment.size, start + max_bytes)
+
     def locate(self, number: int, position: Position) -> tuple[int, FoundBatch | None]:
         """Where the batch after `position` begins in its segment's file. If `position` is inside a filler, also returns that filler."""
         segment, (file, index) = self.rows[number], self.view(number)
@@ -342,12 +354,14 @@ class Chain:
         self.sync_names()
         self.active = opened
 
-    def drop_before(self, position: Position) -> None:
-        """Delete the segments that lie wholly before `position`, but never the last one."""
+    def drop_before(self, position: Position) -> list[Position]:
+        """Drop the segments that lie wholly before `position`, but never the last one. Return their bases, for `retire`."""
+        dropped = []
         while len(self.rows) > 1 and self.rows[0].end <= position:
             self._unsynced.forget(self.rows[0])
-            self._sealed.remove(self.rows.pop(0).base)
+            dropped.append(self.rows.pop(0).base)
         self.cursors.clear()
+        return dropped
 
     def replace(self, old: Sequence[Segment], new: Segment, index: SparseIndex, path: str) -> None:
         """Replace the segments `old` by one whose file is at `path`. Its name is durable after `sync_names`."""
@@ -368,6 +382,11 @@ class Chain:
         """Remove the files of segments that are not in the chain any more."""
         for base in bases:
             self._sealed.remove(base)
+
+    def retire_soon(self, bases: Sequence[Position]) -> None:
+        """Like `retire`, in the background. Only for segments before the durable start, which recovery removes too."""
+        if bases:
+            self._sealed.remove_soon(bases)
 
     def sync_names(self) -> None:
         """Make the segments' names durable, here and now."""

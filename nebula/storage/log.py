@@ -562,7 +562,7 @@ class Compaction:
 
 
 SLICE_SEGMENTS = 8
-"""How many segments are deleted at once: each is an unlink on the reactor's thread."""
+"""How many segments are deleted at once. Each unlink delays the other work of its thread."""
 
 
 class LogStart:
@@ -639,14 +639,14 @@ class LogStart:
         self._durability.commit(start.position)
         if self._checkpoints.written < start.position:  # a checkpoint after the start is still good for the rest
             self._checkpoints.move_soon(0)
-        self._chain.drop_before(start.position)
+        self._chain.retire_soon(self._chain.drop_before(start.position))
 
     def move(self, start: StartRecord) -> None:
         """Write `start`, and delete what lies before it. Durable when this returns. The log's jobs must be settled."""
         self._files.disk.replace_file(self._files.layout.start, self._prepare(start))
         self._outline.begin(start)
         self._checkpoints.move(max(start.position, self._durability.sure))
-        self._chain.drop_before(start.position)
+        self._chain.retire(self._chain.drop_before(start.position))
 
     def _prepare(self, start: StartRecord) -> bytes:
         """Check and encode the start record, and sync the log up to it.

@@ -65,6 +65,7 @@ from tests.mutants.fitness import FITNESS
 from tests.mutants.journal import JOURNAL
 from tests.mutants.markers import MEMBERS_IN_MARKERS
 from tests.mutants.mutation import Mutant
+from tests.mutants.pacing import PACING
 from tests.mutants.schedules import SCHEDULES
 from tests.mutants.stalls import STALLS
 from tests.mutants.steady import STEADY
@@ -492,6 +493,7 @@ MUTANTS = (
     *SCHEDULES,
     *STEADY,
     *SUBMISSIONS,
+    *PACING,
     *DEFERRED,
     *STALLS,
     *TIERS,

@@ -38,10 +38,19 @@ class MovingTests(SynchronousTestCase):
         job.done(None)
         self.assertEqual([self.disk.operations.get(kind) for kind in ("sync", "sync_dir", "replace")], synced)
         self.assertEqual((self.log.beginning.is_moving, self.log.start()), (False, self.start.position))
-        self.assertLess(len(self.disk.files()), len(files))
+        self.assertEqual(self.disk.files(), files)
         self.background.run()
+        self.assertLess(len(self.disk.files()), len(files))
         for log in (self.log, reopen(self.disk)):
             self.assertEqual((log.start_record(), content(log)), (self.start, joined(self.entries[13:])))
+
+    def test_a_close_finishes_the_deletion(self) -> None:
+        """Broken: deleted records stay on the disk until the next start."""
+        files = self.disk.files()
+        self.move()
+        self.background.work().done(None)
+        self.log.close()
+        self.assertIn(min(name for name in files if name.endswith(".log")), set(files) - set(self.disk.files()))
 
     def after(self, worked: bool) -> StartRecord:
         """The start record that the next start of the node finds."""

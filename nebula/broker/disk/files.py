@@ -101,6 +101,10 @@ class RealFile:
             have += len(more)
         return b"".join(parts)
 
+    def is_cached(self, at: int) -> bool:
+        """Whether the byte at `at` is in the page cache."""
+        return self._disk.system.is_cached(self._fd if self._fd >= 0 else self._again(), at)
+
     def pwritev(self, buffers: Sequence[Buffer], at: int) -> int:
         """Write all `buffers`, uncopied, one behind the other at `at`; their total size."""
         if len(buffers) <= IOV_MAX:

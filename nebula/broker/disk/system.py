@@ -23,7 +23,7 @@ from typing import Any, Protocol, TypeVar
 from nebula.broker.process.jobs import JobRunner, JobThread, ThreadedReactor, Worker
 from nebula.buckets import NODE_RETRIES, ObjectStore, open_bucket
 from nebula.model import Buffer
-from nebula.platforms import FILES
+from nebula.platforms import FILES, is_cached
 
 # syncfs(2), which Python does not have: everything written to one file system, durable at once.
 #
@@ -208,6 +208,7 @@ class System(Protocol):
         """See `syncfs.syncfs_from_now`."""
 
     def start_writeback(self, fd: int) -> None: ...
+    def is_cached(self, fd: int, offset: int) -> bool: ...
     def allowed(self) -> int:
         """How many descriptors this process may have."""
 
@@ -240,6 +241,7 @@ class RealSystem:
     syncfs, syncfs_from_now, allowed = staticmethod(syncfs), staticmethod(syncfs_from_now), staticmethod(allowed)
     monotonic, time, sleep = staticmethod(time.monotonic), staticmethod(time.time), staticmethod(time.sleep)
     get_ident, start_writeback = staticmethod(threading.get_ident), staticmethod(start_writeback)
+    is_cached = staticmethod(is_cached)
 
     def flock(self, fd: int) -> None:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

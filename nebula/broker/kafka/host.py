@@ -54,6 +54,7 @@ from nebula.broker.kafka.partition_servers import FollowerReads, PartitionServer
 from nebula.broker.kafka.pattern_topics import PatternTopics
 from nebula.broker.kafka.publish import DeadLetters, InProcessPublisher
 from nebula.broker.kafka.quotas import ClientQuotas
+from nebula.broker.kafka.read_ahead import ReadAhead
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.kafka.server import NodeServer, client_limits
 from nebula.broker.process.clock import Clock, DatedClock
@@ -112,6 +113,7 @@ class ServiceHost:
         )
         sessions = Sessions(random.SystemRandom(), time.monotonic)
         self.fetches = FetchHandover(cluster, replicas, self.authorizer, self.quotas, sessions, settings.rack)
+        self._read_ahead = ReadAhead(jobs(), reactor)
         self.backlog = PublishQueues(reactor)
         self.topic_metadata = TopicMetadataCache(cluster, replicas)
         self.share_sessions = ShareSessions(self._session_ended)
@@ -195,7 +197,9 @@ class ServiceHost:
         return [
             placement,
             quorum,
-            FetchApi(cluster, replicas, partitions, authorizer, quotas, self.follower_reads, self.fetches.sessions, self.turns),
+            FetchApi(
+                cluster, replicas, partitions, authorizer, quotas, self.follower_reads, self.fetches.sessions, self.turns, self._read_ahead,
+            ),
             LogApi(cluster, replicas, partitions, self.settings, reactor, self.turns),
             MetadataApi(cluster, replicas, partitions, authorizer, topics, self.identity, self.topic_metadata, self.turns),
             TopicApi(cluster, authorizer, quotas, topics, self.settings),

@@ -12,6 +12,6 @@ of all replicas, in an order that must not change.
 - `dormancy`: thousands of idle groups that cost nothing. `election_queue`: how they find a new leader. `presence`: node heartbeats.
   `steady`: groups that stay dormant while records flow. `confirmation`: whether this node still leads them. `rounds`: visits all
   replicas, a few at a time.
-- `repair`: repairs corrupt replicas. `samples`: figures for metrics.
+- `repair`: repairs corrupt replicas. `catch_up`: paces the reads for followers that are behind. `samples`: figures for metrics.
 - `host`: assembles the package for the node, the simulator and the tests. `environment`: their dependencies, real or simulated.
 """

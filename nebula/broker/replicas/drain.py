@@ -104,6 +104,7 @@ class Drain:
         self._after: deque[Callable[[], None]] = deque()
         self.send = environment.peers.send
         self.space = environment.space
+        self.catch_up = environment.catch_up
         self.level = environment.level
         self._votes: list[tuple[Replica, Any]] = []
         self._writes: Writes = {}

@@ -10,6 +10,7 @@ from typing import Any, NotRequired, Protocol, TypedDict
 from twisted.internet.defer import Deferred
 
 from nebula.broker.disk.space import DiskSpace, Unlimited
+from nebula.broker.replicas.catch_up import CatchUpPacer
 from nebula.levels import FinalizedLevel
 from nebula.model import GroupID, NodeName, Position, Voter
 from nebula.records.entries import StartRecord
@@ -124,6 +125,7 @@ class ReplicaEnvironment:
     journal: JournalSettings = field(default_factory=JournalSettings)
     level: FinalizedLevel = field(default_factory=FinalizedLevel)
     """The finalized cluster level: the formats that all nodes can read."""
+    catch_up: CatchUpPacer | None = None
     verify: bool = False
     """Read every byte of a log at a start, instead of believing its checkpoint."""
 

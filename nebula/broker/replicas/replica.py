@@ -425,7 +425,10 @@ class Replica(ReplicaState):
         # A batch counts in the producer state as soon as the leader accepts it. A leader that is deposed in the same
         # reactor turn may drop it unwritten, and then no truncation of the log signals the loss.
         lost = raft.lead is None and not raft.tail.contains(self.producers.end)
-        ready = raft.ready(write=not drain.shut(self))
+        pacer = drain.catch_up if self.tp is not None else None
+        ready = raft.ready(write=not drain.shut(self), budget=pacer)
+        if pacer is not None:
+            pacer.retry_if_refused(self._resume_catch_up)
         for to, message in ready.messages:
             drain.send(to, self.group, message)
         if ready.ballot is not None:
@@ -447,6 +450,10 @@ class Replica(ReplicaState):
         self.advance(ready.commit if not self.short else min(ready.commit, self.log.end()))
         waits = self._rounds or self.appends.strict or self.start_agreement.waited_for
         self.unusual = bool(self.unusual or self.short or self._machine or waits)
+
+    def _resume_catch_up(self) -> None:
+        if self.leads:
+            self.recheck()
 
     def write(self, entries: list[Entry], drain: Drain) -> None:
         """Write entries that Raft has accepted. If the disk is full, they become pending again."""

@@ -33,6 +33,7 @@ class FakePartition:
     """A leader with `high` batches of one record each."""
 
     serving = leads = True
+    stopped = False
     term = 1
     log_start = 0
 
@@ -47,7 +48,9 @@ class FakePartition:
         self.watchers: list[Callable[[], None]] = []
         self.watch = self.watchers.append
         self.unwatch = self.watchers.remove
-        self.log = SimpleNamespace(epoch_end=lambda term: (term, self.high))
+        self.log = SimpleNamespace(
+            epoch_end=lambda term: (term, self.high), chain=SimpleNamespace(sealed_range=lambda *_: None)
+        )
         self.fetched = Traffic()
         self.producers = SimpleNamespace(last_stable=lambda high: high)
         self.read_failed = self.told.append
@@ -103,6 +106,18 @@ class FetchTestCase(SynchronousTestCase):
         answer = self.successResultOf(outcome) if isinstance(outcome, Deferred) else outcome
         self.assertEqual(answer["error_code"], 0)
         return {row["partition_index"]: row for topic in answer["responses"] for row in topic["partitions"]}
+
+
+class LargeFetchTests(FetchTestCase):
+    def test_a_turn_reads_one_slice(self) -> None:
+        """If this failed, a response of 50 MB would stop the node for as long as it takes to read and verify it."""
+        self.patch(fetch, "SLICE_BYTES", 2 * len(BATCH))
+        for part in self.parts:
+            part.high = 1
+        outcome = self.ask(dict.fromkeys(range(4), 0))
+        self.assertEqual([part.reads for part in self.parts], [1, 1, 0, 0])
+        self.clock.advance(0)
+        self.assertEqual([len(row["records"]) for row in self.rows(outcome).values()], [1] * 4)
 
 
 class SlicedTests(FetchTestCase):

@@ -40,6 +40,7 @@ class Process:
         )  # fmt: skip
         self.files: FileCalls = machine.files
         self.start_writeback: Callable[[int], None] = lambda _fd: None
+        self.is_cached: Callable[[int, int], bool] = lambda _fd, offset: offset % 4 != 1
         self.spent = 0.0
         """Seconds that the present event has taken until now."""
         self._busy_until = 0.0

@@ -15,6 +15,7 @@ from nebula.broker.kafka.fetch_sessions import FetchedPartition, FetchedTopic, S
 from nebula.broker.kafka.long_poll import LongPoll
 from nebula.broker.kafka.partition_servers import NOBODY, FollowerReads, PartitionServers, confirm_leadership, epoch_end
 from nebula.broker.kafka.quotas import ClientQuotas
+from nebula.broker.kafka.read_ahead import ReadAhead
 from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
 from nebula.broker.kafka.rows import all_done
 from nebula.broker.process.turns import Turns
@@ -22,7 +23,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
-from nebula.model import Offset
+from nebula.model import Offset, TopicPartition
 from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import bodies, errors
 
@@ -35,6 +36,8 @@ ENDPOINTS = 16
 MOVED = (errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH)
 SLICE_US, QUIET_US, EXAMINE_US, READ_US = 10_000, 1, 10, 40
 """The approximate budget of an attempt per reactor turn, and the costs of a quiet partition, of examining one, and of reading records."""
+SLICE_BYTES = 512 << 10
+"""Bytes of records that use up the budget of a reactor turn. A consumer that is far behind is in no hurry."""
 MAX_KEPT_PARTITIONS = 5000
 """A connection keeps the partitions of its latest request without a session up to this number: a few megabytes."""
 NONE: bodies.FetchResponsePartitions = {
@@ -45,6 +48,8 @@ NONE: bodies.FetchResponsePartitions = {
 
 AttemptResult = tuple["bodies.FetchResponse", bool]
 """The current response, and whether it may be sent without waiting."""
+AttemptStep = AttemptResult | Deferred[None]
+"""The result of an attempt, or an event that it waits for."""
 
 
 class FetchAttempts:
@@ -86,26 +91,26 @@ class FetchAttempts:
         self._caller.connection.at_close.add(self._abandon)
         steps = self._attempt()
         outcome = next(steps)
-        if outcome is not None and outcome[1]:
+        if not isinstance(outcome, Deferred) and outcome[1]:
             return self._checked(outcome[0])
         poll = LongPoll(self._api.turns, self._caller.connection, self._again, self._checked)
-        first = None if outcome is not None else Deferred.fromCoroutine(self._first_in_turns(steps))
+        first = Deferred.fromCoroutine(self._first_in_turns(outcome, steps)) if isinstance(outcome, Deferred) else None
         return poll.wait([self._session], self._body["max_wait_ms"], first).addErrback(self._failed)
 
-    async def _first_in_turns(self, steps: Iterator[AttemptResult | None]) -> AttemptResult:
+    async def _first_in_turns(self, outcome: AttemptStep, steps: Iterator[AttemptStep]) -> AttemptResult:
         """Finish a long first attempt. Later requests wait, because a session advances only once the response is sent."""
         with requests_paused(self._caller.connection):
-            return await self._in_turns(steps)
+            return await self._in_turns(outcome, steps)
 
     def _again(self, last: bool) -> AttemptResult | Deferred[AttemptResult]:
         self._expired = last
         steps = self._attempt()
-        return next(steps) or Deferred.fromCoroutine(self._in_turns(steps))
+        outcome = next(steps)
+        return Deferred.fromCoroutine(self._in_turns(outcome, steps)) if isinstance(outcome, Deferred) else outcome
 
-    async def _in_turns(self, steps: Iterator[AttemptResult | None]) -> AttemptResult:
-        outcome = None
-        while outcome is None:
-            await self._api.turns.next()
+    async def _in_turns(self, outcome: AttemptStep, steps: Iterator[AttemptStep]) -> AttemptResult:
+        while isinstance(outcome, Deferred):
+            await outcome
             outcome = next(steps)
         return outcome
 
@@ -148,8 +153,8 @@ class FetchAttempts:
         self._abandon()
         return failure
 
-    def _attempt(self) -> Iterator[AttemptResult | None]:
-        """Examine the partitions that are not quiet. Yields None whenever other work should run, and finally the outcome."""
+    def _attempt(self) -> Iterator[AttemptStep]:
+        """Examine the partitions that are not quiet. Yields a Deferred whenever other work should run, and finally the outcome."""
         self._offset_errors = []
         self._more = False
         session = self._session
@@ -162,8 +167,9 @@ class FetchAttempts:
             topic, is_refused = self._resolve(fetched)
             rows: list[bodies.FetchResponsePartitions] = []
             for part in list((fetched.changed if self._incremental else fetched.partitions).values()):
-                if work >= SLICE_US:
-                    yield None
+                loading = None if is_refused or part.quiet_row else self._read_ahead(topic, part.asked, left - total)
+                if loading is not None or work >= SLICE_US:
+                    yield loading or self._api.turns.next()
                     topic, is_refused = self._resolve(fetched)
                     work = 0
                     is_long = True
@@ -173,7 +179,7 @@ class FetchAttempts:
                     continue
                 row, size = (_refusal(part), 0) if is_refused else self._examine(topic, part, left - total, total == 0)
                 total += size
-                work += EXAMINE_US + READ_US if size else EXAMINE_US
+                work += EXAMINE_US + READ_US + size * SLICE_US // SLICE_BYTES if size else EXAMINE_US
                 if not self._incremental or _has_changed(part, row):
                     rows.append(row)
                     reported.append((part, row))
@@ -190,9 +196,16 @@ class FetchAttempts:
         if self._version >= ENDPOINTS and any(code in MOVED for code in failed):
             response["node_endpoints"] = self._api.partitions.brokers(self._caller)
         if is_long:  # recording and encoding a long response needs its own reactor turn
-            yield None
+            yield self._api.turns.next()
         is_enough = self._more or total >= self._min_bytes or self._body["max_wait_ms"] <= 0
         yield response, bool(failed) or is_enough or not session.size
+
+    def _read_ahead(self, topic: Topic | None, part: bodies.FetchRequestPartitions, left: int) -> Deferred[None] | None:
+        replica = self._api.replicas.by_name.get(TopicPartition(topic.name, part["partition"])) if topic else None
+        limit = min(left, part["partition_max_bytes"])
+        if replica is None or replica.stopped or limit <= 0:
+            return None
+        return self._api.read_ahead.load(replica, part["fetch_offset"], limit)
 
     def _resolve(self, fetched: FetchedTopic) -> tuple[Topic | None, bool]:
         """Return the cluster's topic, and whether the client may not read it."""
@@ -353,6 +366,7 @@ class FetchApi:
     follower_reads: FollowerReads
     sessions: Sessions
     turns: Turns
+    read_ahead: ReadAhead
 
     def fetch(
         self, body: bodies.FetchRequest, version: int, caller: Caller

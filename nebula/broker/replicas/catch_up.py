@@ -1,0 +1,69 @@
+"""CatchUpPacer: limits the committed records that a node's leaders read from disk for followers that are behind.
+
+Each partition has its own window, so a node that is rebuilt would otherwise get several megabytes of every partition in one reactor turn.
+Records that are not committed yet are never delayed, and neither is the controller's log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import islice
+
+from nebula.broker.process.clock import Clock
+from nebula.model import Voter
+
+SLICE_BYTES, PAUSE_S = 1 << 20, 0.002
+"""The bytes after which the reactor does other work, and for how long."""
+MAX_SLICES = 8
+"""A longer pause earns up to so many slices. Otherwise a follower could not catch up with a leader whose turns are long."""
+MAX_QUEUED_BYTES = 4 << 20
+"""Nothing is read for a node while its connection has this much to send."""
+RESUMED_PER_PAUSE = 8
+
+
+class CatchUpPacer:
+    """Implements Raft's `ReadBudget` for all replicas of a node."""
+
+    def __init__(self, clock: Clock, queued_bytes: Callable[[Voter], int]) -> None:
+        self._clock = clock
+        self._queued_bytes = queued_bytes
+        self._left = SLICE_BYTES
+        self._is_pausing = False
+        self._refused: list[Voter] = []
+        self._waiting: dict[Voter, dict[Callable[[], None], None]] = {}
+        """For each follower, the calls that resume its leaders, the longest waiting first."""
+
+    def allows(self, follower: Voter) -> bool:
+        if self._left > 0 and self._queued_bytes(follower) < MAX_QUEUED_BYTES:
+            return True
+        self._refused.append(follower)
+        return False
+
+    def spend(self, nbytes: int) -> None:
+        self._left -= nbytes
+        if self._left <= 0:
+            self._pause()
+
+    def retry_if_refused(self, resume: Callable[[], None]) -> None:
+        """Call `resume` later if a read was refused since the previous call."""
+        while self._refused:
+            self._waiting.setdefault(self._refused.pop(), {})[resume] = None
+            self._pause()
+
+    def _pause(self) -> None:
+        if not self._is_pausing:
+            self._is_pausing = True
+            self._clock.callLater(PAUSE_S, self._resume, self._clock.seconds())
+
+    def _resume(self, paused_at: float) -> None:
+        self._is_pausing = False
+        self._left = SLICE_BYTES * min(MAX_SLICES, max(1, int((self._clock.seconds() - paused_at) / PAUSE_S)))
+        for follower, calls in list(self._waiting.items()):
+            if self._queued_bytes(follower) < MAX_QUEUED_BYTES:
+                for resume in list(islice(calls, RESUMED_PER_PAUSE)):
+                    del calls[resume]
+                    resume()
+            if not calls:
+                del self._waiting[follower]
+        if self._waiting:
+            self._pause()

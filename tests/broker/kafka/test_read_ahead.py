@@ -1,0 +1,72 @@
+"""Fetches of records that are not in the page cache."""
+
+from __future__ import annotations
+
+from tempfile import TemporaryDirectory
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.disk.files import RealFile
+from nebula.broker.kafka.read_ahead import TIMEOUT_S
+from nebula.records.batch import read_header
+from tests.broker.replicas.test_hotpath import TOPIC, Leader, batch
+
+
+class ReadAheadTests(SynchronousTestCase):
+    """A log with offset 0 in a sealed segment, and offset 1 in the active one. Nothing is cached, and the test runs the jobs."""
+
+    def setUp(self) -> None:
+        self.node = node = Leader(self.enterContext(TemporaryDirectory()))
+        self.addCleanup(node.replica.log.close)
+        for value in (b"old", b"new"):
+            node.replica.roll()
+            records = batch(value)
+            node.replica.append_then(records, read_header(records), lambda *_outcome: None)
+            node.run()
+            node.acknowledge()
+        self.jobs, self.reads, pread = [], [], RealFile.pread
+        self.patch(node.broker._read_ahead._jobs, "run", lambda *job: self.jobs.append(job))
+        self.patch(RealFile, "is_cached", lambda _file, _at: False)
+        node.replica.log.chain.sealed_range(0, 1)  # loads the index
+        self.patch(RealFile, "pread", lambda file, *span: self.reads.append(span) or pread(file, *span))
+
+    def fetch(self, offset: int):
+        topics = [
+            {"topic": TOPIC, "partitions": [{"partition": 0, "fetch_offset": offset, "partition_max_bytes": 1000}]}
+        ]
+        body = {"max_wait_ms": 0, "min_bytes": 1, "max_bytes": 1000, "isolation_level": 0, "topics": topics}
+        return self.node.ask("Fetch", 11, body)
+
+    def records(self, outcome) -> bytes:
+        self.node.clock.advance(0)
+        response = outcome if isinstance(outcome, dict) else self.successResultOf(outcome)
+        return b"".join(response["responses"][0]["partitions"][0]["records"])
+
+    def test_the_thread_reads_first(self) -> None:
+        """If this failed, a replay would make producers wait for the disk, or get empty responses without a maximum wait."""
+        outcome = self.fetch(0)
+        self.node.clock.advance(0)
+        self.assertEqual(self.reads, [])
+        ((job, done),) = self.jobs
+        list(job)
+        self.assertEqual(self.reads, [(len(batch(b"old")), 0)])
+        done(None, None)
+        self.assertIn(b"old", self.records(outcome))
+
+    def test_a_late_job_is_not_waited_for(self) -> None:
+        """If this failed, a read that hangs would block consumers while their node looks healthy."""
+        outcome = self.fetch(0)
+        self.node.clock.advance(TIMEOUT_S)
+        self.assertIn(b"old", self.records(outcome))
+        self.reads.clear()
+        ((job, done),) = self.jobs
+        list(job)
+        done(None, None)
+        self.assertEqual(self.reads, [])
+
+    def test_recent_and_cached_records_need_no_job(self) -> None:
+        """If this failed, every fetch would wait for a thread."""
+        self.assertIn(b"new", self.records(self.fetch(1)))
+        self.patch(RealFile, "is_cached", lambda _file, _at: True)
+        self.assertIn(b"old", self.records(self.fetch(0)))
+        self.assertEqual(self.jobs, [])
