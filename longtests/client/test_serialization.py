@@ -177,6 +177,35 @@ class RegistryTests(TestCase):
         self.assertEqual(client.serializer("open", first).schema_id, open_id)
         self.assertNotEqual(client.serializer("open", create_model("Renamed", id=(int, ...))).schema_id, open_id)
 
+    def test_a_model_with_other_fields(self) -> None:
+        """If this failed, a program of 0.3.0 that writes a subclass or a larger dict would fail, or lose those fields."""
+        order = create_model("Order", id=(int, ...))
+        gift, fields = create_model("Gift", __base__=order, note=(str, ...)), {"id": 1, "note": "for Ada"}
+        encode = self.client.serializer("orders-value", order)
+        for value in (gift(**fields), fields):
+            self.assertEqual(self.client.decode(record_of(encode(value))), fields)
+
+    def test_nested_models_gain_fields_twice(self) -> None:
+        """If this failed, a third release or a rollback could not start, or a wrong value or an incompatible model would pass."""
+
+        def release(config=None, **fields):
+            line = create_model("Line", __config__=config, sku=(str, ...), **fields)
+            return create_model("Order", __config__=config, lines=(list[line], ...), **fields)
+
+        serializer = self.client.serializer
+        models = [release(), release(note=(str, "")), release(note=(str, ""), count=(int, 1))]
+        ids = [serializer("open", model).schema_id for model in models]
+        self.assertEqual(len(set(ids)), 3)
+        for register in (True, False):
+            self.assertEqual([serializer("open", model, register=register).schema_id for model in models], ids)
+        self.assertRaises(InvalidRecord, serializer("open", models[2]), {"lines": [], "count": "many"})
+        for incompatible in (release(total=(int, ...)), create_model("Order", lines=(int, 0))):
+            self.assertRaises(SchemaRefused, serializer, "open", incompatible)
+        closed = ConfigDict(json_schema_extra={"additionalProperties": False})
+        serializer("closed", release(closed))
+        serializer("closed", release(closed, note=(str, "")))
+        self.assertRaises(SchemaRefused, serializer, "closed", release(closed, note=(int, 0)))
+
     def test_a_reader_schema(self) -> None:
         """If this failed, `decode` would not apply the aliases of the program's own schema."""
         old, new = (

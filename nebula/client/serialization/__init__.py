@@ -3,6 +3,7 @@
     `methods`       `serializer` and `decode` of the three clients
     `registry`      HTTP requests to the registry, and a cache of its schemas
     `serializers`   `Serializer`, and decoding of records
+    `model_schemas` lets a pydantic model's schema gain fields
     `avro_writer`, `json_writer`, `protobuf_writer`    encode a value of each kind
 
 `nebula.schemas` parses schemas and decodes. The writers need the extra `schemas`, and are imported on first use.

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, overload
 from nebula.client.core.building import Message
 from nebula.client.core.instances import classes_of, instance_of, parsed_json
 from nebula.client.core.values import refused
+from nebula.client.serialization.model_schemas import with_untyped_additions
 from nebula.errors.client import InvalidRecord, SchemaRefused, UndecodableRecord
 from nebula.records.branches import BRANCH_KEY
 
@@ -105,36 +106,31 @@ class SchemaRegistrar:
             return self._of_model(subject, schema, _checked_references(references), message)
         else:
             body = {**_schema_body(schema, kind), "references": _checked_references(references)}
-        return self._of_body(subject, body, message, self._register)
+        # The writer comes first, so that nothing unusable is registered.
+        write = writer_of(self._registry, body, message, self._deadline)
+        return Serializer(subject, self._id_of(subject, body), write)
 
     def _of_model(self, subject: str, model: Any, references: list[Reference], message: str | None) -> Serializer:
-        """A serializer for a pydantic model's JSON Schema, closed to other properties: only then may a later version add one.
-
-        A subject that has the open schema, or accepts only that, keeps it.
-        """
+        """A serializer for a pydantic model's JSON Schema. If the subject refuses that, new optional fields are registered untyped."""
         schema = model.model_json_schema(mode="serialization")
-        is_open, closed = (
-            {"schemaType": "JSON", "schema": json.dumps(each), "references": references}
-            for each in (schema, _closed(schema))
-        )
-        with suppress(SchemaRefused):
-            return self._of_body(subject, is_open, message, False)
+        body = {**_schema_body(schema, "json"), "references": references}
+        write = writer_of(self._registry, body, message, self._deadline)
         try:
-            return self._of_body(subject, closed, message, self._register)
+            return Serializer(subject, self._id_of(subject, body), write)
         except SchemaRefused:
-            if not self._register:
-                raise
             with suppress(SchemaRefused):
-                return self._of_body(subject, is_open, message, True)
+                latest = self._registry.text_of(
+                    self._registry.version(subject, "latest", self._deadline), self._deadline
+                )
+                if latest.kind == "JSON":
+                    body |= _schema_body(with_untyped_additions(schema, json.loads(latest.text)), "json")
+                    return Serializer(subject, self._id_of(subject, body), write)
             raise
 
-    def _of_body(self, subject: str, body: Mapping[str, Any], message: str | None, register: bool) -> Serializer:
-        write = writer_of(
-            self._registry, body, message, self._deadline
-        )  # first, so that nothing unusable is registered
-        if register:
-            return Serializer(subject, self._registry.register(subject, body, self._deadline), write)
-        return Serializer(subject, self._registry.look_up(subject, body, self._deadline)[0], write)
+    def _id_of(self, subject: str, body: Mapping[str, Any]) -> int:
+        if self._register:
+            return self._registry.register(subject, body, self._deadline)
+        return self._registry.look_up(subject, body, self._deadline)[0]
 
     def _generated(self, file: Any) -> dict[str, Any]:
         """The schema of a generated Protobuf file. As with Confluent's serializers, each import is a subject named by its path."""
@@ -150,12 +146,6 @@ class SchemaRegistrar:
             "schema": base64.b64encode(file.serialized_pb).decode(),
             "references": references,
         }
-
-
-def _closed(schema: dict[str, Any]) -> dict[str, Any]:
-    """A model's JSON Schema in which it and the models within it allow no other properties, unless they say so themselves."""
-    inner = {"$defs": {name: _closed(each) for name, each in schema["$defs"].items()}} if "$defs" in schema else {}
-    return ({"additionalProperties": False} if "properties" in schema else {}) | schema | inner
 
 
 def _schema_body(schema: Any, kind: str | None) -> dict[str, Any]:
