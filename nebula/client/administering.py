@@ -433,6 +433,7 @@ class Administration:
         """Add ACLs. Adding one that already exists is not an error.
 
         :raises nebula.errors.InvalidRequest: an ACL can never match anything. The others are still added.
+        :raises nebula.errors.InvalidArgument: a field is invalid, such as an unknown operation. Nothing is added.
         """
         rules = list(acls)
         return await self._ask(lambda deadline: self._core.acls.add(rules, deadline), timeout)

@@ -42,6 +42,7 @@ from nebula.client.core.values import (
     flag,
     mapping,
     offsets,
+    one_of,
     partition_name,
     partition_names,
     refused,
@@ -108,12 +109,7 @@ def _acks(name: str, value: Any) -> int:
 
 
 def _one_of(*words: str) -> Check:
-    def check(name: str, value: Any) -> str:
-        if not isinstance(value, str) or value not in words:
-            raise refused(name, value, f"one of {', '.join(words)}")
-        return value
-
-    return check
+    return lambda name, value: one_of(name, value, words)
 
 
 def _names(name: str, value: Any) -> list[str]:

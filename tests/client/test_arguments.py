@@ -15,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import client
 from nebula.client import NebulaClient, Records, Settings, aio, deferred
 from nebula.client.checked_calls import CHECKS, ConsumeArguments, SettingArguments, check_of
+from nebula.client.core.acls import Acl, AclFilter
 from nebula.client.core.batches import outgoing, outgoing_rows
 from nebula.client.core.building import Message
 from nebula.client.core.field_texts import field_texts
@@ -59,6 +60,18 @@ class ValueTests(SynchronousTestCase):
         """Broken: a number from a DataFrame would be refused, or text and truth values would count as numbers."""
         self.assertEqual([whole("size", each) for each in (7, 7.0, Whole(), Decimal(7).__int__())], [7] * 4)
         self.refused(whole, "7", 7.5, True, None, math.nan, math.inf, 1 << 40, [7])
+
+    def test_acls(self) -> None:
+        """Broken: a mistyped ACL or filter would raise a KeyError that names neither the field nor its valid values."""
+        admin, acl = self.enterContext(NebulaClient(NOBODY)), Acl("User:alice", "read", "topic", "orders")
+        wrong = {"operation": "ALL", "kind": "queue", "allow": "deny", "principal": 7, "name": ["a"], "host": 1}
+        for name, value in wrong.items():
+            self.assertRaisesRegex(InvalidArgument, f"{name} is ", admin.add_acls, [acl, acl._replace(**{name: value})])
+        for name, value in (wrong | {"pattern": "prefixed"}).items():
+            self.assertRaisesRegex(InvalidArgument, f"{name} is ", admin.remove_acls, AclFilter(**{name: value}))
+        self.assertRaisesRegex(InvalidArgument, "one of any, all, read", admin.acls, AclFilter(operation="ALL"))
+        self.assertRaisesRegex(InvalidArgument, "should be an Acl,", admin.add_acls, acl)
+        self.assertRaisesRegex(InvalidArgument, "should be an AclFilter", admin.remove_acls, acl)
 
     def test_seconds(self) -> None:
         """Broken: a timeout that is over would be refused, or one of a wrong type would be noticed in another thread."""

@@ -49,7 +49,7 @@ async def copy_acls(
     for acl in acls:
         try:
             wanted.add(parse_rule(acl_fields(acl)))
-        except (NebulaError, KeyError) as error:
+        except NebulaError as error:
             notes.append(f"the ACL {' '.join(map(str, acl))} is not copied: {error}")
     # A denial is added before, and removed after, the permissions that it restricts.
     added = sorted(wanted - access.acls.rules, key=lambda rule: rule.allow)

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from nebula.client.core.apis import CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.field_texts import fields_in_help
+from nebula.client.core.values import flag, one_of, refused, text
 from nebula.errors.client import ClientError, from_kafka
 
 OPERATIONS = {
@@ -92,10 +93,10 @@ class AclCalls:
                 await self._ask(
                     CREATE_ACLS, {"creations": creations[first : first + ACLS_PER_REQUEST]}, "adding ACLs", deadline
                 )
-            except ClientError as refused:
-                if refused.kafka_code is None:
+            except ClientError as error:
+                if error.kafka_code is None:
                     raise
-                errors.append(refused)  # a rule that cannot be must not keep the others out
+                errors.append(error)  # a rule that cannot be must not keep the others out
         if errors:
             raise errors[0]
 
@@ -118,24 +119,44 @@ class AclCalls:
 
 
 def acl_fields(acl: Acl) -> dict[str, Any]:
-    """An ACL as a row of CreateAcls."""
+    """An ACL as a row of CreateAcls. :raises InvalidArgument: it is no ACL, or a field is invalid."""
+    if not all(hasattr(acl, name) for name in Acl._fields):
+        raise refused("an item of acls", acl, "an Acl, as in [Acl('User:alice', 'read', 'topic', 'orders')]")
     return {
-        "principal": acl.principal,
-        "host": acl.host,
-        "operation": OPERATIONS[acl.operation],
-        "permission_type": PERMISSIONS[acl.allow],
-        "resource_type": KINDS[acl.kind],
-        "resource_name": acl.name,
+        "principal": text("principal", acl.principal),
+        "host": text("host", acl.host),
+        "operation": _code("operation", acl.operation, OPERATIONS),
+        "permission_type": _permission(acl.allow),
+        "resource_type": _code("kind", acl.kind, KINDS),
+        "resource_name": text("name", acl.name),
         "resource_pattern_type": PATTERNS["prefix" if acl.prefix else "literal"],
     }
 
 
 def _filter(wanted: AclFilter) -> dict[str, Any]:
+    if not all(hasattr(wanted, name) for name in AclFilter._fields):
+        raise refused("wanted", wanted, "an AclFilter, such as AclFilter(principal='User:alice')")
     return {
-        "principal_filter": wanted.principal, "host_filter": wanted.host, "operation": OPERATIONS[wanted.operation],
-        "resource_type_filter": KINDS[wanted.kind], "resource_name_filter": wanted.name,
-        "pattern_type_filter": PATTERNS[wanted.pattern], "permission_type": PERMISSIONS[wanted.allow],
-    }  # fmt: skip
+        "principal_filter": _optional_text("principal", wanted.principal),
+        "host_filter": _optional_text("host", wanted.host),
+        "operation": _code("operation", wanted.operation, OPERATIONS),
+        "resource_type_filter": _code("kind", wanted.kind, KINDS),
+        "resource_name_filter": _optional_text("name", wanted.name),
+        "pattern_type_filter": _code("pattern", wanted.pattern, PATTERNS),
+        "permission_type": _permission(wanted.allow),
+    }
+
+
+def _code(name: str, word: str, codes: dict[str, int]) -> int:
+    return codes[one_of(name, word, codes)]
+
+
+def _permission(allow: bool | None) -> int:
+    return PERMISSIONS[None if allow is None else flag("allow", allow)]
+
+
+def _optional_text(name: str, value: str | None) -> str | None:
+    return None if value is None else text(name, value)
 
 
 def _acl(row: dict[str, Any]) -> Acl:

@@ -7,7 +7,7 @@ time. Anything else raises an error that names the argument, the value and the e
 from __future__ import annotations
 
 import operator
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from datetime import UTC, datetime, timedelta
 from numbers import Real
 from reprlib import Repr
@@ -90,6 +90,13 @@ def text(name: str, value: Any, wanted: str = "a str") -> str:
     except UnicodeEncodeError as why:
         raise refused(name, value, f"{wanted} that can be encoded as UTF-8") from why
     return value if value.__class__ is str else "".join((value,))
+
+
+def one_of(name: str, value: Any, words: Collection[str]) -> str:
+    """Validate a choice among `words`."""
+    if not isinstance(value, str) or value not in words:
+        raise refused(name, value, f"one of {', '.join(words)}")
+    return value
 
 
 def flag(name: str, value: Any) -> bool:
