@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 NodeName = str
@@ -13,6 +14,11 @@ TERMS = range(1 << 31)
 """The valid terms. A batch header stores the term as an int32, so a group with a larger one could no longer write."""
 OFFSETS = range(1 << 62)
 """The valid offsets. The bound leaves space below the int64 maximum for a log to grow."""
+MAX_TOPIC_NAME = 249
+"""Kafka's limit: name, dash and partition number must fit into a directory name of 255 bytes."""
+TOPIC_NAME = re.compile(rf"[A-Za-z0-9._-]{{1,{MAX_TOPIC_NAME}}}")
+"""The characters and length of a topic's name, or of a prefix of one."""
+RESERVED_TOPIC_NAMES = ".", ".."
 
 
 class Position(NamedTuple):

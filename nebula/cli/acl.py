@@ -14,6 +14,7 @@ from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import counted, output_option, show
 from nebula.cli.running import UNHEALTHY
 from nebula.client.core.acls import KINDS, OPERATIONS, THE_CLUSTER, Acl, AclFilter
+from nebula.model import TOPIC_NAME
 from nebula.text_files import UnclearText, decoded
 
 AT = "nebula.cli.acl:"
@@ -29,10 +30,7 @@ PREFIX = click.option(
 DENY = click.option("--deny", is_flag=True, help="Deny instead of allow. A deny ACL overrides all allow ACLs.")
 HOST = click.option("--host", default="*", help="Apply only to clients at this IP address (default: any).")
 
-TOPIC, TOPIC_LETTERS = (
-    re.compile(r"[A-Za-z0-9._-]{1,249}|\*"),
-    "Topic names consist of ASCII letters, digits, '.', '_' and '-'",
-)
+TOPIC_LETTERS = "Topic names consist of ASCII letters, digits, '.', '_' and '-'"
 CURLY = "“”„‘’‚«»"
 COMMENT = re.compile(r"""('[^']*'|"(?:\\.|[^"\\])*"|\\.#*)|(?<!\S)#.*""")
 """Matches quoted text, which stays, or a comment. As in a shell, # begins one only where a word could begin: `team#1` is a name."""
@@ -101,7 +99,7 @@ def parse_rules(
     kind, name = parse_resource(kind, name)
     for what, word in (("user", user), (kind, name), ("host", host)):
         _refuse_unseen(what, word)
-    if kind == "topic" and not TOPIC.fullmatch(name):
+    if kind == "topic" and name != "*" and not TOPIC_NAME.fullmatch(name):
         advice = "To match a prefix, omit the * and add --prefix" if name.endswith("*") else TOPIC_LETTERS
         futile = f"{name!r} is not a valid topic name, so the ACL would never match. {advice}."
         if deny or not name.isascii():  # nobody would notice that it denies nothing

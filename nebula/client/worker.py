@@ -6,7 +6,6 @@ Like `nebula.client.base`, this is written once for all three clients. The core'
 from __future__ import annotations
 
 import inspect
-import re
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import is_dataclass
@@ -33,6 +32,7 @@ from nebula.errors.client import (
     TransactionMisuse,
     UndecodableRecord,
 )
+from nebula.model import RESERVED_TOPIC_NAMES, TOPIC_NAME
 
 if TYPE_CHECKING:
     from nebula.client.checked_calls import ConsumeArguments
@@ -347,7 +347,9 @@ class WorkerMethods(SchemaMethods):
         failures = rules(dead_letter_topic, errors, tries, pause)
         if dead_letter_topic in list(topic):
             raise refused("dead_letter_topic", dead_letter_topic, "a topic that this worker does not read")
-        if dead_letter_topic is not None and not re.fullmatch(r"[A-Za-z0-9._-]{1,249}", dead_letter_topic):
+        if dead_letter_topic is not None and (
+            dead_letter_topic in RESERVED_TOPIC_NAMES or not TOPIC_NAME.fullmatch(dead_letter_topic)
+        ):
             raise refused("dead_letter_topic", dead_letter_topic, "a topic's name: letters, digits, '.', '_' and '-'")
         publish = partial(self._publish_worker_letter, set())
         await HandlerPool(host, decoding, failures, publish, host.tracer(group)).run(topic, given, options)

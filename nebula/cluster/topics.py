@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -11,16 +10,13 @@ from typing import Any
 
 from nebula.cluster.configs import restored
 from nebula.cluster.json_forms import from_json
-from nebula.model import GroupID, NebulaError, NodeName, Term, Voter
+from nebula.model import MAX_TOPIC_NAME, RESERVED_TOPIC_NAMES, TOPIC_NAME, GroupID, NebulaError, NodeName, Term, Voter
 
-MAX_NAME = 249
-"""Kafka's limit: name, dash and partition number must fit into a directory name of 255 bytes."""
 INTERNAL = frozenset(("__consumer_offsets", "__transaction_state", "__share_group_state"))
 """The cluster's own topics. Users may have other names with two underscores too; Debezium does."""
 COORDINATED = INTERNAL
 """The topics in which coordinators store groups, transactional IDs and share state. Their partition counts determine each key's
 partition."""
-_LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 class BadTopicName(NebulaError):
@@ -33,11 +29,11 @@ def validate_name(name: str) -> None:
     """Validate a topic name. :raises BadTopicName: it is illegal; the message names the rule that it breaks."""
     if not name:
         raise BadTopicName("Topic name is invalid: the empty string is not allowed")
-    if name in (".", ".."):
+    if name in RESERVED_TOPIC_NAMES:
         raise BadTopicName("Topic name is invalid: '.' or '..' is not allowed")
-    if len(name) > MAX_NAME:
-        raise BadTopicName(f"Topic name is invalid: the length of '{name}' is longer than {MAX_NAME} characters")
-    if not _LEGAL.fullmatch(name):
+    if len(name) > MAX_TOPIC_NAME:
+        raise BadTopicName(f"Topic name is invalid: the length of '{name}' is longer than {MAX_TOPIC_NAME} characters")
+    if not TOPIC_NAME.fullmatch(name):
         text = "contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
         raise BadTopicName(f"Topic name is invalid: {name!r} {text}")
 

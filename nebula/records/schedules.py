@@ -25,7 +25,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
 
-from nebula.model import InvalidBatch, Offset
+from nebula.model import MAX_TOPIC_NAME, InvalidBatch, Offset
 from nebula.records.batch import Header
 from nebula.records.columns import RecordColumns, decompressed
 from nebula.records.record import HeaderPair, Record, read_records
@@ -36,7 +36,7 @@ OWN_HEADERS = frozenset((AT, KEY, PARTITION, TOMBSTONE))
 DELIVERED, DELIVERY_ID, RECEIPT = "nebula.delivered", "nebula.id", "nebula.receipt"
 MAX_DELIVERY_RECORDS = 500
 """The maximum number of records in one delivery."""
-MAX_TARGET_LENGTH = 249 - len(PREFIX)
+MAX_TARGET_LENGTH = MAX_TOPIC_NAME - len(PREFIX)
 MAX_ID_BYTES = 255
 """The longest ID. The tombstones of one delivery must fit into a batch."""
 DUE_MS = range(10**12, 253_402_300_800_000)

@@ -234,6 +234,7 @@ class MistakeTests(WithBroker, SynchronousTestCase):
         self.assertRaisesRegex(InvalidArgument, "into=Order", self.other.run, bill, "in", group="g")
         self.assertRaisesRegex(TypeError, "topic, group=", self.other.run, print, "in")
         self.assertRaisesRegex(InvalidArgument, "a b", self.other.run, print, "in", group="g", dead_letter_topic="a b")
+        self.assertRaises(InvalidArgument, self.other.run, print, "in", group="g", dead_letter_topic="..")
         with self.assertLogs("nebula") as logs:
             self.other.run(
                 print, "mistyped", group="g", stop=SimpleNamespace(is_set=lambda: bool(logs.output)), timeout=PATIENCE

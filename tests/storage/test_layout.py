@@ -6,15 +6,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.topics import MAX_NAME
-from nebula.model import TopicPartition
+from nebula.model import MAX_TOPIC_NAME, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.storage.layout import MAX_NAME_BYTES, LogLayout, NodeLayout, is_cut
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ManualHost
 
-TOPICS = st.text("ab0-_.", min_size=1, max_size=MAX_NAME).filter(lambda name: name not in (".", ".."))
+TOPICS = st.text("ab0-_.", min_size=1, max_size=MAX_TOPIC_NAME).filter(lambda name: name not in (".", ".."))
 
 
 class LayoutTests(SynchronousTestCase):

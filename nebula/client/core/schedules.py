@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -15,7 +14,7 @@ from nebula.client.core.admin import TopicCalls
 from nebula.client.core.batches import outgoing, topic_name
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.field_texts import fields_in_help
-from nebula.client.core.starts import AGE, SECONDS, UNITS_MS
+from nebula.client.core.starts import duration_ms, timestamp_ms
 from nebula.client.core.values import MILLISECOND, of_datetime, refused, text, whole
 from nebula.errors.client import (
     InvalidArgument,
@@ -100,13 +99,11 @@ def due_ms(at: Any, now_ms: int) -> int:
 def due_ms_of_text(at: str, now_ms: int) -> int:
     """Like `due_ms`, for a delay such as 10m, @SECONDS, @MILLISECONDS, or a date."""
     try:
-        if delay := AGE.fullmatch(at):
-            return due_ms(float(delay[1]) * UNITS_MS[delay[2]] * MILLISECOND, now_ms)
-        if re.fullmatch(r"@[0-9]+", at):
-            number = int(at[1:])
-            if (due := number * 1000 if number in SECONDS else number) in DUE_MS:
-                return due
-        elif not at.isdigit():  # some numbers would be read as a date
+        if (delay := duration_ms(at)) is not None:
+            return due_ms(delay * MILLISECOND, now_ms)
+        if (due := timestamp_ms(at)) is not None and due in DUE_MS:
+            return due
+        if not at.isdigit():  # some numbers would be read as a date
             return due_ms(datetime.fromisoformat(at), now_ms)
     except (ValueError, OverflowError):
         pass

@@ -85,6 +85,20 @@ def time_hint(offset: int) -> str:
     return f"; to give a time, write '@{offset}'" if offset in MILLISECONDS or offset in RECENT_SECONDS else ""
 
 
+def timestamp_ms(text: str) -> int | None:
+    """The time that "@SECONDS" or "@MILLISECONDS" gives; None for any other form."""
+    if not re.fullmatch(r"@[0-9]{1,18}", text):
+        return None
+    number = int(text[1:])
+    return number * 1000 if number in SECONDS else number
+
+
+def duration_ms(text: str) -> float | None:
+    """The length of a duration such as "10m"; None for any other form."""
+    found = AGE.fullmatch(text)
+    return float(found[1]) * UNITS_MS[found[2]] if found else None
+
+
 def _moment(milliseconds: int) -> str:
     return f"@{max(0, milliseconds)}"
 
@@ -95,14 +109,12 @@ def _of_text(name: str, where: str, now_ms: int) -> Start:
         return known
     if re.fullmatch(r"-?[0-9]{1,40}", where):
         return whole(name, int(where), -LONG, LONG - 1)
-    if re.fullmatch(r"@[0-9]{1,18}", where):
-        number = int(where[1:])
-        return _moment(number * 1000 if number in SECONDS else number)
+    if (moment := timestamp_ms(where)) is not None:
+        return _moment(moment)
     if (offsets := offsets_by_partition(where)) and not offsets[1]:  # only HTTP's event ids have a tag
         return where
-    age = AGE.fullmatch(where.lower())
-    if age is not None:
-        return _moment(now_ms - int(float(age[1]) * UNITS_MS[age[2]]))
+    if (age := duration_ms(where.lower())) is not None:
+        return _moment(now_ms - int(age))
     try:
         return _moment(of_datetime(name, datetime.fromisoformat(where)))
     except ValueError:
