@@ -170,6 +170,8 @@ def input_is_ready(fd: int) -> bool:
 # Sockets
 
 TCP_KEEPIDLE: int = getattr(socket, "TCP_KEEPIDLE", getattr(socket, "TCP_KEEPALIVE", 0))
+TCP_DEFER_ACCEPT: int = getattr(socket, "TCP_DEFER_ACCEPT", 0)
+"""Only Linux has this option; 0 elsewhere."""
 MAX_SEND_CHUNKS = 64
 """Chunks in one sendmsg. The system allows 1,024."""
 MAX_SOCKET_PATH = 103

@@ -233,6 +233,7 @@ class NebulaNode(MultiService):
             self.data,
             self.repairs,
             self.clock,
+            listeners=self.listeners,
             refuse_clients=lambda why: self.server.refuse_clients(why),
             on_cut=self.membership.announcements.announce_all,
         )
@@ -347,6 +348,7 @@ class NebulaNode(MultiService):
         self.maintenance.serve_peers(serve)
         self.tiers.serve_peers(serve)
         self.fitness.links.serve_peers(serve)
+        self.fitness.client_ports.serve_peers(serve)
         serve("lags", self.lag.here, [(str, int, int)])
         serve("time", self.clock.wall_s, None)
         serve("transactions", partial(open_here, self.broker.transactions, self.health_checks), None)

@@ -20,6 +20,7 @@ def _by(name: str) -> tuple[Test]:
 HUNG = _by("RowTests.test_an_idle_node_with_a_hung_disk_hands_over_and_is_not_live")
 VANISH = _by("RowTests.test_a_leader_whose_appends_vanish_steps_down")
 CUT = _by("RowTests.test_the_third_node_leads_while_a_link_is_cut")
+PORTS = "simulation.test_client_ports.ClientPortTests"
 
 # fmt: off
 FITNESS = (
@@ -28,6 +29,12 @@ FITNESS = (
            _by("RowTests.test_a_node_with_a_full_disk_hands_over_to_one_with_space")),
     Mutant("a node whose syncs hang is fit",
            checks._syncs, "seen.sync_age_s <= MAX_SYNC_AGE_S", "True", HUNG),
+    Mutant("a node whose client port is blocked is fit",
+           checks._client_ports, "if seen.blocked_ports", "if False",
+           (Test(f"{PORTS}.test_a_blocked_node_is_named_and_hands_over"),)),
+    Mutant("a rule on every client port makes all nodes unfit",
+           checks._client_ports, "seen.reaches_client_ports", "True",
+           (Test(f"{PORTS}.test_a_rule_on_all_nodes_leaves_them_ready"),)),
     Mutant("a node with many unreadable replicas is fit",
            checks._reads, "seen.repairs <= MAX_REPAIRS", "True",
            _by("RowTests.test_a_node_with_several_unreadable_replicas_hands_over_the_others")),

@@ -4,6 +4,7 @@ Raft replaces a leader that is silent. This package handles nodes that are half 
 failed.
 
 - `checks`: the table of what a fit node has to show. Start here.
+- `client_ports`: finds client ports that a firewall blocks.
 - `handover`: moves leaderships to fitter nodes.
 - `service`: observes this node once a second, applies the table, and reports the result.
 """

@@ -41,6 +41,10 @@ class Observations(NamedTuple):
     cut_from: Sequence[NodeName] = ()
     """The running peers with which this node cannot exchange data. A peer that has more such links is not listed: the fault is its own."""
     loses_large_packets: bool = False
+    blocked_ports: Sequence[int] = ()
+    """The client ports that the peers no longer reach."""
+    reaches_client_ports: bool = True
+    """Whether the client ports of the peers are known to work."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,6 +103,18 @@ def _links(seen: Observations) -> str:
     return f"The network between {seen.node} and {peers} {how}, although the nodes are running."
 
 
+def describe_blocked(node: NodeName, ports: Sequence[int]) -> str:
+    which = f"client port{'s' if len(ports) > 1 else ''} {listed([str(port) for port in ports])}"
+    return (
+        f"{node} is running, but other nodes can no longer connect to its {which}, so clients probably cannot either."
+    )
+
+
+def _client_ports(seen: Observations) -> str:
+    # A rule on several nodes may be meant to admit only clients. If all failed /readyz for it, a load balancer would cause an outage.
+    return describe_blocked(seen.node, seen.blocked_ports) if seen.blocked_ports and seen.reaches_client_ports else ""
+
+
 DISK_SPACE = FitnessCheck(name="disk_space", finds=_disk_space, advice="", is_persisting=False)
 SYNCS = FitnessCheck(
     name="syncs",
@@ -130,5 +146,11 @@ LINKS = FitnessCheck(
     advice="Repair the network between these nodes: check the firewall rules, the routes and the MTU.",
     affects_all=False,
 )
-CHECKS = {check.name: check for check in (DISK_SPACE, SYNCS, READS, LINKS, METADATA, COMMITS)}
+CLIENT_PORTS = FitnessCheck(
+    name="client_ports",
+    finds=_client_ports,
+    advice="Check the firewall rules for {node}: let clients and the other nodes connect to its client ports.",
+    hold_s=5.0,
+)
+CHECKS = {check.name: check for check in (DISK_SPACE, SYNCS, READS, LINKS, CLIENT_PORTS, METADATA, COMMITS)}
 """All rows. A cause comes before its possible effects, which is also the order in which they are reported."""

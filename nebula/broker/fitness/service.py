@@ -10,15 +10,19 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.fitness.checks import (
     CHECKS,
+    CLIENT_PORTS,
     COMMITS,
     DEAD_DISK_S,
     LINKS,
     MAX_COMMIT_WAIT_S,
     FitnessCheck,
     Observations,
+    describe_blocked,
 )
+from nebula.broker.fitness.client_ports import ClientPorts
 from nebula.broker.fitness.handover import ClusterFitness, Handover
 from nebula.broker.network.link_monitor import LinkMonitor, NodeStatus
+from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Sample
@@ -49,6 +53,7 @@ class NodeFitness:
         repairs: Repairs,
         clock: Clock,
         *,
+        listeners: Listeners,
         refuse_clients: Callable[[str], None],
         on_cut: Callable[[NodeName], None],
     ) -> None:
@@ -65,6 +70,7 @@ class NodeFitness:
         self._on_cut = on_cut
         self._me = cluster.me.node
         self.links = LinkMonitor(peers, self._status)
+        self.client_ports = ClientPorts(self._me, peers, listeners)
         self.handover = Handover(host.replicas, host.presence.reached, clock.seconds)
         self.failed: dict[FitnessCheck, str] = {}
         """The checks that this node fails, with their findings."""
@@ -85,6 +91,7 @@ class NodeFitness:
     def stop(self) -> None:
         self._is_stopped = True
         self._timer.stop()
+        self.client_ports.stop()
 
     # ── reports ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -93,9 +100,11 @@ class NodeFitness:
         return [(text, check.advice.format(node=self._me)) for check, text in self.failed.items() if check.advice]
 
     def problems(self) -> Iterator[tuple[NodeName, str, str]]:
-        """The node, finding and advice of this node's failed checks, and of the peers with faulty links to it."""
+        """The node, finding and advice of this node's failed checks and blocked ports, and of the peers with faulty links to it."""
         for text, advice in self.findings():
             yield self._me, text, advice
+        if CLIENT_PORTS not in self.failed and (blocked := self.client_ports.blocked):
+            yield self._me, describe_blocked(self._me, blocked), CLIENT_PORTS.advice.format(node=self._me)
         cuts = self._cuts()
         for name, status in self.links.statuses.items():
             if status.link_fault and self._me in cuts.get(name, ()):
@@ -136,6 +145,7 @@ class NodeFitness:
             return
         self.links.tick(name for name in self._cluster.state.nodes if name != self._me)
         cuts = self._cuts()
+        self.client_ports.tick(name for name in self.links.statuses if name not in cuts.get(self._me, ()))
         stalled = self._stalled(elapsed, cuts)
         self._judge(self._observe(elapsed, cuts, stalled), now)
         self._update_view(cuts)
@@ -165,6 +175,8 @@ class NodeFitness:
             stalled=[replica.name for replica in stalled],
             cut_from=cut_from,
             loses_large_packets=any(map(self.links.passes_small_packets, cut_from)),
+            blocked_ports=self.client_ports.blocked,
+            reaches_client_ports=self.client_ports.reaches_peers,
         )
 
     def _cuts(self) -> dict[NodeName, set[NodeName]]:
