@@ -287,16 +287,16 @@ class NebulaNode(MultiService):
     def _secure(self) -> None:
         """Set up the management of the cluster secret."""
         self.security = NodeSecurity(
-            self.settings,
-            self.identity,
-            self.listeners,
-            self.trust,
-            self.peers,
-            self.gossip,
-            self.view,
-            self.broker.authenticator,
-            self.server,
-            self.broker.audit,
+            settings=self.settings,
+            identity=self.identity,
+            listeners=self.listeners,
+            trust=self.trust,
+            peers=self.peers,
+            gossip=self.gossip,
+            view=self.view,
+            authenticator=self.broker.authenticator,
+            clients=self.server,
+            audit=self.broker.audit,
         )
 
     def _observe(self) -> None:

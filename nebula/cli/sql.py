@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 import click
+from attrs import define
 
 from nebula.cli.bucket_access import bucket_at, bucket_options, is_url
 from nebula.cli.cluster import brokers_option, connect
@@ -175,25 +176,19 @@ def _read_query() -> str:
         raise click.UsageError(f"the query cannot be read: {unclear}") from None
 
 
+@define(eq=False, repr=False, slots=False)
 class SqlQuery:
     """One query, and where its result goes."""
 
-    def __init__(
-        self,
-        client: NebulaClient,
-        text: str,
-        form: str,
-        path: str | None,
-        escape_formulas: bool = True,
-        bucket: S3Bucket | None = None,
-    ) -> None:
-        self._client = client
-        self._text = text
-        self._form = form
-        self._path = path
-        self._bucket = bucket
-        """The folder of `path`, if that is a URL."""
-        self._escape_formulas = escape_formulas
+    _client: NebulaClient
+    _text: str
+    _form: str
+    _path: str | None
+    _escape_formulas: bool = True
+    _bucket: S3Bucket | None = None
+    """The folder of `path`, if that is a URL."""
+
+    def __attrs_post_init__(self) -> None:
         self._notices: set[str] = set()
         self.printed = False
         """Part of the result is on standard output."""

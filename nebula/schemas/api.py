@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Any, NamedTuple, Protocol, TypeVar
 
+from attrs import define
+
 from nebula.levels import CONTEXT_SETTINGS, NEWEST, Level
 from nebula.schemas import KINDS, RegistryRefusal, SchemaText, compact_json, read_json
 from nebula.schemas.contracts import (
@@ -109,24 +111,19 @@ class RegistryRequest(NamedTuple):
         return self.method in ("PUT", "DELETE") or self.route()[0] == "register"
 
 
+@define(eq=False, repr=False, slots=False)
 class RegistryCall:
     """One request. The store may change whenever it waits for `parse`: then its `records` must not be written."""
 
-    def __init__(
-        self,
-        store: SchemaStore,
-        parse: Parse,
-        permissions: TopicPermissions,
-        request: RegistryRequest,
-        level: Level = NEWEST,
-    ) -> None:
-        """:param level: the cluster's finalized level."""
-        self._level = level
-        self._store = store
-        self._parse = parse
-        self._permissions = permissions
-        self._request = request
-        self._name, self._arguments, self._named_context = request.route()
+    _store: SchemaStore
+    _parse: Parse
+    _permissions: TopicPermissions
+    _request: RegistryRequest
+    _level: Level = NEWEST
+    """The cluster's finalized level."""
+
+    def __attrs_post_init__(self) -> None:
+        self._name, self._arguments, self._named_context = self._request.route()
         self._context = self._named_context or DEFAULT
         self.records: list[SchemaRecord] = []
         """The records that must be in the topic before the response is sent."""

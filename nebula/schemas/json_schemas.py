@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from decimal import Decimal
 from fractions import Fraction
 from functools import cached_property, lru_cache
@@ -285,19 +286,17 @@ def _compiled(pattern: str) -> Any:
 # ── structure ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@dataclass(eq=False, repr=False)
 class Subschema:
     """One constraint. `kind` is a key of KEYWORDS, a combinator, `enum`, `const`, `not`, `if`, `$ref`, `anything` or `nothing`."""
 
-    def __init__(
-        self, kind: str, location: Located, keywords: dict[str, Any], parts: Sequence[Subschema] = (), type: str = ""
-    ) -> None:
-        self.kind = kind
-        self.location = location
-        self.keywords = keywords
-        self.parts = parts
-        """The subschemas of a combinator."""
-        self.type = type
-        """The type that a value must have; empty if the keywords apply only to values that happen to have it."""
+    kind: str
+    location: Located
+    keywords: dict[str, Any]
+    parts: Sequence[Subschema] = ()
+    """The subschemas of a combinator."""
+    type: str = ""
+    """The type that a value must have; empty if the keywords apply only to values that happen to have it."""
 
     def child(self, part: Any) -> Subschema:
         return self.location.child(part).subschema()

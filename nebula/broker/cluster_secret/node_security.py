@@ -108,6 +108,7 @@ class NodeSecurity:
 
     def __init__(
         self,
+        *,
         settings: NodeSettings,
         identity: Identity,
         listeners: Listeners,

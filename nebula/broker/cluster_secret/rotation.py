@@ -63,33 +63,29 @@ def step_of(secrets: Sequence[Secret], new: Secret) -> RotationStep:
     return RotationStep.USES if len(secrets) > 1 else RotationStep.DONE
 
 
+@define(eq=False, repr=False, slots=False)
 class Rotation:
     log = Logger()
 
-    def __init__(
-        self,
-        me: NodeName,
-        path: str,
-        directory: str,
-        secrets: Callable[[], Sequence[Secret]],
-        look: Callable[[], None],
-        others: Callable[[], Collection[NodeName] | None],
-        ask: CallPeer,
-    ) -> None:
-        """:param path: the file with this node's secrets. :param directory: the node's own, for `ROTATION`.
-        :param secrets: those that the node has. :param look: makes it take up what was written to the file.
-        :param others: the other registered nodes; None while this node does not know all of them."""
-        self._me = me
-        self._path = path
-        self._secrets = secrets
-        self._look = look
-        self._others = others
-        self._ask = ask
+    _me: NodeName
+    _path: str
+    """The file with this node's secrets."""
+    _directory: str
+    """The data directory, which holds the file `ROTATION`."""
+    _secrets: Callable[[], Sequence[Secret]]
+    """Returns the node's current secrets."""
+    _reload: Callable[[], None]
+    """Makes the node read the file of secrets again."""
+    _others: Callable[[], Collection[NodeName] | None]
+    """Returns the other registered nodes; None while this node does not know all of them."""
+    _ask: CallPeer
+
+    def __attrs_post_init__(self) -> None:
         self._asking: set[NodeName] = set()
         self._steps: dict[NodeName, RotationStep] = {}
         self._errors: dict[NodeName, str] = {}
         """Why a node has not gone on, as far as it is known."""
-        self._kept = os.path.join(directory, ROTATION)
+        self._kept = os.path.join(self._directory, ROTATION)
         self.new: Secret | None = None
         """The secret that replaces the others; None while nothing is replaced."""
         self.expelled: frozenset[NodeName] = frozenset()
@@ -212,7 +208,7 @@ class Rotation:
         except OSError as error:
             raise NebulaError(f"{self._me} cannot write {self._path}: {error.strerror or error}") from error
         self._errors.pop(self._me, None)
-        self._look()
+        self._reload()
 
     def obstacle(self) -> str:
         """Why this node cannot replace its secret by itself; empty if it can. It tries."""

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, cast
 
+from attrs import define
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
@@ -68,23 +69,18 @@ _APIS_OF = {
 }
 
 
+@define(eq=False, repr=False, slots=False)
 class FaultInjector:
     """The faults of one cluster. A request gets at most one."""
 
-    def __init__(
-        self,
-        reactor: Any,
-        restart: Callable[[], Awaitable[object]] | None = None,
-        depose_leaders: Callable[[Sequence[str]], Awaitable[object]] | None = None,
-        sleep: Callable[[float], object] = time.sleep,
-        short_fetches_s: float = 0.0,
-    ) -> None:
-        """`restart`, `depose_leaders` and `sleep` act on the whole cluster, for the faults "restart", "move_leader" and "pause"."""
-        self._reactor = reactor
-        self._restart = restart
-        self._depose_leaders = depose_leaders
-        self._sleep = sleep
-        self._short_fetches_s = short_fetches_s
+    _reactor: Any
+    _restart: Callable[[], Awaitable[object]] | None = None
+    _depose_leaders: Callable[[Sequence[str]], Awaitable[object]] | None = None
+    _sleep: Callable[[float], object] = time.sleep
+    """`restart`, `depose_leaders` and `sleep` act on the whole cluster, for the faults "restart", "move_leader" and "pause"."""
+    _short_fetches_s: float = 0.0
+
+    def __attrs_post_init__(self) -> None:
         self._short_fetches_until = 0.0
         self._began = time.monotonic()
         self.pending: list[PendingFault] = []

@@ -7,6 +7,8 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
+from attrs import define
+
 from nebula.broker.http.console.acl_actions import Granter
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.groups import GroupDetails
@@ -36,33 +38,28 @@ AskSpan = Callable[[str, int, int, int], Awaitable[tuple[Offset, Offset, int]]]
 """Asks where the records of a time range are: topic, partition, from and to in milliseconds."""
 
 
+@define(eq=False, repr=False, slots=False, kw_only=True)
 class Actions:
     """The actions, by their names in /api/actions. Each gets its parameters, the user, and whether to execute or only preview."""
 
-    def __init__(
-        self,
-        snapshot: ClusterSnapshot,
-        internal_calls: InternalCalls,
-        records: RecordActions,
-        group_details: GroupDetails,
-        aborter: TransactionAborter,
-        span: AskSpan,
-        mover: NodeRemoval,
-        granter: Granter,
-        check: Callable[[Caller, Operation, Resource, str], None],
-        chaos: Chaos,
-    ) -> None:
-        self._snapshot = snapshot
-        self._internal_calls = internal_calls
-        self._group_details = group_details
-        self._span = span
-        self._check = check
-        self._chaos = chaos
+    _snapshot: ClusterSnapshot
+    _internal_calls: InternalCalls
+    _records: RecordActions
+    _group_details: GroupDetails
+    _aborter: TransactionAborter
+    _span: AskSpan
+    _mover: NodeRemoval
+    _granter: Granter
+    _check: Callable[[Caller, Operation, Resource, str], None]
+    _chaos: Chaos
+
+    def __attrs_post_init__(self) -> None:
         self._all: dict[str, Callable[[ActionBody, Caller, bool], Awaitable[ActionOutcome]]] = {
-            "publish": records.publish, "topic-create": self._create, "topic-configure": self._configure, "topic-delete": self._delete,
-            "group-reset": self._reset, "group-delete": self._delete_group, "node-yield": mover.give_up, "node-drain": mover.drain,
-            "node-remove": mover.remove, "right-add": granter.add, "right-remove": granter.remove, "chaos": self._break,
-            "topic-resend": records.resend, "group-configure": self._configure_group, "transaction-abort": aborter.abort,
+            "publish": self._records.publish, "topic-resend": self._records.resend, "transaction-abort": self._aborter.abort,
+            "topic-create": self._create, "topic-configure": self._configure, "topic-delete": self._delete,
+            "group-reset": self._reset, "group-configure": self._configure_group, "group-delete": self._delete_group,
+            "node-yield": self._mover.give_up, "node-drain": self._mover.drain, "node-remove": self._mover.remove,
+            "right-add": self._granter.add, "right-remove": self._granter.remove, "chaos": self._break,
         }  # fmt: skip
 
     async def act(self, name: str, body: ActionBody, reader: Caller) -> ActionResponse:

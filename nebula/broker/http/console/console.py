@@ -151,10 +151,11 @@ class Console:
             self._snapshot, tier_url, lambda node, topic: self._ask_briefly(node, TIER_CALL, topic)
         )
         self._answers = PathHandlers(
-            self._snapshot, events, links, self._ask_briefly, self._permissions_of, self._me, readers,
-            lambda node, since, until: within(self._clock, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
-            identity, turns, wall_ms, permissions, chaos, group_details, tier_handlers, mirror_statuses,
-            ScheduleHandlers(self._snapshot, schedules, settings.console_values),
+            snapshot=self._snapshot, events=events, links=links, ask=self._ask_briefly, permissions_of=self._permissions_of, me=self._me,
+            past=lambda node, since, until: within(self._clock, LONG_S, self._ask(node, "past", [int(since * 1000), int(until * 1000)])),
+            readers=readers, identity=identity, turns=turns, wall_ms=wall_ms, permissions=permissions, chaos=chaos,
+            group_details=group_details, tiers=tier_handlers, mirror_statuses=mirror_statuses,
+            schedules=ScheduleHandlers(self._snapshot, schedules, settings.console_values),
         )  # fmt: skip
         self._followers = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(
@@ -183,16 +184,18 @@ class Console:
             return with_retries(self._clock, attempt)
 
         return Actions(
-            snapshot,
-            calls,
-            RecordActions(snapshot, publisher, read, calls, check),
-            group_details,
-            TransactionAborter(snapshot, calls, lambda node: self._ask_briefly(node, "transactions", None), check),
-            self._span,
-            NodeRemoval(snapshot, calls, self._hand_over, check),
-            Granter(snapshot, calls, check),
-            check,
-            self._chaos,
+            snapshot=snapshot,
+            internal_calls=calls,
+            records=RecordActions(snapshot, publisher, read, calls, check),
+            group_details=group_details,
+            aborter=TransactionAborter(
+                snapshot, calls, lambda node: self._ask_briefly(node, "transactions", None), check
+            ),
+            span=self._span,
+            mover=NodeRemoval(snapshot, calls, self._hand_over, check),
+            granter=Granter(snapshot, calls, check),
+            check=check,
+            chaos=self._chaos,
         )
 
     def _hand_over(self, name: NodeName) -> Awaitable[object]:
@@ -358,6 +361,7 @@ class PathHandlers:
 
     def __init__(
         self,
+        *,
         snapshot: ClusterSnapshot,
         events: MergedEvents,
         links: Links,
