@@ -13,12 +13,6 @@ from tests.raft.model.timed.scenarios import TIMED_SCENARIOS
 from tests.raft.model.timed.search import search_timed
 from tests.raft.model.trace import script_of
 
-OUTSIDE_THE_MODELS = {
-    "the survivor of two replicas takes an offset of a topic that is being restored": "it needs the controller's record of disks",
-    "groups elect leaders in the order of their numbers": "it concerns the order among many groups, and a model has one",
-}
-"""The mutants of markers and steady groups that only tests catch, with the reasons."""
-
 
 class ModelTests(SynchronousTestCase):
     def test_every_state_is_safe_and_every_goal_is_reached(self) -> None:
@@ -45,4 +39,4 @@ class ModelTests(SynchronousTestCase):
         without = {
             each.name for each in mutants if not any(isinstance(by, Model | TimedModel) for by in each.caught_by)
         }
-        self.assertEqual(without, set(OUTSIDE_THE_MODELS))
+        self.assertEqual(without, set())

@@ -43,7 +43,7 @@ MEMBERS_IN_MARKERS = (
            (Seeds("moves during a restore", (3,)), TimedModel("moves in markers"))),
     Mutant("the survivor of two replicas takes an offset of a topic that is being restored",
            LoneReplicas._go_on, "(lost, in_marker)", "(lost)",
-           (Test(f"{MOVES}.test_one_of_two_disks_is_replaced"),)),
+           (Test(f"{MOVES}.test_one_of_two_disks_is_replaced"), TimedModel("a lost disk of two"))),
     Mutant("a leader whose marker names a dead voter is left alone",
            ReplicaMover._due, " or replica.members.changing_in_marker", "",
            (Test(f"{MOVES}.test_the_new_replica_dies_as_it_is_promoted"), TimedModel("moves in markers"))),

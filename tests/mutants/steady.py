@@ -86,7 +86,7 @@ STEADY = (
            _by("LeaderFaultTests.test_hung", "hung leaders")),
     Mutant("groups elect leaders in the order of their numbers",
            ElectionQueue._enter, "-replica.appended_at", "0.0",
-           _by("ManyGroupsTests.test_elections_in_the_order_of_the_latest_append")),
+           _by("ManyGroupsTests.test_elections_in_the_order_of_the_latest_append", "competing elections")),
     Mutant("a voter that refuses a shorter log waits for its timer",
            LeaderElector.pre_vote, "self._suspects_leader and self.campaign is None", "False",
            _by("LeaderFaultTests.test_killed_and_the_first_candidate_is_behind", "killed leaders")),

@@ -10,9 +10,9 @@ sending, before the next command. Any number of messages may be lost. A bounded 
 any two later commands. A bounded number of times a disk becomes slow, and finishes its writes between later commands. No time passes: every
 timer has always expired. A violation is printed as a script, which is first played on the real storage.
 
-Of steady groups this model runs the `steady` call. Their timers, restarts and reassignments are explored by the model in `timed`. Neither
-covers the fast path, `continue_without` or write caching. The mutants that they must find have a `Model` or `TimedModel` catcher in
-`tests.mutants`. `longtests/simulation/test_model.py` names the mutants of markers and steady groups that neither can find.
+Of steady groups this model runs the `steady` call. Their timers, restarts, reassignments and lost disks are explored by the model in
+`timed`. Neither covers the fast path or write caching. The mutants that they must find have a `Model` or `TimedModel` catcher in
+`tests.mutants`. `longtests/simulation/test_model.py` checks that every mutant of markers and steady groups has one.
 
     scenarios.py    the groups, their bounds, and the goals that must be reachable
     bounds.py       the commands that the bounds allow

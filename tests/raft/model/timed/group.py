@@ -6,9 +6,14 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from unittest.mock import patch
 
+from twisted.internet.defer import Deferred
+
+from nebula.broker.control.lone_replicas import LoneReplicas
 from nebula.broker.control.replica_mover import ReplicaMover
-from nebula.broker.replicas import steady
+from nebula.broker.replicas import election_queue, steady
 from nebula.broker.replicas.replica import Replica
+from nebula.cluster.commands import CreateTopic, RegisterNode
+from nebula.cluster.state import ClusterState
 from nebula.model import InvariantBroken, NotLeading
 from nebula.raft import messages as m
 from nebula.storage import NebulaLog
@@ -25,7 +30,7 @@ class TimedGroup:
         self.scenario = scenario
         self._check = check
         self._patches = patches
-        self.world = World(GROUP + 1, scenario.level)
+        self.world = World(max((GROUP, *scenario.other_groups)) + 1, scenario.level)
         for replica in self.world.nodes["n1"].replicas.groups.values():
             replica.raft.campaign()
         self.world.run(TIMEOUT)
@@ -45,6 +50,12 @@ class TimedGroup:
         self.in_markers = self.is_moving = False
         self.goal = VOTERS
         """The voters that the group must end with."""
+        self._controller = ClusterState()
+        """The controller's record of disks and replicas. It is empty until a disk is lost."""
+        self.appended_at: dict[int, float] = {}
+        """The time of each group's latest append before any fault."""
+        if scenario.other_groups:
+            patches.enter_context(patch.multiple(election_queue, MAX_ELECTIONS=1, MIN_ELECTIONS=1))
 
     def replica(self, name: str) -> Replica:
         return self.world.nodes[name].replicas.groups[GROUP]
@@ -81,6 +92,11 @@ class TimedGroup:
         self._check(self)
         return (to.node, type(message)) in self.lost
 
+    def _append(self, group: int) -> Deferred[int]:
+        if not self.faulty:
+            self.appended_at[group] = self.world.now
+        return self.world.publish(group)
+
     def _fail(self, name: str) -> None:
         self.faulty.add(name)
         self.may_wake = True
@@ -109,7 +125,11 @@ class TimedGroup:
         if any(leader.serving for leader in self.leaders):
             self.published += 1
             self.waiting += 1
-            self.world.publish(GROUP).addCallbacks(acknowledged, failed)
+            self._append(GROUP).addCallbacks(acknowledged, failed)
+
+    def do_publish_to(self, other_group: str) -> None:
+        if not self.faulty:
+            self._append(int(other_group))
 
     def do_traffic(self) -> None:
         """Append so often that the group is never idle."""
@@ -169,6 +189,7 @@ class TimedGroup:
         for node in self.world.nodes.values():
             mover = ReplicaMover(node.replicas, node.connected, lambda *_: None, in_marker=lambda _: self.in_markers)
             mover.tick(self.world.now, {GROUP: self.goal}, {GROUP})
+            LoneReplicas(node.replicas, node.call).tick(self.world.now, self._controller)
 
     # ── faults ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -216,6 +237,8 @@ class TimedGroup:
         self._fail(name)
         before = self.world.nodes[name].replicas.groups.get(GROUP)
         self.world.restart(name)
+        if before is not None and before.leads:
+            self.waiting = 0  # its producers see their connections close
         if before is not None and self.replica(name).raft.voters != before.raft.voters:
             raise InvariantBroken(f"membership rule 2: a restart changes the voters of {name}")
 
@@ -224,6 +247,18 @@ class TimedGroup:
         self.do_restart(name)
         replica = self.replica(name)
         replica.raft.quarantine = replica.end._replace(offset=replica.end.offset + 1)
+
+    def do_lose_disk(self, name: str) -> None:
+        """The node returns with an empty disk and registers it. Its new replica replaces the old one in the goal."""
+        self._fail(name)
+        self.world.replace_disk(name)
+        self.goal = tuple(self.world.nodes[voter.node].me for voter in self.goal)
+        for voter in self.goal:
+            self._controller.carry_out(RegisterNode(*voter, "127.0.0.1", 5001, founded=self.scenario.level))
+        partition = GROUP, tuple(voter.node for voter in self.goal)
+        self._controller.carry_out(
+            CreateTopic("t", "t", (partition,), {"nebula.restoring": str(self.in_markers).lower()})
+        )
 
     def do_raise_term(self, name: str) -> None:
         """An unknown fault: a follower is in the next term, and neither wakes nor audits itself."""

@@ -57,10 +57,19 @@ def _of_group(group: TimedGroup) -> Findings:
         yield "a producer gets no response", 2.5 * TIMEOUT
     if group.scenario.level < STEADY_GROUPS and group.world.calls.keys() - {"rest"}:
         yield "a node makes a call that its level does not have", NEVER
+    if group.scenario.other_groups and not _elects_in_order(group):
+        yield "a group holds its election before one with a later append", NEVER
     for replica in group.running:
         yield from _of_replica(group, replica)
     for leader in leaders:
         yield from _of_leader(group, leader)
+
+
+def _elects_in_order(group: TimedGroup) -> bool:
+    """Whether the groups that have left their first term are those with the latest appends."""
+    latest_first = sorted(group.appended_at, key=group.appended_at.__getitem__, reverse=True)
+    is_waiting = [all(replica.term == 1 for replica in group.world.of(each)) for each in latest_first]
+    return is_waiting == sorted(is_waiting)
 
 
 def _of_replica(group: TimedGroup, replica: Replica) -> Findings:
