@@ -26,6 +26,8 @@ def main() -> int:
     parser.add_argument("--search", type=int, metavar="SEEDS", help="try so many seeds of every kind of world")
     options = parser.parse_args()
     chosen = [each for each in MUTANTS if not options.words or any(word in each.name for word in options.words)]
+    if unknown := [word for word in options.words if not any(word in each.name for each in chosen)]:
+        parser.error(f"no mutant's name contains: {', '.join(unknown)}; --list shows the names")
     if options.list:
         for mutant in chosen:
             print(f"{mutant.name}: {mutant.where}, {', '.join(map(str, mutant.caught_by))}")
