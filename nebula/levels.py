@@ -45,6 +45,12 @@ TRANSACTIONS: Level = THIRD
 """Transaction coordinators, markers, and the transaction state of partitions."""
 RACKS: Level = THIRD
 """A node's registration has its rack."""
+STORED_LEVEL: Level = THIRD
+"""The controller's snapshot and a node's identity are stored in forms that releases without levels refuse."""
+CLOCK_CHECKS: Level = FOURTH
+"""The peer call with which nodes compare their clocks."""
+GROUP_CONFIG_RESET: Level = FOURTH
+"""Replacing a group's configs with none removes them. Earlier releases keep them."""
 HTTP_DATA: Level = FOURTH
 """Records over HTTP, and the schema registry."""
 DELAYED_RELEASES: Level = FOURTH

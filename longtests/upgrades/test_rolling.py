@@ -53,7 +53,7 @@ class RollingTests(UpgradeCase):
                     name for name in set(names) - set(then[scope]) if level_of_configs(scope, [name]) <= release.level
                 ]
                 self.assertEqual(
-                    early, [], f"{scope} configs of {release.commit}: say in needed_levels.py which level brings them"
+                    early, [], f"{scope} configs of {release.commit}: correct `since` in their definitions"
                 )
 
     def test_from_the_first_release(self) -> None:

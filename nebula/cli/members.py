@@ -23,7 +23,7 @@ from nebula.cluster.configs import BadConfig
 from nebula.cluster.placement import drained, spread_over_racks
 from nebula.errors.client import ClientError, NotAuthorised
 from nebula.errors.words import listed
-from nebula.levels import FIFTH
+from nebula.levels import DRAIN_ORDER
 
 if TYPE_CHECKING:
     from nebula.model import TopicPartition
@@ -154,7 +154,7 @@ def _moves_off(client: Any, known: list[NamedNode], which: NamedNode, fewer: boo
 
 def _mark_drained(client: Any, known: list[NamedNode], which: NamedNode) -> bool:
     """Keep new replicas off the node. Return False if the cluster cannot do that, or this user may only reassign partitions."""
-    if (fetch_report(client, "levels", timeout=None) or {}).get("finalized", 0) >= FIFTH:
+    if (fetch_report(client, "levels", timeout=None) or {}).get("finalized", 0) >= DRAIN_ORDER:
         with suppress(NotAuthorised):
             replica_moves.order(client, known, "drain", which.name)
             return True

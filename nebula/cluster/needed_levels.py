@@ -7,20 +7,28 @@ clusters. So whoever submits a command asks here first.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import assert_never
 
 from nebula.cluster.access.register import AccessCommand
 from nebula.cluster.access.tokens import JoinTokenCommand
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.commands import (
+    AddPartitions,
+    AllocateProducerIds,
     Command,
     CreateTopic,
+    DeleteTopic,
     EditConfigs,
+    FinalizeLevel,
+    FinishReassign,
     ForgetTier,
+    Reassign,
     RecordTierStore,
     RecreatePartition,
     RegisterNode,
     SetConfigs,
     SetDrained,
+    UnregisterNode,
 )
 from nebula.cluster.config_edits import BROKER, CLUSTER
 from nebula.cluster.configs import DEFINITIONS
@@ -32,8 +40,8 @@ from nebula.levels import (
     FIFTH,
     FIRST,
     FOURTH,
+    RACKS,
     SECOND,
-    THIRD,
     TIER_METADATA,
     TIERS,
     Level,
@@ -42,6 +50,10 @@ from nebula.wire.scram import USUAL_SALT
 
 SCOPES = {"topic": DEFINITIONS, "broker": BROKER, "cluster": CLUSTER}
 """The configs of each resource type other than groups."""
+AnyLevelCommand = (
+    DeleteTopic | UnregisterNode | AllocateProducerIds | AddPartitions | Reassign | FinishReassign | FinalizeLevel
+)
+"""The commands that wait for no level. The proposer of `FinalizeLevel` checks that all nodes support it."""
 
 
 def needed_level(command: Command) -> Level:
@@ -68,9 +80,11 @@ def needed_level(command: Command) -> Level:
                 (GROUPS[name].since for name, *_edit in command.edits if name in GROUPS), default=CONSUMER_PROTOCOL
             )
         return level_of_configs(command.scope, (name for name, _operation, _value in command.edits))
-    if isinstance(command, RegisterNode) and command.rack:
-        return THIRD
-    return FIRST
+    if isinstance(command, RegisterNode):
+        return RACKS if command.rack else FIRST
+    if isinstance(command, AnyLevelCommand):
+        return FIRST
+    assert_never(command)  # a default level would let a new command stop the nodes of earlier releases
 
 
 def _enables_tiering(command: Command) -> bool:

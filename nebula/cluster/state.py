@@ -54,7 +54,16 @@ from nebula.cluster.topics import (
     topic_row,
     validate_name,
 )
-from nebula.levels import FIRST, FOURTH, MEMBERS_IN_MARKERS, NEWEST, SECOND, THIRD, TIER_METADATA, Level
+from nebula.levels import (
+    FIRST,
+    GROUP_CONFIG_RESET,
+    MEMBERS_IN_MARKERS,
+    NEWEST,
+    SECOND,
+    STORED_LEVEL,
+    TIER_METADATA,
+    Level,
+)
 from nebula.model import DecodeError, GroupID, NodeName, Voter
 from nebula.ports import Ports
 
@@ -430,7 +439,7 @@ class ClusterState:
                 base = {} if command.replace else self.group_configs.get(command.name, {})
                 if after := edited(base, command.edits, GROUPS):
                     self.group_configs[command.name] = after
-                elif not command.replace or self.level >= FOURTH:  # earlier releases replace nothing with nothing
+                elif not command.replace or self.level >= GROUP_CONFIG_RESET:
                     self.group_configs.pop(command.name, None)
             elif command.name not in {str(info.node_id) for info in self.nodes.values()}:
                 return refused("UnknownBroker", f"There is no broker {command.name!r}.")
@@ -500,7 +509,7 @@ class ClusterState:
         topics = [topic for _name, topic in sorted(self.topics.topics.items())]
         many = len(self.topics.by_group) > PARTITIONS_PER_PART and self.level > FIRST
         state = {
-            "version": SNAPSHOT_VERSIONS[self.level >= THIRD],
+            "version": SNAPSHOT_VERSIONS[self.level >= STORED_LEVEL],
             "level": self.level,
             "cluster_id": self.cluster_id,
             "nodes": [_node_row(info) for _name, info in sorted(self.nodes.items())],

@@ -36,7 +36,7 @@ def state_of(*commands: object) -> ClusterState:
 class FinalizedLevelTests(SynchronousTestCase):
     """The level of a cluster's state."""
 
-    def test_where_a_cluster_begins(self) -> None:
+    def test_the_first_registration_sets_the_level(self) -> None:
         """If this failed, a node would write into an older cluster what its other nodes cannot read, or a new one would lack features."""
         self.assertEqual(state_of(replace(NODE, raft=None)).level, FIRST)
         self.assertEqual(state_of(NODE).level, SECOND)
@@ -46,7 +46,7 @@ class FinalizedLevelTests(SynchronousTestCase):
         )
         self.assertEqual(upgraded.level, FIRST, "only the first registration of all founds a cluster")
 
-    def test_it_only_rises(self) -> None:
+    def test_the_level_only_rises(self) -> None:
         """If this failed, a command that was sent twice could take away what is in use."""
         state = state_of(replace(NODE, raft=None))
         self.assertFalse(state.finalized(THIRD))
@@ -55,11 +55,11 @@ class FinalizedLevelTests(SynchronousTestCase):
         self.assertTrue(state.finalized(THIRD))
         self.assertEqual(ClusterState.decode(state.encode()).level, THIRD)
 
-    def test_what_the_first_release_cannot_read_any_more(self) -> None:
+    def test_an_access_command_raises_the_level_to_two(self) -> None:
         """If this failed, it would take up a snapshot without the users that are in force, and let everybody in."""
         self.assertEqual(state_of(replace(NODE, raft=None), DropCredential("ann", "SCRAM-SHA-256")).level, SECOND)
 
-    def test_newer_than_this_release(self) -> None:
+    def test_a_newer_level_is_refused(self) -> None:
         """If this failed, a node that went back too far would misread what the others have written since."""
         state = state_of(replace(NODE, founded=NEWEST))
         with self.assertRaisesRegex(
@@ -74,7 +74,7 @@ class FinalizedLevelTests(SynchronousTestCase):
 class NeededTests(SynchronousTestCase):
     """Which commands wait until the level is finalized that all their parts need."""
 
-    def test_commands(self) -> None:
+    def test_a_command_needs_the_level_of_its_newest_part(self) -> None:
         """If this failed, an older node would refuse a topic that the others make, and number all later ones differently."""
         plain, newer = {"retention.ms": "5"}, {"retention.ms": "5", "nebula.restoring": "true"}
         edit = ("log.preallocate", "set", "true")
@@ -85,6 +85,10 @@ class NeededTests(SynchronousTestCase):
         ):  # fmt: skip
             self.assertEqual(needed_level(command), level, command)
 
+    def test_a_command_without_a_level_is_refused(self) -> None:
+        """If this failed, a new command would be submitted at any level, and stop the nodes of earlier releases."""
+        self.assertRaises(AssertionError, needed_level, object())
+
 
 class SnapshotTests(SynchronousTestCase):
     """The state as each release reads it."""
@@ -94,7 +98,7 @@ class SnapshotTests(SynchronousTestCase):
         create = CreateTopic("a", "1", ((0, ("n1",)),))
         return create, DeleteTopic("a", "1", 7), replace(create, topic_id="2")
 
-    def test_for_the_first_release(self) -> None:
+    def test_level_one_keeps_the_first_format(self) -> None:
         """If this failed, nodes of the first release could not start from it: they know rows of one length."""
         state = state_of(replace(NODE, raft=None), NODE, *self.topics())
         fields = json.loads(state.encode())
@@ -103,14 +107,14 @@ class SnapshotTests(SynchronousTestCase):
         again = ClusterState.decode(state.encode())
         self.assertEqual((again.nodes, again.topics.topics), (state.nodes, state.topics.topics))
 
-    def test_racks(self) -> None:
+    def test_a_rack_is_stored_only_if_set(self) -> None:
         """If this failed, nodes of released versions could not read the snapshot of a cluster that names no racks, or racks were lost."""
         state = state_of(NODE, replace(NODE, name="n2", rack="a"))
         self.assertEqual([len(row) for row in json.loads(state.encode())["nodes"]], [7, 8])
         self.assertEqual(ClusterState.decode(state.encode()).racks, {"n2": "a"})
         self.assertEqual((needed_level(NODE), needed_level(replace(NODE, rack="a"))), (FIRST, THIRD))
 
-    def test_by_older_releases(self) -> None:
+    def test_the_level_is_inferred_from_an_older_snapshot(self) -> None:
         """If this failed, a cluster would count as newer or older than it is, once an older node has sent its snapshot."""
         for founder, missing in (
             (replace(NODE, raft=None), {"level", "former_term", "access", "raft", "terms"}),
@@ -124,7 +128,7 @@ class SnapshotTests(SynchronousTestCase):
 class HelloTests(SynchronousTestCase):
     """What a node says of itself."""
 
-    def test_which_release_it_runs(self) -> None:
+    def test_the_hello_reveals_the_supported_level(self) -> None:
         """If this failed, a node would be sent what it cannot read, and its connection would be closed again and again."""
         self.assertEqual(level_of({"node": "n1"}), FIRST)
         self.assertEqual(level_of({"node": "n1", "run": "abc"}), SECOND)

@@ -14,7 +14,7 @@ from typing import Any
 
 from crc32c import crc32c
 
-from nebula.levels import FIRST, NEWEST, THIRD, Level
+from nebula.levels import FIRST, NEWEST, STORED_LEVEL, Level
 from nebula.model import NodeName, StartRefused, Voter
 from nebula.storage.disk import Disk
 from nebula.storage.layout import NodeLayout
@@ -104,7 +104,7 @@ class Identity:
     def save(self) -> None:
         """Make it durable before anything is built on it."""
         stored = {
-            "node": self.node + (NEWER if self.level >= THIRD else ""),
+            "node": self.node + (NEWER if self.level >= STORED_LEVEL else ""),
             "incarnation": self.incarnation,
             "cluster": self.cluster,
             "voters": [list(v) for v in self.voters],

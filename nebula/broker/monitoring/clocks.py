@@ -21,7 +21,7 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.control.links import Links
 from nebula.broker.process.clock import Clock, NodeClock
-from nebula.levels import FIRST, FOURTH, level_of
+from nebula.levels import CLOCK_CHECKS, FIRST, level_of
 from nebula.model import NebulaError, NodeName
 from nebula.worker_names import machine_of
 
@@ -101,7 +101,7 @@ class ClusterClock(NodeClock):
         level, asked = level_of(links.hellos().get(name, {})), self._uptime_s()
         peer_time: float | None = None
         try:
-            if level >= FOURTH:
+            if level >= CLOCK_CHECKS:
                 peer_time = await links.call(name, "time", None)
             elif level > FIRST:
                 self._due[name] += ACCOUNT_S

@@ -32,7 +32,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.commands import UnregisterNode
-from nebula.levels import CONSUMER_PROTOCOL, FIRST, LEVEL_FEATURE, NEWEST, SHARE_GROUPS, THIRD, TRANSACTIONS
+from nebula.levels import CONSUMER_PROTOCOL, FIRST, LEVEL_FEATURE, NEWEST, SHARE_GROUPS, TRANSACTIONS
 from nebula.model import GroupID, NebulaError, NodeName, Voter
 from nebula.wire import bodies, errors
 
@@ -43,7 +43,7 @@ LEVEL = LEVEL_FEATURE
 """Which releases of Nebula work together in this cluster (`nebula.levels`)."""
 KAFKA_FEATURES = {
     "metadata.version": (30, FIRST),  # clients and tools infer the broker's version from it
-    "transaction.version": (2, THIRD),  # Java's producer gets a new epoch with each transaction (KIP-890)
+    "transaction.version": (2, TRANSACTIONS),  # Java's producer gets a new epoch with each transaction (KIP-890)
     "group.version": (1, CONSUMER_PROTOCOL),  # KIP-848
     "share.version": (1, SHARE_GROUPS),  # KIP-932
     "streams.version": (1, CONSUMER_PROTOCOL),  # KIP-1071
