@@ -131,11 +131,14 @@ class TidyTests(SynchronousTestCase):
         for path in sources("nebula/broker/replicas"):
             for node in ast.walk(parsed(path)):
                 used = node.func if isinstance(node, ast.Call) else node
-                if not isinstance(used, ast.Attribute) or not owned.search(holder := ast.unparse(used.value)):
+                if not isinstance(used, ast.Attribute | ast.Subscript):
+                    continue
+                if not owned.search(holder := ast.unparse(used.value)):
                     continue
                 is_node = holder.endswith(("raft", "_node"))
-                forbidden = used is not node and (used.attr in private if is_node else used.attr not in queries)
-                if forbidden or isinstance(used.ctx, ast.Store):
+                is_method_call = used is not node and isinstance(used, ast.Attribute)
+                forbidden = is_method_call and (used.attr in private if is_node else used.attr not in queries)
+                if forbidden or not isinstance(used.ctx, ast.Load):
                     found.append(f"{path.name}:{node.lineno}: {ast.unparse(used)}")
         self.assertEqual(found, [])
 
