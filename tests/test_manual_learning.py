@@ -13,6 +13,8 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.raft.script import replay
+
 ROOT = Path(__file__).resolve().parents[1]
 PAGE = (ROOT / "docs" / "learning.md").read_text(encoding="utf-8")
 
@@ -30,6 +32,13 @@ class LearningTests(SynchronousTestCase):
         found = re.findall(r"(\w+) leads term (\d+); (\d) nodes have committed (\d)@\2", printed.getvalue())
         self.assertEqual([(nodes, end) for _leader, _term, nodes, end in found], [("3", "1"), ("2", "2")])
         self.assertLess(int(found[0][1]), int(found[1][1]))
+
+    def test_commands_appended_to_a_script_are_run(self):
+        """If this failed, a learner's first own commands would be ignored, because no `----` follows them."""
+        copy = Path(self.mktemp())
+        original = (ROOT / "tests/raft/scripts/01_election_and_commit.txt").read_text()
+        copy.write_text(f"{original}\ncrash n1\ntick 3\nstatus\n")
+        self.assertRegex(replay(copy)[1], "n[23] leads term 2")
 
     def test_the_commands_print_the_lines_shown(self):
         """If this failed, a learner would type a command that no longer exists, or see something else."""

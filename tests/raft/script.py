@@ -499,11 +499,15 @@ def replay(path: Path, script: Any = None) -> tuple[str, str]:
     rows: list[str] = []
     commands: list[str] = []
     told, expecting = path.read_text(), False
+
+    def output() -> list[str]:
+        for command in commands:
+            script.run(command)
+        return ["----", *script.take()]
+
     for line in told.splitlines():
         if line == "----":
-            for command in commands:
-                script.run(command)
-            rows += ["----", *script.take()]
+            rows += output()
             commands, expecting = [], True
         elif expecting and line:
             continue
@@ -512,6 +516,8 @@ def replay(path: Path, script: Any = None) -> tuple[str, str]:
             rows.append(line)
             if line and not line.startswith("#"):
                 commands.append(line)
+    if commands:
+        rows += output()
     return told, "\n".join(rows).rstrip("\n") + "\n"
 
 
