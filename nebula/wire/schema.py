@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 MAX = 1 << 15
 Range = tuple[int, int]
 NEVER: Range = (1, 0)
+FIELD_TYPES = ("bool", "int8", "int16", "uint16", "int32", "int64", "float64", "string", "uuid", "bytes", "records")
 
 
 @dataclass(slots=True)
@@ -51,6 +52,10 @@ def _range(word: str) -> Range:
 
 def _field(words: list[str]) -> Field:
     made = Field(words[0], words[1])
+    if made.type not in ("[]", "{}") and made.type.removesuffix("[]") not in FIELD_TYPES:
+        raise ValueError(
+            f"the field {made.name} has the unknown type {made.type}. Use one of {', '.join(FIELD_TYPES)}; append [] for an array"
+        )
     rest = words[2:]
     while rest:
         word = rest.pop(0)
