@@ -6,15 +6,23 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
-from nebula.backup.catalog import BackupFailed
+from nebula.backup.catalog import ID_DIGITS, BackupFailed
 from nebula.backup.making import ChunkName, chunks, moments, readable
 from nebula.backup.places import BackupBucket, Place
-from nebula.backup.tier_references import TierChunk, TierListing, committed_batches, current_topic
+from nebula.backup.tier_references import (
+    ChunkRange,
+    ObjectRange,
+    TierChunk,
+    TierListing,
+    committed_batches,
+    current_topic,
+)
 from nebula.model import Buffer, DecodeError, InvalidBatch, Offset
 from nebula.records.batch import Header, crc_ok, walk
 
+R = TypeVar("R", bound=ChunkRange)
 BackupChunk = ChunkName | TierChunk
 ChunkContent = Iterator[tuple[Header, Buffer]]
 DOWNLOADS = 16
@@ -33,7 +41,7 @@ class Gap(NamedTuple):
     why: str
 
 
-def uncovered(row: Iterable[BackupChunk], at: Offset, end: Offset) -> Iterator[Gap]:
+def uncovered(row: Iterable[ChunkRange], at: Offset, end: Offset) -> Iterator[Gap]:
     """The offsets from `at` to `end` for which a partition has no chunk."""
     for chunk in row:
         if at < min(chunk.first, end):
@@ -52,10 +60,10 @@ def _content(store: Place, chunk: BackupChunk) -> ChunkContent:
 
 
 def read_ahead(
-    store: Place, row: Sequence[BackupChunk], downloads: int = DOWNLOADS
+    store: Place, row: Iterable[BackupChunk], downloads: int = DOWNLOADS
 ) -> Iterator[tuple[BackupChunk, Callable[[], ChunkContent]]]:
     """Yield each chunk with a function that returns its content, or raises. In a bucket, the next ones are downloaded meanwhile."""
-    if not isinstance(store, BackupBucket) or len(row) < 2:
+    if not isinstance(store, BackupBucket):
         yield from ((chunk, partial(_content, store, chunk)) for chunk in row)
         return
     pool = ThreadPoolExecutor(downloads, "download")
@@ -101,9 +109,9 @@ def whole_batches(
         lost(Gap(behind, chunk.end, why))
 
 
-def merged(copied: Iterable[ChunkName], objects: Iterable[TierChunk]) -> list[BackupChunk]:
+def merged(copied: Iterable[ChunkName], objects: Iterable[R]) -> list[ChunkName | R]:
     """The chunks and objects of one partition, sorted by their first offsets."""
-    row: list[BackupChunk] = [*copied, *objects]
+    row: list[ChunkName | R] = [*copied, *objects]
     return sorted(row, key=lambda chunk: chunk.first)
 
 
@@ -146,50 +154,87 @@ def listed(faults: list[str]) -> str:
     return "; ".join(faults[:NAMED]) + (f"; and {len(faults) - NAMED:,} more" if len(faults) > NAMED else "")
 
 
-def inventory(store: Place, unverified: list[str] | None = None) -> tuple[list[BackupChunk], list[str]]:
-    """The chunks and tier objects of a backup, and sentences about corrupt catalogs and missing offsets.
+class Inventory(NamedTuple):
+    """The contents of a backup, as its catalogs and the listings show them."""
 
-    :param unverified: gets `CurrentTopic.unverified` of the newest restore point.
-    """
+    copied: list[ChunkName]
+    ranges: dict[tuple[str, int], list[ObjectRange]]
+    """The offsets that are in the tier, by topic id and partition."""
+    tier: TierListing | None
+    """None if no catalog is readable."""
+    faults: list[str]
+    """Sentences about corrupt catalogs and missing offsets."""
+    unverified: list[str]
+    """`CurrentTopic.unverified` of the newest restore point."""
+
+    @property
+    def file_count(self) -> int:
+        return len(self.copied) + sum(each.objects for row in self.ranges.values() for each in row)
+
+    def files(self, vanished: list[tuple[str, int, Gap]]) -> Iterator[BackupChunk]:
+        """Yield the chunks, and then the objects of one partition at a time.
+
+        :param vanished: gets the topic id, the partition and the offsets of objects that are no longer listed.
+        """
+        yield from self.copied
+        for key, ranges in self.ranges.items():
+            assert self.tier is not None
+            objects = self.tier.objects(*key, ranges)
+            vanished += [(*key, gap) for each in ranges for gap in uncovered(objects, each.first, each.end)]
+            yield from objects
+
+
+def inventory(store: Place) -> Inventory:
+    """List a backup and the tier that it refers to, and compare them with the catalogs."""
     copied = chunks(store.names())
-    files: dict[str, BackupChunk] = {chunk.name: chunk for row in copied.values() for chunk in row}
+    ranges: dict[tuple[str, int], list[ObjectRange]] = {}
     faults: list[str] = []
+    unverified: list[str] = []
     tier = None
     every = moments(store)
     for catalog in readable(store, every, faults):
         tier = tier or TierListing(store, catalog.cluster)
-        for name in catalog.topics:
+        for name, topic in catalog.topics.items():
             objects = tier.usable(catalog, name)
-            files |= {each.name: each for row in objects.values() for each in row}
+            ranges |= {(topic.id[:ID_DIGITS], number): row for number, row in objects.items()}
             current = current_topic(catalog, name, objects, copied, False, tier.log_start)
             if catalog.made == every[-1]:  # older restore points lose tiered records whenever the cluster deletes them
                 faults += [f"the backup of {catalog.made} lacks {what}" for what in current.lost]
-                if unverified is not None:
-                    unverified += current.unverified
+                unverified += current.unverified
             for number, (first, end) in enumerate(current.topic.partitions):
                 row = merged(copied.get((current.topic.id, number), ()), objects.get(number, ()))
                 faults += [
                     f"the backup of {catalog.made} lacks offsets {gap.first} to {gap.end} of {name}-{number}"
                     for gap in uncovered(row, first, end)
                 ]
-    return list(files.values()), faults
+    return Inventory([chunk for row in copied.values() for chunk in row], ranges, tier, faults, unverified)
 
 
-def checked(store: Place, on_progress: Callable[[int], object]) -> int:
+def checked(store: Place, on_progress: Callable[[int], object], found: Inventory | None = None) -> int:
     """Verify a backup and return its number of batches. `on_progress` is called with the number of files just read.
 
+    :param found: the backup's inventory, if the caller has it already.
     :raises BackupFailed: catalogs or batches are corrupt, chunks are missing, or there is no whole backup.
     """
-    files, faults = inventory(store)
+    found = found or inventory(store)
     count = 0
     unreadable: list[tuple[BackupChunk, Gap]] = []
-    for chunk, content in read_ahead(store, files):
+    vanished: list[tuple[str, int, Gap]] = []
+    for chunk, content in read_ahead(store, found.files(vanished)):
         count += sum(1 for _batch in whole_batches(chunk, content, lambda gap: unreadable.append((chunk, gap))))
         on_progress(1)
-    if any(isinstance(chunk, TierChunk) for chunk, _gap in unreadable):  # retention may have deleted it meanwhile
-        files, faults = inventory(store)
-    names = {chunk.name for chunk in files}
-    faults += [gap.why for chunk, gap in unreadable if chunk.name in names]
+    failed = {chunk for chunk, _gap in unreadable}
+    if vanished or any(isinstance(chunk, TierChunk) for chunk in failed):  # retention may have deleted them meanwhile
+        if failed:
+            failed = failed.intersection(found.files(vanished))
+        found = inventory(store)
+        failed -= {chunk for chunk in failed if isinstance(chunk, ChunkName)}.difference(found.copied)
+    faults = [*found.faults, *(gap.why for chunk, gap in unreadable if chunk in failed)]
+    faults += [
+        f"offsets {gap.first} to {gap.end - 1} of {topic_id}/{number} were not read, because a listing left out their objects"
+        for topic_id, number, gap in dict.fromkeys(vanished)
+        if any(each.first < gap.end and gap.first < each.end for each in found.ranges.get((topic_id, number), ()))
+    ]
     if faults:
         raise BackupFailed(
             f"{listed(faults)}. The intact data can be restored. Create a new backup in another location"

@@ -15,13 +15,13 @@ from dataclasses import astuple, replace
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
-from nebula.backup.checking import DOWNLOADS, BackupChunk, Gap, batches_between, listed, merged
+from nebula.backup.checking import DOWNLOADS, Gap, batches_between, listed, merged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.making import RESTORING, TIERED, WAS_MIRRORED, chunks
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.schedule_reconciliation import TargetCopy, reconcile
 from nebula.backup.state_writer import StateWriter
-from nebula.backup.tier_references import TierListing, current_topic, lost_ends
+from nebula.backup.tier_references import ObjectRange, TierListing, current_topic, lost_ends
 from nebula.client.core.committed_batches import kept, placed
 from nebula.client.core.positions import whole
 from nebula.cluster.config_edits import INHERITED, topic_defaults
@@ -82,7 +82,9 @@ class Restorer:
         self._latest = latest
         self._configs = dict(configs or {})
         self._copied = chunks(store.names())
-        self._chunks: dict[tuple[str, int], Sequence[BackupChunk]] = dict(self._copied)
+        self._tier = TierListing(store, catalog.cluster)
+        self._ranges: dict[tuple[str, int], list[ObjectRange]] = {}
+        """The offsets that are in the tier, by topic id and partition."""
         self._opened: set[str] = set()
         """Topics that an interrupted restoration has finished."""
         self._refused: set[str] = set()
@@ -161,8 +163,8 @@ class Restorer:
         return sum(end - first for wish in wishes for first, end in self._catalog.topics[wish.name].partitions)
 
     def _include_tier(self, names: set[str]) -> None:
-        """Add the objects of tiered topics to their chunks, and adjust their offsets."""
-        tier = TierListing(self._store, self._catalog.cluster)
+        """Find the ranges that tiered topics have in the bucket, and adjust their offsets."""
+        tier = self._tier
         is_described: dict[str, bool] = {}
         for name in sorted(names):
             before = self._catalog.topics[name]
@@ -173,8 +175,7 @@ class Restorer:
                 continue
             current = current_topic(self._catalog, name, objects, self._copied, self._latest, tier.log_start)
             self._catalog.topics[name] = current.topic
-            for number, row in objects.items():
-                self._chunks[before.id, number] = merged(self._copied.get((before.id, number), ()), row)
+            self._ranges |= {(before.id, number): row for number, row in objects.items()}
             self.notes += [f"not restored: {what}" for what in current.expired]
             self.missing |= dict.fromkeys(
                 [*current.lost, *lost_ends(name, current.topic, descriptions, tier.log_start)]
@@ -367,7 +368,8 @@ class Restorer:
 
         if at >= end:
             return
-        row = self._chunks.get((topic, tp.partition), ())
+        key = topic, tp.partition
+        row = merged(self._copied.get(key, ()), self._tier.objects(*key, self._ranges.get(key, ()), at))
         for batch, header in batches_between(self._store, row, at, end, lost, self._downloads):
             yield batch, header.base_offset, header.end_offset
 

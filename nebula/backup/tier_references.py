@@ -3,6 +3,9 @@
 A backup in a bucket can use the objects below the same URL. Their names contain the ids of cluster and topic, so no other cluster's
 records are mistaken for them. The cluster continues adding and deleting objects after the backup. So a restore lists them again: it
 may find fewer old records than the catalog describes, and more new ones.
+
+A bucket can have millions of objects. So the first listing keeps only the ranges that they cover, and each partition is listed again when
+its objects are read.
 """
 
 from __future__ import annotations
@@ -58,6 +61,16 @@ class TierChunk(NamedTuple):
         return self.parsed.end
 
 
+class ObjectRange(NamedTuple):
+    """Offsets of a partition that objects cover without a gap."""
+
+    first: Offset
+    end: Offset
+    min_end: Offset
+    """The smallest end of those objects. A listing of them begins there."""
+    objects: int
+
+
 def clusters_in(store: BackupBucket) -> list[str]:
     """The ids of the clusters that use this URL as their tier."""
     with store_errors():
@@ -72,7 +85,7 @@ class TierListing:
         self._url = store.path
         self._cluster_id = cluster_id
         self._prefix = cluster_prefix(cluster_id)
-        self._topics: dict[str, dict[int, list[TierChunk]]] = {}
+        self._topics: dict[str, dict[int, list[ObjectRange]]] = {}
         self._log_starts: dict[tuple[str, int], Offset | None] = {}
 
     def folder(self, topic_id: str) -> str:
@@ -111,42 +124,50 @@ class TierListing:
     def first_offset(self, topic_id: str, number: int) -> Offset:
         return next((name.first for name in self._names(topic_id, number)), 0)
 
-    def spans(self, topic_id: str, number: int, min_end: Offset = 0) -> list[OffsetSpan]:
-        """The ranges without gaps that a partition's objects cover, from those that end at or after `min_end` on."""
-        spans: list[OffsetSpan] = []
+    def ranges(self, topic_id: str, number: int, min_end: Offset = 0) -> list[ObjectRange]:
+        """The ranges of a partition's objects that end at or after `min_end`, in order."""
+        ranges: list[ObjectRange] = []
         for name in self._names(topic_id, number, min_end):
-            first = name.first
-            while spans and spans[-1][1] >= first:
-                first = min(first, spans.pop()[0])
-            spans.append((first, name.end))
-        return spans
+            first, smallest_end, count = name.first, name.end, 1
+            while ranges and ranges[-1].end >= first:
+                before = ranges.pop()
+                first, smallest_end, count = min(first, before.first), before.min_end, count + before.objects
+            ranges.append(ObjectRange(first, name.end, smallest_end, count))
+        return ranges
 
-    def partitions(self, topic: CatalogTopic) -> dict[int, list[TierChunk]]:
-        """The objects of each partition that has some, in order. A topic is listed only once."""
-        topic_id = topic.id[:ID_DIGITS]
+    def spans(self, topic_id: str, number: int, min_end: Offset = 0) -> list[OffsetSpan]:
+        """The offsets of `ranges`."""
+        return [(each.first, each.end) for each in self.ranges(topic_id, number, min_end)]
 
-        def row(number: int) -> list[TierChunk]:
-            folder = f"{self._prefix}/{topic_id}/{number}"
-            return [TierChunk(f"{folder}/{name}", name) for name in outermost(self._names(topic_id, number))]
+    def objects(self, topic_id: str, number: int, ranges: Sequence[ObjectRange], at: Offset = 0) -> list[TierChunk]:
+        """List the objects that a partition has now in these ranges, from the offset `at` on and in order."""
+        if not ranges or ranges[-1].end <= at:
+            return []
+        topic_id = topic_id[:ID_DIGITS]
+        folder = f"{self._prefix}/{topic_id}/{number}"
+        names = outermost(self._names(topic_id, number, max(at + 1, ranges[0].min_end)))
+        return [TierChunk(f"{folder}/{name}", name) for name in names if name.first < ranges[-1].end]
 
-        if topic_id not in self._topics:
-            numbers = self.numbers(topic_id)
-            rows = zip(numbers, side_by_side(row, numbers), strict=True)
-            self._topics[topic_id] = {number: found for number, found in rows if found}
-        return self._topics[topic_id]
+    def _partitions(self, topic_id: str, min_ends: Mapping[int, Offset]) -> dict[int, list[ObjectRange]]:
+        """The ranges of each partition that has some."""
+        numbers = self.numbers(topic_id)
+        rows = side_by_side(lambda number: self.ranges(topic_id, number, min_ends.get(number, 0)), numbers)
+        return {number: row for number, row in zip(numbers, rows, strict=True) if row}
 
-    def usable(self, catalog: Catalog, name: str, latest: bool = False) -> dict[int, list[TierChunk]]:
-        """The objects from which a topic of the catalog may be restored, including those of partitions that were added later.
+    def usable(self, catalog: Catalog, name: str, latest: bool = False) -> dict[int, list[ObjectRange]]:
+        """The ranges from which a topic of the catalog may be restored, including those of partitions that were added later.
 
         :param latest: if the topic became tiered after the backup, include the objects with later records.
         """
         topic = catalog.topics[name]
-        if name in catalog.tier_ends:
-            rows = self.partitions(topic).items()
-            return {n: row for n, row in rows if str(n) in catalog.tier_ends[name] or n >= len(topic.partitions)}
-        ends = {number: end for number, (_first, end) in enumerate(topic.partitions)}
-        rows = (self.partitions(topic) if latest else {}).items()
-        return {n: later for n, row in rows if (later := [each for each in row if each.end > ends.get(n, 0)])}
+        topic_id = topic.id[:ID_DIGITS]
+        if name not in catalog.tier_ends:
+            min_ends = {number: end + 1 for number, (_first, end) in enumerate(topic.partitions)}
+            return self._partitions(topic_id, min_ends) if latest else {}
+        if topic_id not in self._topics:  # all restore points share one listing
+            self._topics[topic_id] = self._partitions(topic_id, {})
+        rows = self._topics[topic_id].items()
+        return {n: row for n, row in rows if str(n) in catalog.tier_ends[name] or n >= len(topic.partitions)}
 
     # ── descriptions ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -223,7 +244,7 @@ class CurrentTopic(NamedTuple):
 def current_topic(
     catalog: Catalog,
     name: str,
-    objects: dict[int, list[TierChunk]],
+    objects: dict[int, list[ObjectRange]],
     copied: Mapping[tuple[str, int], Sequence[ChunkRange]],
     extend: bool,
     log_start: Callable[[str, int], Offset | None],

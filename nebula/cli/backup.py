@@ -252,9 +252,9 @@ def check(place: str, s3_keys_file: str | None, s3_role: bool) -> None:
     from nebula.backup.checking import checked, inventory, listed
 
     where = _open(place, s3_keys_file, s3_role)
-    unverified: list[str] = []
-    with progress("checking", len(inventory(where, unverified)[0]), "files") as on_progress:
-        click.echo(f"{checked(where, on_progress):,} batches verified", err=True)
-    if unverified:
+    found = inventory(where)
+    with progress("checking", found.file_count, "files") as on_progress:
+        click.echo(f"{checked(where, on_progress, found):,} batches verified", err=True)
+    if found.unverified:
         why = "Below cluster level 6, the bucket does not say whether retention has deleted them"
-        click.echo(f"not verified: {listed(unverified)} are no longer in the tier. {why}", err=True)
+        click.echo(f"not verified: {listed(found.unverified)} are no longer in the tier. {why}", err=True)

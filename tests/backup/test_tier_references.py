@@ -10,13 +10,14 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.backup import tier_references
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
-from nebula.backup.checking import DOWNLOADS, Gap, batches_between, checked, merged
+from nebula.backup.checking import DOWNLOADS, Gap, batches_between, checked, inventory, merged
 from nebula.backup.making import ChunkName, chunks, moments, thin_out
 from nebula.backup.places import BackupBucket
-from nebula.backup.restoring import Restorer, TopicToRestore
+from nebula.backup.restoring import PARTITIONS_AT_ONCE, Restorer, TopicToRestore
 from nebula.backup.tier_recovery import restore_plan
-from nebula.backup.tier_references import CurrentTopic, TierListing, current_topic
+from nebula.backup.tier_references import CurrentTopic, TierChunk, TierListing, current_topic
 from nebula.buckets import ObjectMissing, StoredObject
 from nebula.records.record import build_batch
 from nebula.records.tier_metadata import PartitionDescription, description_path
@@ -106,10 +107,13 @@ class ReferenceTests(SynchronousTestCase):
         )
         self.store.put(description_path("cluster", topic_id, 0), description.encode())
 
+    def objects(self, latest: bool = False) -> list[TierChunk]:
+        tier = TierListing(self.place, "cluster")
+        return tier.objects(TOPIC_ID, 0, tier.usable(self.catalog, "clicks", latest).get(0, ()))
+
     def read(self) -> tuple[list[int], list[tuple[int, int]]]:
         """The offsets that a restore gets, and the gaps that it reports."""
-        objects = TierListing(self.place, "cluster").usable(self.catalog, "clicks")
-        row = merged(chunks(self.place.names())[TOPIC_ID, 0], objects.get(0, ()))
+        row = merged(chunks(self.place.names())[TOPIC_ID, 0], self.objects())
         gaps: list[Gap] = []
         found = batches_between(self.place, row, *self.current().topic.partitions[0], gaps.append)
         return [header.base_offset for _batch, header in found], [gap[:2] for gap in gaps]
@@ -190,7 +194,7 @@ class ReferenceTests(SynchronousTestCase):
         """If this failed, a restore would wait for each download in turn, or would hold a whole partition in memory."""
         for first in range(25, 100):
             self.upload(first, first + 1)
-        row = TierListing(self.place, "cluster").usable(self.catalog, "clicks")[0][2:]
+        row = self.objects()[2:]
         together, begun, get = threading.Barrier(DOWNLOADS, timeout=30), [], self.store.get
 
         def slow_get(name: str) -> memoryview:
@@ -267,9 +271,8 @@ class ReferenceTests(SynchronousTestCase):
         """If this failed, its uploaded records would be left out, or outdated objects would replace a compacted copy."""
         self.catalog.tier_ends.clear()
         later = self.upload(20, 30)
-        tier = TierListing(self.place, "cluster")
-        self.assertEqual([each.name for each in tier.usable(self.catalog, "clicks", latest=True)[0]], [later])
-        self.assertEqual(tier.usable(self.catalog, "clicks"), {})
+        self.assertEqual([each.name for each in self.objects(latest=True)], [later])
+        self.assertEqual(self.objects(), [])
 
     def test_several_clusters(self) -> None:
         """If this failed, a restore without a backup would guess which cluster's records the user wants."""
@@ -324,6 +327,45 @@ class ReferenceTests(SynchronousTestCase):
         get = self.store.get
         self.store.get = lambda name: (name == self.first and self.store.delete([name])) or get(name)
         self.assertEqual(checked(self.place, lambda _count: None), 15)
+
+    def test_an_object_vanishes_between_two_listings(self) -> None:
+        """If this failed, a check would pass without having read an object, or would fail because of ordinary retention."""
+        self.catalog.topics["clicks"].configs["retention.ms"] = "1000"
+        self.place.write("catalogs/1.json", self.catalog.encode())
+        self.describe()
+        found = inventory(self.place)
+        self.assertEqual(found.file_count, 3)
+        data = self.store.objects.pop(self.first)
+        with self.assertRaisesRegex(BackupFailed, "lacks offsets 0 to 9 of clicks-0"):
+            checked(self.place, lambda _count: None, found)
+        self.describe(log_start=10)
+        self.assertEqual(checked(self.place, lambda _count: None, found), 15)
+        with self.assertRaisesRegex(BackupFailed, "offsets 0 to 9 .* were not read"):
+            checked(self.place, lambda _count: self.store.put(self.first, data), found)
+
+    def test_names_in_memory(self) -> None:
+        """If this failed, a check or a restore of 1,000 partitions with a year of objects would need gigabytes for their names."""
+        partitions, each = 40, 20
+        alive: set[int] = set()
+        counts: list[int] = []
+
+        class CountedChunk(TierChunk):
+            def __init__(self, *_fields: object) -> None:
+                alive.add(id(self))
+                counts.append(len(alive))
+
+            def __del__(self) -> None:
+                alive.discard(id(self))
+
+        for number in range(1, partitions + 1):
+            for first in range(each):
+                self.upload(first, first + 1, number)
+        self.patch(tier_references, "TierChunk", CountedChunk)
+        self.assertEqual(checked(self.place, lambda _count: None), 25 + partitions * each)
+        self.assertLessEqual(max(counts), 3 * each)
+        self.assertEqual(self.reported()[0], "")
+        self.assertLessEqual(max(counts), 2 * PARTITIONS_AT_ONCE * each)
+        self.assertEqual(len(counts), 2 * (2 + partitions * each))
 
     def test_chunks_are_removed_once_uploaded(self) -> None:
         """If this failed, a backup would keep a second copy of tiered records, or would delete objects of the tier."""
