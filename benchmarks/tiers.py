@@ -52,15 +52,20 @@ GZIP = 1
 
 
 @contextmanager
+def tiered_cluster(nodes: int, server: S3Server) -> Iterator[tuple[WatchedCluster, NebulaClient]]:
+    settings = {"RETENTION_CHECK": "2", "TIER": server.url, "TIER_KEYS_FILE": server.keys_file}
+    with (
+        WatchedCluster(nodes, settings=settings) as cluster,
+        NebulaClient(cluster.bootstrap, timeout=PATIENCE_S) as client,
+    ):
+        yield cluster, client
+        long_turns(cluster)
+
+
+@contextmanager
 def running(nodes: int) -> Iterator[tuple[WatchedCluster, NebulaClient, S3Server]]:
-    with S3Server() as server:
-        settings = {"RETENTION_CHECK": "2", "TIER": server.url, "TIER_KEYS_FILE": server.keys_file}
-        with (
-            WatchedCluster(nodes, settings=settings) as cluster,
-            NebulaClient(cluster.bootstrap, timeout=PATIENCE_S) as client,
-        ):
-            yield cluster, client, server
-            long_turns(cluster)
+    with S3Server() as server, tiered_cluster(nodes, server) as (cluster, client):
+        yield cluster, client, server
 
 
 def fill(cluster: WatchedCluster, megabytes: int, partitions: int = 1, batch_bytes: int = 16384) -> None:
@@ -259,7 +264,7 @@ def backup_command(*arguments: str) -> tuple[float, int]:
 
 
 def disk_rate(megabytes: int) -> float:
-    """MB/s of a file that is synced after every 4 MB, which is the amount that a restore has in flight."""
+    """MB/s of a file that is synced after every 4 MB."""
     data, began = os.urandom(4 * 10**6), time.monotonic()
     with tempfile.TemporaryFile(buffering=0) as file:
         for _ in range(0, megabytes, 4):
@@ -268,27 +273,40 @@ def disk_rate(megabytes: int) -> float:
         return file.tell() / 1e6 / (time.monotonic() - began)
 
 
+def timed_restore(server: S3Server, megabytes: int, expected: dict[int, tuple[int, int]]) -> None:
+    with (
+        s3_proxy.S3Proxy(server, s3_proxy.latency("get", 0.2)) as proxy,
+        WatchedCluster(1) as cluster,
+        NebulaClient(cluster.bootstrap) as client,
+    ):
+
+        def cpu_times() -> dict[str, float]:
+            return {
+                "the command": sum(os.times()[2:4]),
+                "the node": cpu_s(cluster.processes["n1"].pid),
+                "the store": cpu_s(server._process.pid),
+                "the proxy": time.process_time(),
+            }
+
+        options = ("--s3-keys-file", proxy.keys_file, "-b", cluster.bootstrap, "-c", "remote.storage.enable=false")
+        before = cpu_times()
+        seconds, peak = backup_command("restore", server.url, *options)
+        used = {name: after - before[name] for name, after in cpu_times().items()}
+        assert client.offsets("cold") == expected
+    print(f"restore: {megabytes / seconds:.0f} MB/s, {peak} MB of memory, {proxy.requests['get']} downloads")
+    shares = ", ".join(f"{cpu * 1000 / megabytes:.1f} ms in {name}" for name, cpu in used.items())
+    print(f"CPU per MB: {shares}; together {sum(used.values()) / seconds:.1f} cores")
+
+
 def restore(megabytes: int) -> None:
-    with running(1) as (cluster, client, server):
-        client.create_topic("cold", 4, 1)
-        fill(cluster, megabytes, 4)
-        client.alter_topic_configs("cold", TIERED | {"nebula.tier.upload.ms": "0"})
-        wait_for_uploads(client)
-        expected = client.offsets("cold")
-        with (
-            s3_proxy.S3Proxy(server, s3_proxy.latency("get", 0.2)) as proxy,
-            WatchedCluster(1) as new,
-            NebulaClient(new.bootstrap) as new_client,
-        ):
-            options = ("--s3-keys-file", proxy.keys_file, "-b", new.bootstrap, "-c", "remote.storage.enable=false")
-            node_cpu, command_cpu = cpu_s(new.processes["n1"].pid), sum(os.times()[2:4])
-            seconds, peak = backup_command("restore", server.url, *options)
-            node_cpu, command_cpu = cpu_s(new.processes["n1"].pid) - node_cpu, sum(os.times()[2:4]) - command_cpu
-            assert new_client.offsets("cold") == expected
-        print(f"restore: {megabytes / seconds:.0f} MB/s, {peak} MB of memory, {proxy.requests['get']} downloads")
-        print(
-            f"CPU per MB: {command_cpu * 1000 / megabytes:.1f} ms in the command, {node_cpu * 1000 / megabytes:.1f} ms in the node"
-        )
+    with S3Server() as server:
+        with tiered_cluster(1, server) as (cluster, client):
+            client.create_topic("cold", 4, 1)
+            fill(cluster, megabytes, 4)
+            client.alter_topic_configs("cold", TIERED | {"nebula.tier.upload.ms": "0"})
+            wait_for_uploads(client)
+            expected = client.offsets("cold")
+        timed_restore(server, megabytes, expected)
     print(f"the disk alone: {disk_rate(min(megabytes, 500)):.0f} MB/s")
 
 
