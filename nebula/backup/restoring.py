@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, CancelledError, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import astuple, replace
+from time import monotonic
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
@@ -46,6 +47,10 @@ WHILE_FILLED = {
 than the topic asks for. A majority has each batch all the same."""
 SENT = 1 << 20
 """Bytes of one request, unless its first batch is larger."""
+LARGE_REQUEST_BYTES, LARGE_REQUEST_BATCHES = 3 << 20, 500
+"""The limits of a request beyond `SENT`. Each request waits for a sync, so large ones are faster. Many batches would stall the node."""
+FAST_BYTES_PER_S = 1 << 20
+"""A request is large only if the previous one had this rate. On a slow link it would time out."""
 PARTITIONS_AT_ONCE = 4
 """Partitions that are restored from a bucket at the same time. They share `DOWNLOADS`."""
 TRIES, PAUSE_S = 20, 0.2
@@ -93,6 +98,7 @@ class Restorer:
         """Topic configs that stand in for defaults of the cluster which are not restored."""
         self._downloads = DOWNLOADS
         """Objects that each partition downloads ahead."""
+        self._is_link_fast = False
         self._unreconciled: dict[TopicToRestore, str] = {}
         """The value of `UNRECONCILED` for each schedule topic that is restored together with its target."""
         self._mirrored: list[str] = []
@@ -292,11 +298,14 @@ class Restorer:
         while at < end:
             try:
                 for data, behind in self._requests(topic.id, tp, first, at, end):
+                    began = monotonic()
                     self._cluster.put_back(tp, data)
+                    self._is_link_fast = len(data) >= (monotonic() - began) * FAST_BYTES_PER_S
                     on_progress(behind - max(at, first))
                     at, tries = behind, 0
             except ClientError as failed:  # some of it may be there
                 tries += 1
+                self._is_link_fast = False
                 if not failed.retriable and not isinstance(failed, OutOfOrderSequence):  # that waits for a majority yet
                     raise
                 if tries == TRIES:
@@ -347,7 +356,8 @@ class Restorer:
         parts: list[bytearray] = []
         size = 0
         for batch, base, after in _from_offset(self._batches(topic, tp, max(at, first), end), at):
-            if parts and size + len(batch) > SENT:
+            limit = LARGE_REQUEST_BYTES if self._is_link_fast and len(parts) < LARGE_REQUEST_BATCHES else SENT
+            if parts and size + len(batch) > limit:
                 yield b"".join(parts), at
                 parts, size = [], 0
             parts.append(placed(batch, base))

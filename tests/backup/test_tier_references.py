@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import threading
 from collections.abc import Sequence
@@ -10,7 +11,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.backup import tier_references
+from nebula.backup import restoring, tier_references
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, Gap, batches_between, checked, inventory, merged
 from nebula.backup.making import ChunkName, chunks, moments, thin_out
@@ -19,6 +20,7 @@ from nebula.backup.restoring import PARTITIONS_AT_ONCE, Restorer, TopicToRestore
 from nebula.backup.tier_recovery import restore_plan
 from nebula.backup.tier_references import CurrentTopic, TierChunk, TierListing, current_topic
 from nebula.buckets import ObjectMissing, StoredObject
+from nebula.records.batch import walk
 from nebula.records.record import build_batch
 from nebula.records.tier_metadata import PartitionDescription, description_path
 from nebula.records.tier_objects import ObjectWriter, partition_prefix, placeholder
@@ -227,7 +229,7 @@ class ReferenceTests(SynchronousTestCase):
 
     def reported(self, name: str = "clicks", tier_only: bool = False) -> tuple[str, str]:
         """Restore one topic into an empty cluster. Return the missing ranges that it names, and its notes."""
-        cluster = mock.Mock(**{"client.topics.return_value": []})
+        self.cluster = cluster = mock.Mock(**{"client.topics.return_value": []})
         catalog = restore_plan(self.place, None, tier_only, asked=[name]).catalog
         restorer = Restorer(cluster, self.place, catalog, latest=True)
         restorer.check_topics([TopicToRestore(name, name)])
@@ -235,6 +237,21 @@ class ReferenceTests(SynchronousTestCase):
         cluster.offsets.side_effect = lambda places: dict.fromkeys(places, (0, 0))
         restorer.topics([TopicToRestore(name, name)], lambda _count: None)
         return " ".join(restorer.missing), " ".join(restorer.notes)
+
+    def test_request_sizes(self) -> None:
+        """If this failed, a restore would wait for too many syncs, time out on a slow link, or stall a node with small batches."""
+
+        def batch_counts(seconds_per_request: int) -> list[int]:
+            self.patch(restoring, "monotonic", itertools.count(0, seconds_per_request).__next__)
+            self.assertEqual(self.reported()[0], "")
+            return [len(list(walk(call.args[1]))) for call in self.cluster.put_back.call_args_list]
+
+        self.patch(restoring, "SENT", len(batches(10, 15)))
+        self.patch(restoring, "LARGE_REQUEST_BYTES", len(batches(10, 25)))
+        self.assertEqual(batch_counts(0), [5, 15, 5])
+        self.assertEqual(batch_counts(1), [5] * 5)
+        self.patch(restoring, "LARGE_REQUEST_BATCHES", 8)
+        self.assertEqual(batch_counts(0), [5, 8, 8, 4])
 
     def test_the_newest_objects_are_lost(self) -> None:
         """If this failed, a restore would end with status 0 without records that the bucket knows to be uploaded."""
