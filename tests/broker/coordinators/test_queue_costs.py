@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred
 from nebula.broker.coordinators import share_states
 from nebula.broker.coordinators.share_queue import ATTEMPTS_AT_ONCE
 from nebula.broker.coordinators.share_states import ShareStateShard
-from nebula.broker.kafka.apis.share_fetch import ShareApi, ShareFetchAttempts
+from nebula.broker.kafka.apis.share_fetch import MemberKey, ShareApi, ShareFetchAttempts
 from nebula.broker.network.peers import PeerGone
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.records import ShareKey, ShareState
@@ -102,6 +102,30 @@ class WakeTests(QueueTestCase):
         self.publish("a")
         self.begin("ShareAcknowledge", 2, self.body("a", {0: RELEASE}))
         self.assertEqual((self.values(first), self.values(second)), (["a"], ["a"]))
+
+    def acknowledge_slowly(self) -> tuple[Deferred[Any], Deferred[int]]:
+        """Member "a" acknowledges a job in a fetch, while a second job is available. Return the fetch and the pending write."""
+        self.publish("1", "2")
+        self.assertEqual(self.values(self.take("a")), ["1"])
+        stored: Deferred[int] = Deferred()
+        writes = [Deferred(), stored]
+        self.patch(self.node.shares.states, "write", lambda _key, _state: writes.pop())
+        return self.begin("ShareFetch", 2, self.body("a", {0: ACCEPT})), stored
+
+    def test_a_job_does_not_wait_for_an_acknowledgement(self) -> None:
+        """If this failed, each job would wait for the commit of its member's previous one, while other members are idle."""
+        fetch, stored = self.acknowledge_slowly()
+        self.assertEqual(self.values(self.take("b")), ["2"])
+        self.publish("3")
+        stored.callback(0)
+        self.assertEqual(self.values(fetch), ["3"])
+
+    def test_a_session_that_ends_meanwhile_gets_nothing(self) -> None:
+        """If this failed, a member that has left would hold a job until its lock expires."""
+        fetch, stored = self.acknowledge_slowly()
+        self.node.broker.share_sessions.end(MemberKey("g", "a"))
+        stored.callback(0)
+        self.assertEqual((self.values(fetch), self.values(self.take("b"))), ([], ["2"]))
 
     def test_after_a_time_without_members(self) -> None:
         """If this failed, commits would leave the fast path for nobody, or a member would miss the next job."""

@@ -97,6 +97,9 @@ class ShareSessions:
     def __len__(self) -> int:
         return len(self._sessions)
 
+    def is_open(self, session: ShareSession) -> bool:
+        return self._sessions.get(session.key) is session
+
     def reads(self, group: str) -> bool:
         """Whether any member of the group has a session."""
         return any(key.group == group for key in self._sessions)
@@ -354,7 +357,10 @@ class ShareApi:
     async def share_fetch(
         self, body: bodies.ShareFetchRequest, version: int, caller: Caller
     ) -> bodies.ShareFetchResponse:
-        """Handle ShareFetch: apply the member's acknowledgements, then acquire more records for it."""
+        """Handle ShareFetch: store the member's acknowledgements, then acquire more records for it.
+
+        Records that were acquired earlier would wait for that write, although other members may be ready for them.
+        """
         try:
             member = self.member_of(body)
             session = self._session(body, member, caller)
@@ -363,13 +369,12 @@ class ShareApi:
                 await pause(self.turns.clock, min(max(body["max_wait_ms"], 0), MAX_WAIT_MS) / 1000)
             return {"error_code": code_of(refused), "error_message": str(refused) or None, "responses": []}
         ends, renews = body["share_session_epoch"] == ENDS, bool(body.get("is_renew_ack"))
-        answered = Deferred.fromCoroutine(self.acknowledge(caller, member, _answering(body), renews=renews))
+        outcomes = await self.acknowledge(caller, member, _answering(body), renews=renews)
         rows: ShareRows = {}
         attempts = ShareFetchAttempts(self, body, caller, session)
-        if not ends and not renews:
+        if not ends and not renews and self.share_sessions.is_open(session) and caller.connection.open:
             found = attempts.start()
             rows = await found if isinstance(found, Deferred) else found
-        outcomes = await answered
         if body["share_session_epoch"] == BEGINS:  # as in Kafka, the first response lists all partitions
             rows = {tp: rows.get(tp) or blank(tp) for tp in session.partitions}
         if ends:
