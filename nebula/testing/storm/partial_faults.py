@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -22,6 +23,8 @@ from nebula.testing.storm.world import READY_S, World
 MAX_PACKET_BYTES = 1400
 SECTOR_BYTES = 4096
 NOT_DATA = ("lock", "ballast")
+CLOSED_REPLICA = re.compile(r"NEB-1304 \S+ this replica cannot be opened")
+"""A corrupt `start` file is the only one that needs an operator while its node runs."""
 REFUSAL = re.compile(r"NEB-1[23]\d\d")
 
 
@@ -158,14 +161,15 @@ def _used_bytes(path: str) -> int:
 
 @contextmanager
 def _damaged(world: World, names: Sequence[str], dice: Random, damage: Callable[[str], None]) -> Iterator[None]:
-    """Each kind of file is equally likely. A node that refuses to start with an error code gets an empty disk."""
+    """Each kind of file is equally likely. A node gets an empty disk if it refuses, with an error code, to start or to open a replica."""
     with disk_faults.opened(world, names) as name:
         by_kind: dict[str, list[str]] = {}
         for folder, _folders, files in os.walk(world.cluster.data_dir(name)):
             for file in set(files) - set(NOT_DATA):
                 if _used_bytes(path := os.path.join(folder, file)):
                     by_kind.setdefault(file.rpartition(".")[2], []).append(path)
-        damage(dice.choice(sorted(by_kind[dice.choice(sorted(by_kind))])))
+        path = dice.choice(sorted(by_kind[dice.choice(sorted(by_kind))]))
+        damage(path)
     logged = len(world.cluster.log(name))
     world.cluster.spawn(name)
     process = world.cluster.processes[name]
@@ -179,5 +183,11 @@ def _damaged(world: World, names: Sequence[str], dice: Random, damage: Callable[
         if not REFUSAL.search(said):
             world.exits.append(f"{name} exited with status {process.returncode} and no error code: {said[-500:]}")
         world.timeline.note(f"   {name} does not run with this file, so its disk is replaced")
-        world.cluster.wipe(name)
-        world.cluster.spawn(name)
+    elif os.path.basename(path) == "start" and CLOSED_REPLICA.search(world.cluster.log(name), logged):
+        world.timeline.note(f"   {name} leaves the replica closed, so its disk is replaced")
+        world.end(name, signal.SIGKILL)
+        world.wait_whole_without(name)
+    else:
+        return
+    world.cluster.wipe(name)
+    world.cluster.spawn(name)
