@@ -3,6 +3,7 @@ show the past.
 
 Two files alternate and hold 8 MB together. Each line has a time, a letter and JSON: `b` the process begins, `e` an event, `s` what the
 node leads at that moment. The files are never synced, because the last seconds before a power failure are not worth a sync.
+Lines have no checksum, and one without the expected form is skipped.
 """
 
 from __future__ import annotations
@@ -11,12 +12,13 @@ import json
 import os
 from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple, get_type_hints
 
 from twisted.internet.defer import Deferred
 
 from nebula.broker.monitoring.observer import EVENTS, EventLog
 from nebula.broker.monitoring.types import Event
+from nebula.broker.network.peer_calls import checker
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.replicas.replicas import Replicas
 from nebula.model import NebulaError
@@ -31,6 +33,7 @@ MAX_EVENTS = 5_000
 """The maximum number of events in one history response."""
 SLICE = 500
 """Lines that are read before the reactor has its turn."""
+EVENT_TYPES = get_type_hints(Event) | {"ts": int | float}
 LedPartitions = dict[str, list[int]]
 """The partitions that a node leads, by topic."""
 
@@ -143,14 +146,25 @@ def parsed(line: str) -> tuple[float, str, str] | None:
         return None
 
 
+def _decoded(kind: str, text: str) -> Any:
+    """The JSON of a line; None if it does not have the form that its letter requires."""
+    try:
+        value = json.loads(text)
+    except ValueError:
+        return None
+    if not isinstance(value, dict):
+        return None
+    if kind == "e":
+        is_valid = all(name in value and isinstance(value[name], types) for name, types in EVENT_TYPES.items())
+    else:
+        is_valid = all(map(checker([int]), value.values()))
+    return value if is_valid else None
+
+
 def last_events(lines: Iterable[str]) -> list[Event]:
     """The newest events among some lines."""
     rows = [row for row in map(parsed, lines) if row is not None and row[1] == "e"]
-    found = []
-    for _at, _kind, text in rows[-EVENTS:]:
-        with suppress(ValueError):
-            found.append(json.loads(text))
-    return found
+    return [event for _at, kind, text in rows[-EVENTS:] if (event := _decoded(kind, text))]
 
 
 def past(lines: list[str], since: float, until: float) -> Generator[None, None, ArchivedPeriod]:
@@ -161,7 +175,7 @@ def past(lines: list[str], since: float, until: float) -> Generator[None, None, 
     first = before = None
     known = -1
     for number, line in enumerate(lines):  # what was noted before the last snapshot need not be understood
-        if " s {" in line[:24] and float(line.partition(" ")[0]) <= since:
+        if " s {" in line[:24] and (row := parsed(line)) and row[0] <= since:
             known = number
     for number, line in enumerate(lines):
         if number % SLICE == 0:
@@ -174,16 +188,16 @@ def past(lines: list[str], since: float, until: float) -> Generator[None, None, 
         if kind == "b" and before is not None and before < until and at > since:
             gaps.append((before, at))
         before = at
-        if at > until or number < known:
+        if at > until or number < known or (value := _decoded(kind, text)) is None:
             continue
         if at > since and kind == "e" and len(events) < MAX_EVENTS:
-            events.append(json.loads(text))
+            events.append(value)
         elif at <= since and kind == "s":
-            led = {(topic, index): None for topic, indices in json.loads(text).items() for index in indices}
+            led = {(topic, index): None for topic, indices in value.items() for index in indices}
         elif at <= since and kind == "b":
             led = {}
         elif at <= since and kind == "e" and led is not None:
-            _follow(led, json.loads(text))
+            _follow(led, value)
     if gaps and gaps[0][0] <= since:
         led = None
     found: LedPartitions | None = None if led is None else {}

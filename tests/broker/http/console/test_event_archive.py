@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import os
+from itertools import product
+from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.console import event_archive
 from nebula.broker.http.console.event_archive import ArchivedPeriod, EventArchive, past
+from nebula.broker.http.console.merged_events import recent_changes
 from nebula.broker.monitoring.observer import EventLog
 from nebula.storage.background import ImmediateBackground
 from tests.simulator.threads import JobsAtOnce
@@ -75,6 +79,21 @@ class MemoryTests(SynchronousTestCase):
         self.begin()
         self.assertEqual(self.events.recent[-1]["id"], 200)
         self.assertEqual(self.past(990, 2000).kept_from, 1000.0)
+
+    def test_a_flipped_bit_costs_at_most_its_lines(self) -> None:
+        """Broken: one flipped bit in a node's history keeps it from starting, or makes `doctor` and the console fail on all nodes."""
+        self.memory.flush()
+        for group in ("a-2", "a-3", "a-4"):
+            self.events.emit("raft", "elected", group=group, from_="n2", term=2)
+        self.memory.stop()
+        intact = Path(self.path).read_bytes()
+        for at, bit in product(range(intact.index(b"a-3")), range(8)):
+            flipped = intact[:at] + bytes([intact[at] ^ 1 << bit]) + intact[at + 1 :]
+            with mock.patch.object(EventArchive, "_read", lambda *_: flipped):
+                self.begin()
+                for events in (self.events.recent, self.past(999, 1001).events):
+                    self.assertEqual((events[-1]["group"], bool(recent_changes(events))), ("a-4", True))
+                self.assertEqual(self.past(1001, 1002).events[1:], [])
 
     def test_cost(self) -> None:
         """Broken: a long memory is read in one piece, and the reactor waits for it."""
