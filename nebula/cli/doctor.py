@@ -168,6 +168,11 @@ def consistent(findings: list[Finding]) -> list[Finding]:
     if first.status != "ok" or all(finding.status != "bad" for finding in others):
         return findings
     text = "The cluster's state is changing: it was healthy a moment ago, but some nodes now have problems."
+    unsure = "may not be safe to stop while the cluster's state is changing"
+    others = [
+        each._replace(status="unknown", text=unsure) if (each.check, each.status) == ("stopping", "ok") else each
+        for each in others
+    ]
     return [Finding("warn", first.check, None, text, "Rerun this command in a few seconds."), *others]
 
 

@@ -71,6 +71,7 @@ class SteadyTests(SynchronousTestCase):
         well, bad = Finding("ok", "cluster", None, "Everything works."), Finding("bad", "ready", "n1", "no leader: a-0")
         self.assertEqual(consistent([well]), [well])
         self.assertIn("The cluster's state is changing", next(summary(consistent([well, bad]))))
+        self.assertEqual(consistent([well, bad, Finding("ok", "stopping", "n2", "safe")])[2].status, "unknown")
 
     def test_what_does_not_pass(self) -> None:
         """Broken: whoever has to correct a setting is told to ask again in some seconds, for ever."""

@@ -69,5 +69,8 @@ FITNESS = (
     Mutant("the only node that reaches both ends of a cut link is safe to stop",
            PartitionHealth.has_quorum_without, "if self.failures.cuts", "if False",
            _by("DiagnosisTests.test_a_cut_link_is_named")),
+    Mutant("a node is safe to stop until a cut is proven",
+           PartitionHealth.is_safe_without, "not self.failures.suspected_cuts", "True",
+           _by("CutLinkTests.test_a_suspected_cut_makes_the_third_node_unsafe_to_stop")),
 )
 # fmt: on

@@ -6,6 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.fitness.checks import DEAD_DISK_S, LINKS
 from nebula.broker.http.console.console_users import caller
+from nebula.broker.network import link_monitor
 from nebula.broker.replicas import repair
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.raft.messages import Append
@@ -237,6 +238,22 @@ class CutLinkTests(SynchronousTestCase):
             scene.wait("the packet size is blamed", lambda: "large" in one.node.fitness.failed[LINKS], 10.0, every=20)
             network.small_packets.clear()
             scene.wait("the link is trusted", lambda: not failed(one), 10.0, every=20)
+
+    def test_a_suspected_cut_makes_the_third_node_unsafe_to_stop(self) -> None:
+        """If this failed, `doctor` could name a new cut, and call the only node that bridges it safe to stop."""
+        with PartialFailureWorld(1) as world:
+            world.create("orders", 3)
+            world.run_for(3.0)
+            first, second, third = world.members.values()
+
+            def safe() -> list[str]:
+                return [row["node"] for row in world.ask(third, "cluster")["nodes"] if row["may_stop"]]
+
+            self.assertEqual(safe(), ["n1", "n2", "n3"])
+            self.patch(link_monitor, "CONTROL_PROOFS", 1000)  # the cut stays unproven
+            world.cut_link(first, second)
+            world.run_for(3.5)
+            self.assertNotIn("n3", safe())
 
     def test_an_isolated_node_lists_all_brokers(self) -> None:
         """If this failed, clients that ask an isolated node first would forget the nodes that work."""

@@ -93,6 +93,11 @@ class ClusterSnapshot:
         self._failures = PartialFailures(
             frozenset(name for name in heard if not self.news[name].now.get("persists", True)),
             frozenset(frozenset((name, peer)) for name in heard for peer in self.news[name].now.get("cut", ())),
+            frozenset(
+                frozenset((name, peer))
+                for name in heard
+                for peer in heard.intersection(self.news[name].now.get("overdue", ()))
+            ),
         )
         if known != (heard, self._beyond, self._failures):
             again = set(self.state.topics.by_group) | {CONTROLLER}

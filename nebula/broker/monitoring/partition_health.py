@@ -34,6 +34,8 @@ class PartialFailures(NamedTuple):
     """The nodes whose disks are full or hung."""
     cuts: frozenset[frozenset[NodeName]] = frozenset()
     """The pairs of nodes that cannot exchange data."""
+    suspected_cuts: frozenset[frozenset[NodeName]] = frozenset()
+    """The pairs with an overdue probe. That raises no alarm yet, but no node is safe to stop if the rest would depend on such a pair."""
 
     def reached_by(self, leader: NodeName, names: Iterable[NodeName]) -> frozenset[NodeName]:
         """The nodes among `names` that can store what `leader` sends."""
@@ -71,6 +73,13 @@ class PartitionHealth(NamedTuple):
             else len(left)
         )
         return reached >= self.required
+
+    def is_safe_without(self, names: Collection[NodeName]) -> bool:
+        """Like `has_quorum_without`, if all suspected cuts are real."""
+        if not self.failures.suspected_cuts:
+            return self.has_quorum_without(names)
+        worst = self.failures._replace(cuts=self.failures.cuts | self.failures.suspected_cuts)
+        return self._replace(failures=worst).has_quorum_without(names)
 
     @property
     def is_strict(self) -> bool:
@@ -132,11 +141,11 @@ class Totals:
                 self.dead[group] = health
             return
         self.leads[health.leader] += counts
-        if health.spare <= 0 or health.failures.cuts:
-            needed = [name for name in {health.leader, *health.isr} if not health.has_quorum_without([name])]
+        if health.spare <= 0 or health.failures.cuts or health.failures.suspected_cuts:
+            needed = [name for name in {health.leader, *health.isr} if not health.is_safe_without([name])]
             for name in needed:
                 self.needed[name] += times
-            if needed and times > 0:
+            if times > 0 and not all(health.has_quorum_without([name]) for name in needed):
                 (self.few if health.needs_all else self.tight)[group] = health
 
 
@@ -159,7 +168,7 @@ def assess_health(
     if not claims:
         indirect = _from_followers(expected, rows, before, beyond)
         if indirect is not None:
-            return indirect
+            return indirect._replace(isr=failures.reached_by(indirect.leader or "", indirect.isr), failures=failures)
         voters = max((row.voters for row in rows.values()), key=len, default=expected.hosts)
         is_unopened = bool(expected.hosts) and all(name in heard for name in expected.hosts)
         state: PartitionState = "leaderless" if rows or is_unopened else "silent"

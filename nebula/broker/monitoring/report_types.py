@@ -79,6 +79,8 @@ class NodeGauges(TypedDict):
     """Whether the node's replicas count towards their quorums: its disk is neither full nor hung."""
     cut: NotRequired[list[NodeName]]
     """The running peers that do not receive what the node sends."""
+    overdue: NotRequired[list[NodeName]]
+    """The peers whose response to a probe is overdue."""
     troubles: NotRequired[list[HealthProblem]]
     long_turns: NotRequired[tuple[int, str | None]]
     """The number of recent event-loop stalls, and a description of the longest. Earlier releases report neither these

@@ -247,7 +247,7 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
     stopped = []
     for each in health:
         is_involved = each.leader is None or each.leader in names or not each.isr.isdisjoint(names)
-        if is_involved and not each.has_quorum_without(names):
+        if is_involved and not each.is_safe_without(names):
             stopped.append(each)
     stopped.sort(key=lambda each: each.internal)
     if not stopped:
@@ -261,6 +261,8 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
         first = "Give them three replicas, or accept their downtime."
     elif all(each.needs_all for each in stopped):
         first = "Give them three replicas or more, and more than their min.insync.replicas, or accept their downtime."
+    elif all(each.has_quorum_without(names) for each in stopped):
+        first = "A link between two other nodes does not respond. Try again in a few seconds."
     elif any(len(each.isr) < each.voters for each in stopped):
         first = "Wait until all replicas have caught up."
     else:

@@ -29,6 +29,8 @@ CONTROL_PROOFS, BULK_PROOFS = 2, 4
 SMALL_PACKET_PROOFS = 8
 """The rounds for which only the control connection must work before the size of packets is blamed. After a repair of the network, one
 connection recovers some seconds before the other."""
+NEW_CONNECTION_S = 2.0
+"""For so long, the missed probes of a connection may be those of its predecessor."""
 MAX_STATUS_AGE = 3
 """The rounds for which a status is believed."""
 
@@ -96,6 +98,16 @@ class LinkMonitor:
     def cut(self) -> list[NodeName]:
         """The running peers that do not receive what this node sends."""
         return [name for name, peer in self._known.items() if peer.is_cut]
+
+    @property
+    def overdue(self) -> list[NodeName]:
+        """The peers that have left a probe unanswered for a round, except on a new connection. Their links may be cut."""
+        since = self._peers.reactor.seconds() - NEW_CONNECTION_S
+        return [
+            name
+            for name in self._known
+            if any(not _works(link) and link.up_at < since for link in self._peers.channels(name) or ())
+        ]
 
     def can_call(self, name: NodeName) -> bool:
         """Whether calls reach a peer, on its own link or through a third node."""

@@ -15,6 +15,7 @@ from nebula.broker.monitoring.cluster_health import ClusterAssessment
 from nebula.broker.monitoring.health_checks import filling
 from nebula.broker.monitoring.partition_health import (
     ExpectedPartition,
+    PartialFailures,
     PartitionHealth,
     Totals,
     assess_health,
@@ -107,6 +108,20 @@ class TotalsTests(SynchronousTestCase):
         totals = Totals()
         totals.count(health(n1=None, n2=None), 1)
         self.assertEqual((totals.needed["n3"], totals.needed["n4"]), (1, 0))
+
+    def test_a_suspected_cut_raises_no_alarm(self) -> None:
+        """If this failed, one late probe would turn the verdict into a warning, or the only bridge would be safe to stop."""
+        totals, failures = Totals(), PartialFailures(suspected_cuts=frozenset([frozenset(("n1", "n3"))]))
+        found = health()._replace(failures=failures)
+        totals.count(found, 1)
+        self.assertEqual((totals.needed, totals.tight), ({"n2": 1}, {}))
+        self.assertIn("Try again", may_stop(["n2"], UP, [found])["first"])
+
+    def test_a_cut_to_an_unheard_leader_counts(self) -> None:
+        """If this failed, a node that is cut off from a leader would call that leader's only follower safe to stop."""
+        rows, failures = {"n1": replica(), "n3": replica()}, PartialFailures(cuts=frozenset([frozenset(("n1", "n2"))]))
+        rows = {name: row._replace(follows="n2") for name, row in rows.items()}
+        self.assertFalse(assess_health(HERE, rows, rows, {}, {"n2"}, failures).is_safe_without(["n3"]))
 
     def test_internal_partitions(self) -> None:
         """Broken: of 26 partitions 42 are behind, for some counts have the cluster's own partitions and others have not."""
