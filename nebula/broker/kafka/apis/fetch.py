@@ -36,8 +36,8 @@ ENDPOINTS = 16
 MOVED = (errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH)
 SLICE_US, QUIET_US, EXAMINE_US, READ_US = 10_000, 1, 10, 40
 """The approximate budget of an attempt per reactor turn, and the costs of a quiet partition, of examining one, and of reading records."""
-SLICE_BYTES = 512 << 10
-"""Bytes of records that use up the budget of a reactor turn. A consumer that is far behind is in no hurry."""
+SLICE_BYTES = 4 << 20
+"""Bytes of records that use up the budget of a reactor turn: a few milliseconds of reading and verifying."""
 MAX_KEPT_PARTITIONS = 5000
 """A connection keeps the partitions of its latest request without a session up to this number: a few megabytes."""
 NONE: bodies.FetchResponsePartitions = {
