@@ -8,28 +8,20 @@ from contextlib import AbstractAsyncContextManager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from nebula.client.base import AwaitedRecords, BaseClient, ClosedByAsyncWith
-from nebula.client.checked_calls import (
-    Awaits,
-    adapted,
-    awaited,
-    cluster,
-    immediate,
-    implemented_by,
-    tls_context,
-    without_traceback,
-)
+from nebula.client.checked_calls import Awaits, adapted, awaited, immediate, implemented_by, without_traceback
 from nebula.client.core.batches import Published
 from nebula.client.host import ClientHost, CoreCall
+from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
 from nebula.errors.client import ClientError
 
 if TYPE_CHECKING:
     import ssl
 
-    from nebula.client.checked_calls import SettingArguments
     from nebula.client.core.consumer import Consumer
     from nebula.client.core.loop import Promise
     from nebula.client.core.network import Brokers
+    from nebula.client.options import SettingArguments
 
 T = TypeVar("T")
 

@@ -15,16 +15,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack
 
 from nebula.client.administering import Administration
-from nebula.client.checked_calls import (
-    at_once,
-    call,
-    checked,
-    checked_call,
-    checks_itself,
-    reading,
-    required,
-    rules,
-)
+from nebula.client.checked_calls import at_once, call, checked, checked_call, checks_itself
 from nebula.client.core.arguments import REQUIRED, no_such_method
 from nebula.client.core.batches import Published
 from nebula.client.core.building import Message, RecordValue
@@ -36,6 +27,7 @@ from nebula.client.core.share_group import ShareGroupConsumer
 from nebula.client.core.transactions import ABORT_S
 from nebula.client.core.values import MAX_TIMEOUT_S, refused, seconds
 from nebula.client.host import ClientHost, CoreCall
+from nebula.client.options import reading, required, rules
 from nebula.client.worker import WorkerMethods
 from nebula.errors.client import (
     ClientClosed,
@@ -53,11 +45,11 @@ from nebula.tables import need
 if TYPE_CHECKING:
     import pyarrow
 
-    from nebula.client.checked_calls import ConsumeArguments
     from nebula.client.core.arguments import PartitionName
     from nebula.client.core.batches import Time
     from nebula.client.core.client import Core
     from nebula.client.core.starts import Where
+    from nebula.client.options import ConsumeArguments
     from nebula.client.table_reading import TableBatches
     from nebula.client.tracing import ClientTracer
 

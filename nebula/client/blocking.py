@@ -8,19 +8,20 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
 
 from nebula.client.base import BaseClient, BaseRecords
-from nebula.client.checked_calls import Blocks, adapted, at_once, cluster, immediate, tls_context, without_traceback
+from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, without_traceback
 from nebula.client.core.batches import Published
 from nebula.client.host import ClientHost, CoreCall
+from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
 from nebula.errors.client import ClientError
 
 if TYPE_CHECKING:
     import ssl
 
-    from nebula.client.checked_calls import SettingArguments
     from nebula.client.core.building import Message
     from nebula.client.core.consumer import Consumer
     from nebula.client.core.network import Brokers
+    from nebula.client.options import SettingArguments
 
 T = TypeVar("T")
 

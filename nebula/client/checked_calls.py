@@ -11,32 +11,17 @@ import inspect
 import re
 import sys
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from dataclasses import fields
 from functools import update_wrapper, wraps
 from importlib import import_module
 from itertools import chain, repeat
 from opcode import opmap, opname
 from types import FrameType, FunctionType
-from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Protocol, TypedDict, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
 from nebula.client.core.arguments import REQUIRED, instead
-from nebula.client.core.client import Consume, GroupProtocol
-from nebula.client.core.dead_letters import Rules
-from nebula.client.core.group import RebalanceListener
-from nebula.client.core.network import Address, Brokers, addresses_of
-from nebula.client.core.settings import (
-    Acks,
-    AtLeastOne,
-    CodecName,
-    Isolation,
-    Mechanism,
-    RegistryUrls,
-    Settings,
-    Span,
-    Tracing,
-)
-from nebula.client.core.starts import Start, Where, start_of
+from nebula.client.core.starts import Start, start_of
 from nebula.client.core.values import (
     LONG,
     flag,
@@ -56,8 +41,6 @@ from nebula.errors.client import ClientError, InvalidArgument
 from nebula.model import TopicPartition
 
 if TYPE_CHECKING:
-    from ssl import SSLContext
-
     from twisted.internet.defer import Deferred
 
 T = TypeVar("T")
@@ -392,132 +375,3 @@ def awaited(method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any
             raise without_traceback(error)  # noqa: B904  # it is the same error
 
     return call
-
-
-# Argument conversion shared by all three clients.
-
-HERE = "127.0.0.1"
-OF_CLIENT = dict.fromkeys((field.name for field in fields(Settings)), "it is an argument of the client")
-OF_CONSUME = dict.fromkeys(
-    (
-        "partition", "offset", "until", "until_end", "group", "timeout",
-        *(field.name for field in fields(Consume) if field.name not in ("partitions", "start", "end", "group")),
-    ),
-    "it is an argument of consume",
-)  # fmt: skip
-"""Hints for arguments that were passed to the constructor instead of `consume`, or the reverse."""
-
-
-def required(value: Any, call: str) -> None:
-    """:raises TypeError: there is no value, as if the argument had no default."""
-    if value is REQUIRED:
-        raise TypeError(f"{call}() missing 1 required positional argument: 'value'; call {call}(topic, key, value)")
-
-
-def cluster(
-    brokers: Brokers | None, port: int | None, seeds: Iterable[tuple[str, int]], settings: dict[str, Any]
-) -> tuple[list[Address], Settings]:
-    """The addresses and settings of a new client. `host` is another name of `brokers`."""
-    host = settings.pop("host", None)
-    if host is not None and brokers is not None:
-        raise TypeError("host is an alias of brokers: give only one of them")
-    brokers = host if brokers is None else brokers
-    port = None if port is None else whole("port", port, 1, 65535)
-    addresses = addresses_of(HERE if brokers is None else brokers, port)
-    if "patience" in settings:
-        if "stall_timeout" in settings:
-            raise TypeError("patience is the deprecated name of stall_timeout: give only stall_timeout")
-        settings["stall_timeout"] = _span("patience", settings.pop("patience"))
-    known = made(Settings, settings, list(OF_CLIENT), OF_CONSUME)
-    if known.password and not known.user:
-        raise InvalidArgument("a password was given without a user: give both")
-    return [*addresses, *(address for pair in seeds for address in addresses_of(pair))], known
-
-
-def tls_context(value: Any) -> Any:
-    """The `ssl_context` of a client. :raises InvalidArgument: it is another thing, such as the name of a file."""
-    return None if value is None else _ssl_context("ssl_context", value)
-
-
-def reading(
-    topic: Any, partition: Any, offset: Any, until: Any, until_end: bool, group: str | None, more: dict[str, Any]
-) -> Consume:
-    """Build and validate the options of a `consume` call."""
-    if until_end and until is not None:
-        raise TypeError("until_end is the same as until='latest': give only one of them")
-    known = {"partitions": partition, "start": offset, "end": until, "until_end": until_end, "group": group}
-    given = made(Consume, more, list(OF_CONSUME), OF_CLIENT, **known)
-    given.check(topic)
-    return given
-
-
-def rules(topic: str | None, errors: Any, tries: int | None, pause: float) -> Rules:
-    kinds = errors if isinstance(errors, tuple) else (errors,)
-    if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
-        raise refused("errors", errors, "an exception type, or a tuple of exception types")
-    return Rules(topic, kinds, tries, pause)
-
-
-# The keyword arguments of clients and of `consume`, so that editors complete them and type checkers find a misspelt one.
-#
-# `Settings` and `Consume` explain them and have their defaults.
-
-
-class SettingArguments(TypedDict, total=False):
-    """The keyword arguments of the three clients."""
-
-    host: Brokers
-    client_id: str
-    user: str
-    password: str
-    mechanism: Mechanism
-    token: str | Callable[[], str]
-    timeout: float
-    request_timeout: Span
-    stall_timeout: Span
-    patience: Span
-    connect_timeout: Span
-    first_contact: float
-    retry_first: Span
-    retry_max: Span
-    metadata_max_age: Span
-    topic_wait: float
-    delivery_timeout: Span
-    linger: float
-    batch_bytes: AtLeastOne
-    buffer_bytes: AtLeastOne
-    max_in_flight: AtLeastOne
-    max_request_bytes: AtLeastOne
-    acks: Acks | Literal["all"]
-    compression: CodecName | None
-    idempotence: bool
-    fetch_max_bytes: AtLeastOne
-    partition_fetch_bytes: AtLeastOne
-    fetch_max_wait: float
-    read_ahead_bytes: AtLeastOne
-    rack: str
-    isolation: Isolation
-    transactional_id: str | None
-    transaction_timeout: Span
-    session_timeout: Span
-    heartbeat_interval: Span
-    rebalance_timeout: Span
-    max_poll_interval: Span
-    auto_commit_interval: Span
-    registry_url: RegistryUrls
-    registry_token: str | Callable[[], str]
-    registry_ssl_context: SSLContext | None
-    tracing: Tracing
-
-
-class ConsumeArguments(TypedDict, total=False):
-    """The keyword arguments of `consume`, besides those in its signature."""
-
-    reset: Where | None
-    protocol: GroupProtocol
-    auto_commit: bool
-    commit_on_close: bool | None
-    assignors: str | Sequence[str]
-    instance: str | None
-    give_up: Span | None
-    listener: RebalanceListener | None

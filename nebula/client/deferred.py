@@ -32,7 +32,6 @@ from nebula.client.checked_calls import (
     adapted,
     at_once,
     checked_call,
-    cluster,
     immediate,
     implemented_by,
     not_a_coroutine,
@@ -46,14 +45,15 @@ from nebula.client.core.network import Address, Receiver
 from nebula.client.core.settings import Settings
 from nebula.client.core.values import refused, whole
 from nebula.client.host import ClientHost, CoreCall
+from nebula.client.options import cluster
 from nebula.client.session import STOPPED_S
 from nebula.errors.client import ClientError, ConnectionLost, ConnectTimeout, MadeBeforeFork, NameNotResolved
 from nebula.model import Buffer
 
 if TYPE_CHECKING:
-    from nebula.client.checked_calls import SettingArguments
     from nebula.client.core.building import Message
     from nebula.client.core.network import Brokers
+    from nebula.client.options import SettingArguments
 
 T = TypeVar("T")
 P = ParamSpec("P")

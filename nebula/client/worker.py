@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Unpack
 
 from nebula.client.administering import Administration
-from nebula.client.checked_calls import WorkerOrder, call, checked, reading, rules
+from nebula.client.checked_calls import WorkerOrder, call, checked
 from nebula.client.core.backlog import WorkItem
 from nebula.client.core.building import Message
 from nebula.client.core.client import Consume
@@ -23,6 +23,7 @@ from nebula.client.core.instances import check_target
 from nebula.client.core.settings import AtLeastOne
 from nebula.client.core.values import MAX_TIMEOUT_S, refused
 from nebula.client.host import ClientHost
+from nebula.client.options import reading, rules
 from nebula.client.serialization.methods import SchemaMethods
 from nebula.errors.client import (
     ClientClosed,
@@ -35,8 +36,8 @@ from nebula.errors.client import (
 from nebula.model import RESERVED_TOPIC_NAMES, TOPIC_NAME
 
 if TYPE_CHECKING:
-    from nebula.client.checked_calls import ConsumeArguments
     from nebula.client.core.starts import Where
+    from nebula.client.options import ConsumeArguments
     from nebula.client.tracing import ClientTracer
 
 BUFFER = 10_000

@@ -14,13 +14,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import client
 from nebula.client import NebulaClient, Records, Settings, aio, deferred
-from nebula.client.checked_calls import CHECKS, ConsumeArguments, SettingArguments, check_of
+from nebula.client.checked_calls import CHECKS, check_of
 from nebula.client.core.acls import Acl, AclFilter
 from nebula.client.core.batches import outgoing, outgoing_rows
 from nebula.client.core.building import Message
 from nebula.client.core.field_texts import field_texts
 from nebula.client.core.starts import start_of
 from nebula.client.core.values import flag, seconds, setting_text, text, time_ms, whole
+from nebula.client.options import ConsumeArguments, SettingArguments
 from nebula.errors.client import InvalidArgument, InvalidRecord
 
 NOBODY = "127.0.0.1:1"
