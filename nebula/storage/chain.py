@@ -122,6 +122,10 @@ class Chain:
         """The number of the segment that has the batch after `position`."""
         return max(0, bisect_right(self.rows, position, key=lambda s: s.base) - 1)
 
+    def at_offset(self, offset: Offset) -> int:
+        """The number of the segment that has `offset`."""
+        return max(0, bisect_right(self.rows, offset, key=lambda s: s.base.offset) - 1)
+
     def view(self, number: int) -> OpenSegment:
         """A segment's file and index."""
         if number == len(self.rows) - 1:
@@ -138,7 +142,7 @@ class Chain:
         """
         if not self.rows[0].base.offset <= offset < self.rows[-1].base.offset:
             return None
-        segment = self.rows[bisect_right(self.rows, offset, key=lambda s: s.base.offset) - 1]
+        segment = self.rows[self.at_offset(offset)]
         file, index = self._sealed.get(segment)
         start = index.by_offset(offset).at
         return file, start, min(segment.size, start + max_bytes)
@@ -517,7 +521,7 @@ class LogReader:
     def _batches_from(self, offset: Offset, *, check: bool = False) -> Iterator[tuple[int, FoundBatch]]:
         """(segment's number, batch) of each batch, from the one that has `offset` on, with markers. `check` tests CRCs too."""
         rows, known = self._chain.rows, self._chain.cursors.get(("offset", offset))
-        first = max(0, bisect_right(rows, offset, key=lambda s: s.base.offset) - 1)
+        first = self._chain.at_offset(offset)
         for number in range(first, len(rows)):
             segment, (file, index) = rows[number], self._chain.view(number)
             mark = index.by_offset(offset) if number == first else index.marks[0]

@@ -53,7 +53,7 @@ class _ProbingPeer:
     failures: dict[int, int] = field(default_factory=dict)
     """For each of this node's ports that the peer has ever reached, its failed probes since."""
     responses: int = 0
-    """Its responses since it was last absent. Failures from before that, or before this node's restart, do not count."""
+    """The peer's responses since it was last absent. Failures from before that, or before this node's restart, do not count."""
     is_asked: bool = False
     """Whether a request is in flight. Requests that queue up would leave their probes no time."""
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from itertools import islice
 
 from nebula.broker.process.clock import Clock
+from nebula.broker.process.turns import Once
 from nebula.model import Voter
 
 SLICE_BYTES, PAUSE_S = 1 << 20, 0.002
@@ -28,7 +29,8 @@ class CatchUpPacer:
         self._clock = clock
         self._queued_bytes = queued_bytes
         self._left = SLICE_BYTES
-        self._is_pausing = False
+        self._pause = Once(self._begin_pause, self._resume)
+        self._paused_at = 0.0
         self._refused: list[Voter] = []
         self._waiting: dict[Voter, dict[Callable[[], None], None]] = {}
         """For each follower, the calls that resume its leaders, the longest waiting first."""
@@ -50,14 +52,12 @@ class CatchUpPacer:
             self._waiting.setdefault(self._refused.pop(), {})[resume] = None
             self._pause()
 
-    def _pause(self) -> None:
-        if not self._is_pausing:
-            self._is_pausing = True
-            self._clock.callLater(PAUSE_S, self._resume, self._clock.seconds())
+    def _begin_pause(self, resume: Callable[[], None]) -> None:
+        self._paused_at = self._clock.seconds()
+        self._clock.callLater(PAUSE_S, resume)
 
-    def _resume(self, paused_at: float) -> None:
-        self._is_pausing = False
-        self._left = SLICE_BYTES * min(MAX_SLICES, max(1, int((self._clock.seconds() - paused_at) / PAUSE_S)))
+    def _resume(self) -> None:
+        self._left = SLICE_BYTES * min(MAX_SLICES, max(1, int((self._clock.seconds() - self._paused_at) / PAUSE_S)))
         for follower, calls in list(self._waiting.items()):
             if self._queued_bytes(follower) < MAX_QUEUED_BYTES:
                 for resume in list(islice(calls, RESUMED_PER_PAUSE)):
