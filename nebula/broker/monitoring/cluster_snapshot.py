@@ -45,7 +45,9 @@ class ClusterSnapshot:
         self.health: dict[GroupID, PartitionHealth] = {}
         self.totals = Totals()
         self.heard: frozenset[NodeName] = frozenset()
-        """The nodes whose news are fresh."""
+        """The nodes whose news are fresh. Each is in `news`."""
+        self._assessed_with = self.heard
+        """`heard` as it was when the partitions were last assessed."""
         self._beyond: frozenset[NodeName] = frozenset()
         """The unreachable nodes to which a reporting node is still connected."""
         self._failures = PartialFailures()
@@ -61,6 +63,7 @@ class ClusterSnapshot:
         """Follow the cluster's list of nodes, and return it."""
         names = sorted({self.me, *self.state.nodes}, key=lambda name: (self.id_of(name), name))
         self.news = {name: self.news.get(name) or NodeSnapshot(name) for name in names}
+        self.heard = self.heard.intersection(names)  # readers come before the next `settle`
         return names
 
     def id_of(self, name: NodeName) -> int:
@@ -88,7 +91,8 @@ class ClusterSnapshot:
         now = self._now()
         heard = frozenset(name for name, news in self.news.items() if news.heard(now) and self._there(name))
         again = self._changed()
-        known, self.heard = (self.heard, self._beyond, self._failures), heard
+        known = self._assessed_with, self._beyond, self._failures
+        self.heard = self._assessed_with = heard
         self._beyond = frozenset(name for name in self.news.keys() - heard if self.reached(name))
         self._failures = PartialFailures(
             frozenset(name for name in heard if not self.news[name].now.get("persists", True)),

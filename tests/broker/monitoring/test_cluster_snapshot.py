@@ -1,0 +1,18 @@
+"""ClusterSnapshot: what its readers find between two rounds of reports."""
+
+from types import SimpleNamespace
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
+
+
+class ClusterSnapshotTests(SynchronousTestCase):
+    def test_a_removed_node_is_no_longer_heard_when_its_news_are_dropped(self):
+        """If this failed, `doctor` would fail with a KeyError just after a node's removal."""
+        state = SimpleNamespace(nodes={name: SimpleNamespace(node_id=int(name[1])) for name in ("n1", "n2")})
+        snapshot = ClusterSnapshot("n1", lambda: state, lambda: 0.0, lambda _name: True)
+        snapshot.heard = frozenset(snapshot.meet())
+        del state.nodes["n2"]
+        snapshot.meet()
+        self.assertEqual(snapshot.heard, {"n1"})
