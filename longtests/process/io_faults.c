@@ -1,13 +1,15 @@
 /* Faults for the system calls of the C extension. It is linked in with -Wl,--wrap, so Python's own calls are not affected.
 
    Short transfers and EINTR happen all the time. A file named ENOSPC.<pid> or EIO.<pid> in the working directory makes
-   one write or sync fail so. */
+   one write or sync fail so. While a file SLOW exists, syncs are slow enough to be overlapped, and THREAD_EIO.<pid>
+   fails one of those. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
@@ -61,7 +63,10 @@ ssize_t __wrap_sendmsg(int fd, const struct msghdr *message, int flags) {
 }
 
 int __wrap_fdatasync(int fd) {
-    if (is_ordered("EIO")) {
+    if (!access("SLOW", F_OK)) {
+        usleep(1200);
+    }
+    if (is_ordered("EIO") || (syscall(SYS_gettid) != getpid() && is_ordered("THREAD_EIO"))) {
         return fail(EIO);
     }
     return one_in(10) ? fail(EINTR) : __real_fdatasync(fd);

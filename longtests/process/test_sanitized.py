@@ -97,10 +97,19 @@ class SanitizedTests(SynchronousTestCase):
     def test_disk_faults(self) -> None:
         """If this failed, a short write, a full disk or a failed sync would corrupt memory or lose a record."""
         self.start(secured=False)
+        self.survive_disk_faults("EIO")
+
+    def test_disk_faults_during_overlapped_syncs(self) -> None:
+        """If this failed, a disk whose syncs take a millisecond would get no thread, or the thread's error would be lost."""
+        self.start(secured=False)
+        Path(self.cluster.directory, "SLOW").touch()
+        self.survive_disk_faults("THREAD_EIO")
+
+    def survive_disk_faults(self, failed_sync: str) -> None:
         self.warm_up()
         for name in self.cluster.names:
             self.work_until(self.cluster.order("ENOSPC", name))
-        self.work_until(self.cluster.order("EIO", "n2"))
+        self.work_until(self.cluster.order(failed_sync, "n2"))
         self.assertEqual(self.cluster.processes["n2"].wait(60), 5)
         self.assertIn("NEB-1301", self.cluster.log("n2"))
         self.cluster.restart("n2")

@@ -341,6 +341,8 @@ class WaitLimits(NamedTuple):
     max_sync_bytes: int
     max_sync_us: int
     min_sync_bytes: int = 0
+    overlaps_syncs: bool = False
+    """Whether the turns continue while a frame is synced (`src/overlap.c`)."""
     max_deferred_bytes: int = 0
     """How much of what is not synced may wait in the fast path for the next frame."""
     journal: JournalLease | None = None
@@ -373,6 +375,8 @@ class WaitReport(NamedTuple):
     synced_bytes: int
     deferred_bytes: int
     """The size of the batches that wait for a frame."""
+    keeps_deferred: bool
+    """Whether the next wait writes that frame, so that Python need not."""
     journal_bytes: int
     journal_frames: int
     journal_table: bytes

@@ -2,6 +2,7 @@
 
 from contextlib import contextmanager
 from statistics import median
+from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -24,14 +25,14 @@ class DeferredSyncTests(SynchronousTestCase):
         self.patch(attached_replicas, "FEW_STALE", 0)
 
     @contextmanager
-    def slow_disks(self):
+    def slow_disks(self, latency_s=SYNC_S):
         """A cluster whose nodes have noticed that their syncs are slow."""
         with Scene() as self.scene:
             self.topic = self.scene.create("t", PARTITIONS)
             self.members = list(self.scene.members.values())
             self.scene.run_for(1.0)
             for member in self.members:
-                member.machine.files.latency_s = SYNC_S
+                member.machine.files.latency_s = latency_s
             for partition in range(PARTITIONS):
                 self.scene.publish(self.topic, 1, partition)
             self.stream(PARTITIONS)
@@ -125,11 +126,22 @@ class DeferredSyncTests(SynchronousTestCase):
 
     def test_all_nodes_lose_power(self):
         """The replay of the journal restores the acknowledged records; the end of the scene checks them."""
-        with self.slow_disks() as scene:
+        with self.slow_disks():
             self.stream(30)
-            acknowledged = scene.acks
-            for member in self.members:
-                member.cut_power()
-            scene.heal()
-            ends = [scene.leader("t", partition).end.offset for partition in range(PARTITIONS)]
-            self.assertEqual(sum(ends), acknowledged)
+            self.assert_a_power_loss_loses_nothing()
+
+    def test_the_fast_path_writes_the_frames_of_a_disk_that_takes_a_millisecond(self):
+        with self.slow_disks(0.001):
+            self.stream(30)
+            self.assertEqual([member.node.data.log_syncs.in_place()[4] for member in self.members], 3 * [True])
+            with mock.patch.object(NodeJournal, "write", side_effect=AssertionError("Python wrote a frame")):
+                self.stream(30)
+            self.assert_a_power_loss_loses_nothing()
+
+    def assert_a_power_loss_loses_nothing(self):
+        acknowledged = self.scene.acks
+        for member in self.members:
+            member.cut_power()
+        self.scene.heal()
+        ends = [self.scene.leader("t", partition).end.offset for partition in range(PARTITIONS)]
+        self.assertEqual(sum(ends), acknowledged)

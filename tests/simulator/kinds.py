@@ -59,6 +59,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
     "busy nodes": BusyWorld,
     "busy nodes with slow disks": lambda seed: BusyWorld(seed, sync_s=0.004),
+    "busy nodes with overlapped syncs": lambda seed: BusyWorld(seed, latency_s=0.001),
     "partial failures": PartialFailureWorld,
     "damaged disks of whole nodes": DamagedDisks,
     "moves during a restore": RestoringWorld,

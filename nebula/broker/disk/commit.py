@@ -36,11 +36,15 @@ QUICK_S = 0.015
 """Small rounds are synced in place while most of the latest took less than this. Reads wait so long then; publishes would wait for the
 round anyway. On the thread, large batches cost half as much again."""
 
-FLUSH_BYTES, SLOW_FLUSH_S = 256 << 10, 0.005
-"""A round below this size measures the disk's latency, not its bandwidth. Once nearly all of the latest took so long, as on network
-storage, such rounds go to the thread, until half of them are quicker.
-A record then waits for one and a half syncs, and not for three and a half. With syncs of 3 ms, the thread gained little and doubled
-the CPU time."""
+FLUSH_BYTES = 256 << 10
+"""A round below this size, a *flush*, measures the disk's latency and not its bandwidth."""
+
+OVERLAPPED_FLUSH_S = 0.001
+"""While flushes take so long, as on network storage, the fast path keeps turning during its own (`native/src/overlap.c`). A record then
+waits for one and a half syncs, and not for three. On a quicker disk, waking a thread costs more than that gains."""
+
+SLOW_FLUSH_S = 0.005
+"""While flushes take so long, they go to the thread, so that Python does not wait for them either. That doubles the CPU time."""
 
 PAUSE_S = 0.02
 """Seconds between attempts to open a directory."""
@@ -53,6 +57,20 @@ LONG_S, SLOW_DISK_PENALTY_S = 0.25, 300.0
 lose all its leaderships. So nothing is synced in place for a while: `SLOW_DISK_PENALTY_S` after a round of twice
 that length, and less by the square after a shorter one.
 Pauses of 0.1 s are usual during a checkpoint, and must not end the fast path's own syncs."""
+
+
+class _SlowFlushes:
+    """Tracks whether flushes take at least some time: from when nearly all of the latest did, until half of them are quicker."""
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self._latest = 0
+        """A bit for each flush."""
+        self.are_usual = False
+
+    def observe(self, seconds: float) -> None:
+        self._latest = (self._latest << 1 | (seconds >= self._seconds)) % (1 << LATEST)
+        self.are_usual = self._latest.bit_count() >= (LATEST // 2 + 1 if self.are_usual else LATEST - 1)
 
 
 class _Round:
@@ -151,8 +169,8 @@ class GroupCommit:
         self._syncfs = FileSystemSync(sync_system, system.files)
         self._slow = 0
         """A bit for each of the latest small rounds: did it take `QUICK_S`?"""
-        self._slow_flushes = 0
-        """A bit for each of the latest rounds below `FLUSH_BYTES`: did it take `SLOW_FLUSH_S`?"""
+        self._overlapped_flushes = _SlowFlushes(OVERLAPPED_FLUSH_S)
+        self._slow_flushes = _SlowFlushes(SLOW_FLUSH_S)
         self._min_inline_bytes = 0
         self._wary_until = float("-inf")
         self._duplicates = duplicates
@@ -201,14 +219,16 @@ class GroupCommit:
         if not self._busy:
             self._run_rounds()
 
-    def in_place(self) -> tuple[int, int, int, int]:
-        """Return the limits for a round that the fast path syncs by itself: the most files, bytes and microseconds, and the fewest bytes.
+    def in_place(self) -> tuple[int, int, int, int, bool]:
+        """Return the limits for a round that the fast path syncs by itself: the most files, bytes and microseconds, the fewest bytes,
+        and whether its turns continue meanwhile.
 
         The number of files is 0 on a slow disk, and -1 while a round runs (rule 1).
         """
         least = self._min_inline_bytes
         quick = self._failed is None and not (self._stopped or self.slower_s) and self._is_quick(1, least)
-        return -1 if self._busy else INLINE_FILES * quick, self._inline_bytes, int(QUICK_S * 1e6), least
+        overlaps = self._overlapped_flushes.are_usual and not least
+        return -1 if self._busy else INLINE_FILES * quick, self._inline_bytes, int(QUICK_S * 1e6), least, overlaps
 
     def synced_in_place(
         self, rounds: Sequence[tuple[float, int]], error: BaseException | None, nbytes: int = 0
@@ -250,9 +270,9 @@ class GroupCommit:
     def _expect(self, seconds: float, nbytes: int) -> None:
         """A small round took so long."""
         if nbytes < FLUSH_BYTES:
-            self._slow_flushes = (self._slow_flushes << 1 | (seconds >= SLOW_FLUSH_S)) % (1 << LATEST)
-            needed = LATEST // 2 + 1 if self._min_inline_bytes else LATEST - 1
-            self._min_inline_bytes = FLUSH_BYTES if self._slow_flushes.bit_count() >= needed else 0
+            self._overlapped_flushes.observe(seconds)
+            self._slow_flushes.observe(seconds)
+            self._min_inline_bytes = FLUSH_BYTES if self._slow_flushes.are_usual else 0
         self._slow = (self._slow << 1 | (seconds >= QUICK_S)) % (1 << LATEST)
         if seconds > LONG_S:
             wary_s = SLOW_DISK_PENALTY_S * min(1.0, seconds / (2 * LONG_S)) ** 2

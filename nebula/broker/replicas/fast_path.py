@@ -128,6 +128,8 @@ class FastPath:
         """Requests that the fast path has responded to."""
         self.next_deadline = math.inf
         """No fetch that waits in the fast path expires before this time."""
+        self.keeps_deferred = False
+        """Whether the next wait has a frame to write, even if nothing arrives."""
         self.stopped = False
         drain.fast_path = self
 
@@ -341,7 +343,8 @@ class FastPath:
             self.fetches += count
         error = OSError(report.fatal_errno, os.strerror(report.fatal_errno)) if report.fatal_errno else None
         self._syncs.synced_in_place(report.sync_times, error, report.synced_bytes)
-        if report.deferred_bytes:
+        self.keeps_deferred = report.keeps_deferred
+        if report.deferred_bytes and not report.keeps_deferred:
             self._drain.deferred()
         if report.urgent or report.leftovers or error is not None:
             self._take_over(report, error)

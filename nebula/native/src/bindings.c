@@ -2,6 +2,7 @@
 #include "fetch.h"
 
 #include <math.h>
+#include <unistd.h>
 
 static const char CAPSULE_NAME[] = "nebula.fast_path";
 enum {
@@ -25,6 +26,9 @@ static void free_fast_path(PyObject *capsule) {
         }
     }
     partitions_free(fp);
+    if (fp->sync_socket >= 0) {
+        close(fp->sync_socket);
+    }
     void *allocations[] = {
         fp->connections.items,
         fp->with_pending_acks.items,
@@ -37,6 +41,7 @@ static void free_fast_path(PyObject *capsule) {
         fp->journal.table.data,
         fp->journal.head.data,
         fp->journal.parts.items,
+        fp->journal.entries.items,
         fp->heard.items,
         fp->in_turn.items,
         fp->to_sync.items,
@@ -63,6 +68,7 @@ PYTHON_FUNCTION(new_fast_path) {
     }
     FastPath *fp = allocate_zeroed(sizeof(FastPath));
     fp->next_deadline = INFINITY;
+    fp->sync_socket = -1;
     return PyCapsule_New(fp, CAPSULE_NAME, free_fast_path);
 }
 

@@ -189,6 +189,7 @@
     X(int64_t, max_sync_bytes)     \
     X(int64_t, max_sync_us)        \
     X(int64_t, min_sync_bytes)     \
+    X(int64_t, overlaps_syncs)     \
     X(int64_t, max_deferred_bytes) \
     X(PyObject *, journal)         \
     X(PyObject *, submissions)     \
@@ -208,6 +209,7 @@
     X(PyObject *, sync_times)    \
     X(int64_t, synced_bytes)     \
     X(int64_t, deferred_bytes)   \
+    X(int64_t, keeps_deferred)   \
     X(int64_t, journal_bytes)    \
     X(int64_t, journal_frames)   \
     X(PyObject *, journal_table) \

@@ -1,8 +1,9 @@
-/* Batches that are written to their segments, and wait for a frame of the journal that Python writes and syncs on a
-   thread. The fast path keeps turning meanwhile, and Python's work for a frame does not depend on its partitions.
+/* Batches that are written to their segments, and wait for a frame of the journal that a thread syncs. The fast path
+   keeps turning meanwhile. It writes the frame itself (overlap.c), or on a very slow disk Python does, whose work for a
+   frame does not depend on its partitions.
 
-   A batch is *deferred* in `deferred_add`, *framed* when Python has written it to the journal, and *synced* when that
-   frame is durable. The next wait acknowledges it. Rules:
+   A batch is *deferred* in `deferred_add`, *framed* when it is written to the journal, and *synced* when that frame is
+   durable. Then `deferred_acknowledge` acknowledges it. Rules:
 
    1. Earlier bytes of the partition that are not deferred are Python's. They are in an earlier sync round or in the
       same frame, because Python puts all its waiting writes into a frame with deferred batches.
@@ -43,12 +44,33 @@ bool deferred_add(FastPath *fp, Partition *partition) {
     }
     deferred->segment = partition->segment;
     fp->deferred_bytes += partition->turn_bytes;
-    fp->needs_python |= fp->journal.has_lease; /* otherwise a frame is in flight, and the end of that wakes Python */
     return true;
 }
 
 bool deferred_reaches_end(const Partition *partition) {
     return partition->deferred.is_listed && partition->deferred.segment.end_offset == partition->segment.end_offset;
+}
+
+void deferred_mark_framed(FastPath *fp) {
+    for (size_t i = 0; i < fp->deferred.count; i++) {
+        Partition *partition = fp->deferred.items[i];
+        Deferred *deferred = &partition->deferred;
+        assert(!deferred->framed_offset); /* journal rule 4 */
+        if (deferred->batches.size) {
+            deferred->framed_offset = deferred->segment.end_offset;
+            partition->unreported.journaled_size = deferred->segment.size;
+            partition_mark_changed(fp, partition);
+            drop_batches(fp, deferred);
+        }
+    }
+}
+
+void deferred_mark_synced(FastPath *fp) {
+    for (size_t i = 0; i < fp->deferred.count; i++) {
+        Deferred *deferred = &fp->deferred.items[i]->deferred;
+        deferred->synced_offset = MAX_OF(deferred->synced_offset, deferred->framed_offset);
+        deferred->framed_offset = 0;
+    }
 }
 
 void deferred_acknowledge(FastPath *fp) {
@@ -100,27 +122,16 @@ PYTHON_FUNCTION(deferred_framed) {
     if (!fp) {
         return NULL;
     }
-    for (size_t i = 0; i < fp->deferred.count; i++) {
-        Partition *partition = fp->deferred.items[i];
-        Deferred *deferred = &partition->deferred;
-        assert(!deferred->framed_offset); /* journal rule 4 */
-        if (deferred->batches.size) {
-            deferred->framed_offset = deferred->segment.end_offset;
-            partition->unreported.journaled_size = deferred->segment.size;
-            partition_mark_changed(fp, partition);
-            drop_batches(fp, deferred);
-        }
-    }
+    deferred_mark_framed(fp);
     return take_groups(&fp->changed);
 }
 
 /* deferred_synced(fast_path): that frame is durable. */
 PYTHON_FUNCTION(deferred_synced) {
     FastPath *fp = fast_path_argument("deferred_synced", args, nargs, 1);
-    for (size_t i = 0; fp && i < fp->deferred.count; i++) {
-        Deferred *deferred = &fp->deferred.items[i]->deferred;
-        deferred->synced_offset = MAX_OF(deferred->synced_offset, deferred->framed_offset);
-        deferred->framed_offset = 0;
+    if (!fp) {
+        return NULL;
     }
-    return fp ? new_reference(Py_None) : NULL;
+    deferred_mark_synced(fp);
+    return new_reference(Py_None);
 }

@@ -10,7 +10,8 @@
        fetch.c       Fetch requests and sessions          fetch_response.c  when and what a fetch gets
        fetch_read.c  reading a segment for a fetch        bindings.c        the functions that Python calls
        linux_io.c    system calls and the event loop      simulated_io.c    the same for the simulator
-       deferred.c    batches that a thread syncs          transactions.c    first batches, markers, stable offsets
+       deferred.c    batches that wait for a frame        transactions.c    first batches, markers, stable offsets
+       overlap.c     turns while a frame is synced        sync_thread.c     the thread that syncs such a frame
 
    Invariants:
 
@@ -234,6 +235,9 @@ typedef struct {
     int (*write)(FastPath *, int fd, const struct iovec *parts, size_t count, int64_t position);
     int (*read)(FastPath *, int fd, uint8_t *to, size_t size, int64_t position);
     int (*sync)(FastPath *, int fd);
+    /* One sync at a time can run beside the turns. `end_sync` waits for it, and stores how long it took. */
+    int (*begin_sync)(FastPath *, int fd);
+    int (*end_sync)(FastPath *, int fd, double *seconds);
     /* Lets the disk begin, and promises nothing. */
     void (*start_writeback)(int fd);
     /* Returns how many bytes the socket took. */
@@ -255,6 +259,14 @@ typedef struct {
     int64_t batch_count;
 } ProduceTopic;
 
+/* The last `size` bytes of a segment, for a frame of the journal. */
+typedef struct {
+    const ActiveSegment *segment;
+    size_t size;
+    const Parts *parts; /* NULL if they are at `data` */
+    const uint8_t *data;
+} FrameEntry;
+
 /* Appends frames to the node's journal while Python waits. */
 typedef struct {
     bool has_lease;
@@ -264,6 +276,9 @@ typedef struct {
     Buffer table; /* the entry table of the previous frame */
     Buffer head;  /* the header and the two tables of the frame that is being written */
     Parts parts;
+    VECTOR(FrameEntry) entries; /* of that frame */
+    size_t bytes_in_flight;     /* of the batches in the frame that is synced beside the turns; 0 if there is none */
+    bool has_sync_ended;        /* so `end_sync` does not block */
 } JournalWriter;
 
 typedef VECTOR(Partition *) Partitions;
@@ -284,6 +299,8 @@ struct FastPath {
     uint64_t request_number;
     Partitions deferred;
     size_t deferred_bytes; /* in no frame yet */
+    int sync_socket;       /* to the thread of sync_thread.c; -1 until that is needed */
+    int epoll_fd;
 
     /* During a wait. */
     uint64_t wait_number;
@@ -422,6 +439,12 @@ void replication_flush(FastPath *fp);
 bool sync_begin_wait(FastPath *fp);
 /* Makes the turn's writes durable if that is expected to be quick, and returns whether it has. */
 bool sync_turn(FastPath *fp);
+/* No later turn of this wait syncs. */
+void sync_leave_to_python(FastPath *fp);
+/* Accounts for a sync of batches that has succeeded. */
+void sync_record(FastPath *fp, size_t size, double seconds);
+/* Writes `entries` as the next frame. Returns false if there is no space for it, or with a fatal error. */
+bool journal_write_frame(FastPath *fp);
 /* Appends an entry for the last `size` bytes of a segment to a frame's table. */
 void journal_write_entry(Buffer *table, const ActiveSegment *segment, size_t size);
 
@@ -432,10 +455,25 @@ bool deferred_add(FastPath *fp, Partition *partition);
 /* Returns whether the partition had deferred batches that are not acknowledged. */
 bool deferred_forget(FastPath *fp, Partition *partition);
 bool deferred_reaches_end(const Partition *partition);
+/* All deferred batches are in the frame in flight now. */
+void deferred_mark_framed(FastPath *fp);
+/* That frame is durable. */
+void deferred_mark_synced(FastPath *fp);
 void deferred_acknowledge(FastPath *fp);
 PYTHON_FUNCTION(deferred_entries);
 PYTHON_FUNCTION(deferred_framed);
 PYTHON_FUNCTION(deferred_synced);
+
+/* overlap.c */
+
+/* Whether this wait writes the frames of deferred batches, and has them synced beside its turns. */
+bool overlap_is_possible(const FastPath *fp);
+/* Acknowledges the frame in flight if its sync has ended, and begins the next one. */
+void overlap_continue(FastPath *fp);
+/* Waits for the frame in flight, and acknowledges it. */
+void overlap_end_frame(FastPath *fp);
+/* Tries to make all deferred batches durable now. */
+void overlap_finish(FastPath *fp);
 
 /* turn.c */
 
@@ -466,6 +504,25 @@ PYTHON_FUNCTION(simulate);
 
 #if defined(__linux__) && defined(__LP64__)
 #define HAS_LINUX_IO
+
+/* Python preserves errno when it takes the GIL again. */
+#define WITHOUT_GIL(statement)                        \
+    do {                                              \
+        PyThreadState *thread_ = PyEval_SaveThread(); \
+        statement;                                    \
+        PyEval_RestoreThread(thread_);                \
+    } while (0)
+
+/* linux_io.c */
+
+double monotonic_seconds(void);
+/* Returns 0 or the errno of fdatasync. Any thread may call it. */
+int sync_data(int fd);
 PYTHON_FUNCTION(wait);
 PYTHON_FUNCTION(use_tls);
+
+/* sync_thread.c */
+
+int sync_thread_begin(FastPath *fp, int fd);
+int sync_thread_end(FastPath *fp, int fd, double *seconds);
 #endif

@@ -27,14 +27,6 @@ enum {
     SSL_ERROR_WANT_READ = 2
 };
 
-/* Python preserves errno when it takes the GIL again. */
-#define WITHOUT_GIL(statement)                        \
-    do {                                              \
-        PyThreadState *thread_ = PyEval_SaveThread(); \
-        statement;                                    \
-        PyEval_RestoreThread(thread_);                \
-    } while (0)
-
 /* The functions of the very OpenSSL that pyOpenSSL uses (`use_tls`). */
 static struct {
     int (*SSL_read)(void *ssl, void *to, int size);
@@ -50,10 +42,14 @@ static void *pointer(int64_t address) {
     return (void *)(intptr_t)address;
 }
 
-static double linux_now(FastPath *fp UNUSED) {
+double monotonic_seconds(void) {
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
     return (double)now.tv_sec + (double)now.tv_nsec / 1e9;
+}
+
+static double linux_now(FastPath *fp UNUSED) {
+    return monotonic_seconds();
 }
 
 static int write_fully(int fd, const struct iovec *parts, size_t count, int64_t position) {
@@ -95,12 +91,18 @@ static int linux_read(FastPath *fp UNUSED, int fd, uint8_t *to, size_t size, int
     return (size_t)got == size ? 0 : EIO;
 }
 
-static int linux_sync(FastPath *fp UNUSED, int fd) {
+int sync_data(int fd) {
     int result;
     do {
-        WITHOUT_GIL(result = fdatasync(fd));
+        result = fdatasync(fd);
     } while (result && errno == EINTR);
     return result ? errno : 0;
+}
+
+static int linux_sync(FastPath *fp UNUSED, int fd) {
+    int error;
+    WITHOUT_GIL(error = sync_data(fd));
+    return error;
 }
 
 /* This waits for nothing, so it does not consume an error that fdatasync has to report. */
@@ -182,6 +184,8 @@ static const IoOps LINUX_IO = {
     .write = linux_write,
     .read = linux_read,
     .sync = linux_sync,
+    .begin_sync = sync_thread_begin,
+    .end_sync = sync_thread_end,
     .start_writeback = linux_start_writeback,
     .send = linux_send,
     .now = linux_now,
@@ -263,6 +267,10 @@ static void run_turn(FastPath *fp, const struct epoll_event *events, size_t coun
         int fd = event->data.fd;
         uint32_t unhandled = event->events;
         Connection *connection = connection_find(fp, fd);
+        if (fd == fp->sync_socket) {
+            fp->journal.has_sync_ended = fp->journal.bytes_in_flight > 0;
+            continue;
+        }
         if (connection && connection->kind != OUTBOUND_PEER) {
             read_connection(fp, connection, event->events);
             unhandled &= EPOLLOUT; /* epoll reports the rest again */
@@ -278,11 +286,12 @@ static void run_turn(FastPath *fp, const struct epoll_event *events, size_t coun
 
 static int timeout_ms(const FastPath *fp, double deadline) {
     double seconds = MIN_OF(deadline, fp->next_deadline) - fp->now;
-    bool has_work = fp->needs_python || fp->in_turn.count || fp->resumed.count;
+    bool awaits_frame = fp->deferred_bytes && fp->journal.has_lease && !fp->journal.bytes_in_flight;
+    bool has_work = fp->needs_python || fp->in_turn.count || fp->resumed.count || awaits_frame;
     return has_work || seconds <= 0 ? 0 : (int)(seconds * 1000 + 0.999);
 }
 
-static void run_turns(FastPath *fp, int epoll_fd, double deadline, double paused_after, PyObject *python_events) {
+static void run_turns(FastPath *fp, double deadline, double paused_after, PyObject *python_events) {
     /* Work in here is no stall of Python's (`process/stalls.py`), whose timer would interrupt the wait again and again.
        Most waits of an idle node have one turn, and need not stop it. */
     const struct itimerval stopped = {0};
@@ -295,7 +304,7 @@ static void run_turns(FastPath *fp, int epoll_fd, double deadline, double paused
         struct epoll_event events[MAX_EVENTS];
         int count;
         int timeout = timeout_ms(fp, deadline);
-        WITHOUT_GIL(count = epoll_wait(epoll_fd, events, MAX_EVENTS, timeout));
+        WITHOUT_GIL(count = epoll_wait(fp->epoll_fd, events, MAX_EVENTS, timeout));
         if (count < 0 && errno != EINTR) {
             PyErr_SetFromErrno(PyExc_OSError);
         }
@@ -304,6 +313,7 @@ static void run_turns(FastPath *fp, int epoll_fd, double deadline, double paused
         if (count < 0 || fp->now > paused_after) {
             break;
         }
+        fp->needs_python |= fp->now >= deadline;
         run_turn(fp, events, (size_t)count, python_events);
     } while (!fp->needs_python && !has_failed(fp) && fp->now < deadline);
     if (profiler.it_interval.tv_sec || profiler.it_interval.tv_usec) {
@@ -321,8 +331,9 @@ PYTHON_FUNCTION(wait) {
         || !as_integer(args[4], &paused_after_us) || !wait_begin(fp, &LINUX_IO, args[1])) {
         return NULL;
     }
+    fp->epoll_fd = (int)epoll_fd;
     if (!has_failed(fp)) {
-        run_turns(fp, (int)epoll_fd, fp->started_at + (double)timeout_us / 1e6, (double)paused_after_us / 1e6, args[5]);
+        run_turns(fp, fp->started_at + (double)timeout_us / 1e6, (double)paused_after_us / 1e6, args[5]);
     }
     return wait_end(fp);
 }

@@ -28,6 +28,21 @@ static int simulated_sync(FastPath *fp, int fd) {
     return (int)integer_result(PyObject_CallMethod(fp->simulator, "sync", "i", fd), -1);
 }
 
+static int simulated_begin_sync(FastPath *fp UNUSED, int fd UNUSED) {
+    return 0;
+}
+
+/* The sync happens as late as it can, so that an early acknowledgement is lost in a crash. */
+static int simulated_end_sync(FastPath *fp, int fd, double *seconds) {
+    if (PyErr_Occurred()) {
+        return -1;
+    }
+    double started_at = fp->io->now(fp);
+    int error = simulated_sync(fp, fd);
+    *seconds = PyErr_Occurred() ? 0 : fp->io->now(fp) - started_at;
+    return error;
+}
+
 static void simulated_start_writeback(int fd UNUSED) {
 }
 
@@ -45,6 +60,8 @@ static const IoOps SIMULATED_IO = {
     .write = simulated_write,
     .read = simulated_read,
     .sync = simulated_sync,
+    .begin_sync = simulated_begin_sync,
+    .end_sync = simulated_end_sync,
     .start_writeback = simulated_start_writeback,
     .send = simulated_send,
     .now = simulated_now,
@@ -64,6 +81,9 @@ static void simulate_turn(FastPath *fp, PyObject *arrivals) {
             connection_feed(fp, connection, data);
             connection_take_frames(fp, connection);
         }
+    }
+    if (fp->journal.bytes_in_flight && !has_failed(fp)) {
+        fp->journal.has_sync_ended = integer_result(PyObject_CallMethod(fp->simulator, "has_sync_ended", NULL), 0);
     }
     connections_take_resumed(fp);
     turn_end(fp);

@@ -125,6 +125,7 @@ extern int PyDict_Next(PyObject *, Py_ssize_t *, PyObject **, PyObject **);
 extern PyObject *PyCapsule_New(void *, const char *, void (*)(PyObject *));
 extern void *PyCapsule_GetPointer(PyObject *, const char *);
 extern unsigned long PyThread_get_thread_ident(void);
+extern unsigned long PyThread_start_new_thread(void (*)(void *), void *);
 extern PyThreadState *PyEval_SaveThread(void);
 extern void PyEval_RestoreThread(PyThreadState *);
 extern PyObject *PyErr_Occurred(void);

@@ -103,6 +103,7 @@ void turn_end(FastPath *fp) {
     fp->in_turn.count = 0;
     fp->turn_bytes = 0;
     replication_flush(fp);
+    overlap_continue(fp);
     send_responses(fp);
 }
 
@@ -183,6 +184,12 @@ PyObject *wait_end(FastPath *fp) {
     if (fp->in_turn.count) { /* the wait had no turn for its submissions (invariant 8) */
         turn_end(fp);
     }
+    fp->needs_python = true;
+    overlap_continue(fp);
+    if (fp->journal.bytes_in_flight) {
+        overlap_end_frame(fp);
+        send_responses(fp);
+    }
     PyObject *leftovers = fp->leftovers;
     fp->leftovers = NULL;
     PyObject *report = pack_WaitReport((WaitReport){
@@ -197,6 +204,7 @@ PyObject *wait_end(FastPath *fp) {
         .sync_times = take_histogram(&fp->sync_times),
         .synced_bytes = fp->synced_bytes,
         .deferred_bytes = (int64_t)fp->deferred_bytes,
+        .keeps_deferred = fp->deferred_bytes && overlap_is_possible(fp),
         .journal_bytes = fp->journal.nbytes,
         .journal_frames = fp->journal.frames,
         .journal_table = new_bytes(fp->journal.table.data, fp->journal.frames ? fp->journal.table.size : 0),

@@ -46,7 +46,7 @@ class SimulatedReactor:
         self._readable: dict[End, None] = {}
         self._is_due = False
         self._has_work = False
-        """Whether the next wait has deferred batches to acknowledge, or a held request to resume."""
+        """Whether the next wait has deferred batches to frame or to acknowledge, or a held request to resume."""
         self._rng = random.Random(str(process.rng.getstate()[1][:4]))
         self.supports_fast_path = native.EXTENSION is not None and self._rng.random() < WITH_FAST_PATH
         self.unrest = self._rng.choice(UNREST)
@@ -137,6 +137,7 @@ class SimulatedReactor:
                 assert replica.take_progress or is_submitted or replica.raft.tail.idle  # a check must not refresh it
             fast_path.simulate(self, self._turns(fast_path))
             self._wake_at(fast_path.next_deadline)
+            self._has_work |= fast_path.keeps_deferred
         readable, self._readable = self._readable, {}
         for end in readable:
             end.take([])
@@ -184,6 +185,9 @@ class SimulatedReactor:
         except OSError as error:
             return error.errno or -1
         return 0
+
+    def has_sync_ended(self) -> bool:
+        return self._rng.random() < 0.5
 
     def send(self, socket: int, data: bytes) -> int:
         taken = self._rng.randrange(len(data)) if self._rng.random() < self.unrest / 3 else len(data)

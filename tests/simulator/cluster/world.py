@@ -150,11 +150,11 @@ class WholeWorld(SimulatedCluster):
 class BusyWorld(WholeWorld):
     """Writers publish without a break, and nobody changes topics: most records go by the fast path, and faults meet them there."""
 
-    def __init__(self, seed: int, seconds: float = 2.0, sync_s: float = SYNC_S) -> None:
-        """Each sync takes `sync_s` while the writers run."""
+    def __init__(self, seed: int, seconds: float = 2.0, sync_s: float = SYNC_S, latency_s: float = 0.0) -> None:
+        """While the writers run, each sync takes `latency_s` and a random time around `sync_s`."""
         super().__init__(seed, seconds)
         self.faults.every /= 4
-        self._sync_s = sync_s
+        self._sync_s, self._latency_s = sync_s, latency_s
 
     def _begin_users(self) -> None:
         operator = Operator(self, "operator")
@@ -162,7 +162,7 @@ class BusyWorld(WholeWorld):
         self.wait("there is a topic", lambda: not operator.works)
         self.end = self.clock.now + self._seconds
         for member in self.members.values():
-            member.machine.files.sync_s = self._sync_s
+            member.machine.files.sync_s, member.machine.files.latency_s = self._sync_s, self._latency_s
         for number in range(3):
             writer = Writer(self, f"w{number}", once=number != 1, pause_s=0.015)
             writer.begin(writer.write())
