@@ -18,6 +18,7 @@ from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
+from nebula.client.core.aliases import for_validation
 from nebula.client.core.models import CACHED_CLASSES, has_fields, is_pydantic_v1, json_default
 from nebula.client.core.text_forms import parser_of
 from nebula.records.branches import BRANCH_KEY, short_name
@@ -191,7 +192,7 @@ def _field_hints(cls: Any) -> dict[str, Any]:
         return {
             key: field.annotation
             for name, field in cls.model_fields.items()
-            for key in (name, field.alias, field.validation_alias)
+            for key in (name, field.alias, field.validation_alias, field.serialization_alias)
             if isinstance(key, str)
         }
     if is_pydantic_v1(cls):
@@ -218,7 +219,7 @@ def _build_from_fields(cls: Any, plain: Mapping[str, Any], path: str) -> Any:
             raise ValueError(f"{path} does not match {cls.__name__}: it lacks {', '.join(sorted(missing))}")
         return _with_floats(plain) | given
     try:
-        return cls(**given)
+        return cls(**for_validation(cls, given))
     except TypeError as error:
         raise ValueError(f"{path} does not match {cls.__name__}: {error}") from None
 
@@ -296,9 +297,10 @@ def _prepared_fields(cls: Any, plain: Any, path: str) -> Any:
         return _prepared(hints["root"], plain, path)
     if not isinstance(plain, dict):
         return _with_floats(plain)
-    return {
+    members = {
         key: _prepared(hints.get(key, Any), each, f"{path}.{key}") for key, each in plain.items() if key != BRANCH_KEY
     }
+    return for_validation(cls, members)
 
 
 def _prepared(hint: Any, plain: Any, path: str) -> Any:
