@@ -15,7 +15,20 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
-from pydantic import BaseModel, ConfigDict, Field, HttpUrl, SecretStr, TypeAdapter, create_model, v1
+from pydantic import (
+    AliasChoices,
+    AliasPath,
+    BaseModel,
+    ConfigDict,
+    Field,
+    HttpUrl,
+    SecretStr,
+    TypeAdapter,
+    computed_field,
+    create_model,
+    dataclasses,
+    v1,
+)
 from pydantic.alias_generators import to_camel
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase, TestCase
@@ -205,6 +218,74 @@ class RegistryTests(TestCase):
         serializer("closed", release(closed))
         serializer("closed", release(closed, note=(str, "")))
         self.assertRaises(SchemaRefused, serializer, "closed", release(closed, note=(int, 0)))
+
+    def test_an_added_field_changes_its_type(self) -> None:
+        """If this failed, a release that cannot read the records of the previous one would start, or a rollback would not."""
+
+        def register(hint=None, **options):
+            fields = {} if hint is None else {"note": (hint, None)}
+            line = create_model("Line", sku=(str, ...), **fields)
+            models = {"top": line, "nested": create_model("Order", lines=(list[line], ...))}
+            return self.client.serializer(subject, models[subject], **options).schema_id
+
+        for subject in ("top", "nested"):
+            register()
+            second = register(str)
+            refusal = self.assertRaises(SchemaRefused, register, int)
+            self.assertEqual(refusal.registry_code, 409)
+            self.assertIn("/note", str(refusal))
+            self.assertRaises(SchemaRefused, register, int, register=False)
+            self.assertNotEqual(register(str | None), second, subject)
+            self.assertEqual(register(str), second, subject)
+
+    def test_a_new_required_field(self) -> None:
+        """If this failed, the refusal would blame an optional field, or not say what to do."""
+        self.client.serializer("orders-value", create_model("Order", id=(int, ...)))
+        second = create_model("Order", id=(int, ...), note=(str, ""), total=(int, ...))
+        refusal = str(self.assertRaises(SchemaRefused, self.client.serializer, "orders-value", second))
+        self.assertIn("Give each new field a default", refusal)
+        self.assertIn("total", refusal)
+        self.assertNotIn("note", refusal)
+
+    def test_a_renamed_class_gains_a_field(self) -> None:
+        """If this failed, the name of a nested class would decide whether it can gain a field, or Confluent could not read it."""
+        first = create_model("Order", to=(create_model("Place", city=(str, ...)) | None, None))
+        second = create_model("Order", to=(create_model("Address", city=(str, ...), zip=(str, "")) | None, None))
+        self.client.serializer("orders-value", first)
+        value = {"to": {"city": "Oslo", "zip": "0150"}}
+        data = self.client.serializer("orders-value", second)(second(**value))
+        self.assertEqual(JSONDeserializer(None, schema_registry_client=self.theirs)(data, CONTEXT), value)
+
+    def test_aliases_for_one_direction(self) -> None:
+        """If this failed, a field would silently be read as its default, because it is written under another name."""
+
+        @dataclasses.dataclass
+        class Tip:
+            cents: int = Field(0, alias="tipCents")
+
+        class Bill(BaseModel):
+            model_config = ConfigDict(extra="forbid")
+
+            total: Decimal = Field(Decimal(0), serialization_alias="grandTotal")
+            id: int = Field(0, validation_alias="_id")
+            their_id: int = Field(0, validation_alias="id")
+            tax: int = Field(0, validation_alias=AliasChoices("vat", "gst"))
+            net: int = Field(0, validation_alias=AliasPath("sums", "net"))
+            gross: int = Field(0, validation_alias=AliasPath("sums", "gross"))
+            tip: Tip
+
+            @computed_field
+            def is_free(self) -> bool:
+                return not self.total
+
+        given = {"total": "1.10", "_id": 1, "id": 2, "gst": 3, "sums": {"net": 4, "gross": 5}, "tip": {"tipCents": 6}}
+        bill = Bill.model_validate(given)
+        for data in (encoded(bill, "value"), self.client.serializer("bills", Bill)(bill), encoded(given, "value")):
+            self.assertEqual(self.client.decode(record_of(data), Bill), bill, data)
+        self.assertEqual(record_of(encoded(bill.tip, "value")).json(Tip), bill.tip)
+        simple = create_model("M", cents=(int, Field(0, serialization_alias="sum")))
+        avro = Codec("AVRO", {"type": "record", "name": "M", "fields": [{"name": "sum", "type": "long"}]})
+        self.assertEqual(avro.decode(avro.encode(simple(cents=5)), simple).cents, 5)
 
     def test_a_reader_schema(self) -> None:
         """If this failed, `decode` would not apply the aliases of the program's own schema."""

@@ -1,26 +1,93 @@
 """Lets the JSON Schema of a pydantic model gain optional fields.
 
 Such a schema is open: its records may have any value under any other name. A registry therefore refuses a later version that gives one of
-those names a type, but accepts one that only lists the name.
+those names a type, but accepts one that only lists the name. The type is kept in a comment, so that the client can check later changes.
 """
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
+
+TYPE_COMMENT = "nebula.type "
+"""The start of the `$comment` of an untyped property. The property's real schema follows, as JSON."""
+DEFINITIONS = "#/$defs/"
 
 
 def with_untyped_additions(schema: dict[str, Any], earlier: Any) -> dict[str, Any]:
     """`schema` without the types of the optional properties for which `earlier` allows any value, also in nested models."""
     if not isinstance(earlier, dict):
         return schema
-    result = dict(schema)
+    result = _untyped(schema, earlier)
     if "$defs" in schema:
-        models = earlier.get("$defs", {})
+        models, names = earlier.get("$defs", {}), _earlier_names(schema, earlier)
         result["$defs"] = {
-            name: with_untyped_additions(each, models.get(name)) for name, each in schema["$defs"].items()
+            name: _untyped(each, models.get(names.get(name, name))) for name, each in schema["$defs"].items()
         }
-    if "properties" in schema and earlier.get("additionalProperties", True) is True:
-        typed = {name for name, each in earlier.get("properties", {}).items() if each != {}}
-        typed.update(schema.get("required", ()))
-        result["properties"] = {name: each if name in typed else {} for name, each in schema["properties"].items()}
     return result
+
+
+def with_types(schema: Any) -> Any:
+    """A registered schema with the types that `with_untyped_additions` has moved into comments."""
+    if not isinstance(schema, dict):
+        return schema
+    result = dict(schema)
+    for keyword, restore in (("$defs", with_types), ("properties", _commented_type)):
+        if isinstance(schema.get(keyword), dict):
+            result[keyword] = {name: restore(each) for name, each in schema[keyword].items()}
+    return result
+
+
+def _untyped(model: dict[str, Any], earlier: Any) -> dict[str, Any]:
+    if (
+        "properties" not in model
+        or not isinstance(earlier, dict)
+        or earlier.get("additionalProperties", True) is not True
+    ):
+        return dict(model)
+    typed = {name for name, each in earlier.get("properties", {}).items() if not _allows_anything(each)}
+    typed.update(model.get("required", ()))
+    properties = {
+        name: each if name in typed else {"$comment": TYPE_COMMENT + json.dumps(each)}
+        for name, each in model["properties"].items()
+    }
+    return model | {"properties": properties}
+
+
+def _allows_anything(schema: Any) -> bool:
+    return isinstance(schema, dict) and schema.keys() <= {"$comment"}
+
+
+def _commented_type(schema: Any) -> Any:
+    if _allows_anything(schema) and (comment := str(schema.get("$comment"))).startswith(TYPE_COMMENT):
+        with suppress(ValueError):
+            return json.loads(comment.removeprefix(TYPE_COMMENT))
+    return schema
+
+
+def _earlier_names(schema: dict[str, Any], earlier: dict[str, Any]) -> dict[str, str]:
+    """For each nested model, the name of the one that `earlier` has in its place. They differ if a class was renamed."""
+    names: dict[str, str] = {}
+    pending = [(schema, earlier)]
+    while pending:
+        for new, old in _paired_references(*pending.pop()):
+            if new not in names:
+                names[new] = old
+                pending.append((schema["$defs"].get(new), earlier.get("$defs", {}).get(old)))
+    # The alternatives of a union can change places, so a name that both versions have is the better evidence.
+    return {new: old for new, old in names.items() if new not in earlier.get("$defs", {})}
+
+
+def _paired_references(new: Any, old: Any) -> Iterator[tuple[str, str]]:
+    """The names of the definitions that two schemas refer to in the same place."""
+    if isinstance(new, list) and isinstance(old, list):
+        for pair in zip(new, old, strict=False):
+            yield from _paired_references(*pair)
+    elif isinstance(new, dict) and isinstance(old, dict):
+        if isinstance(new.get("$ref"), str) and isinstance(old.get("$ref"), str):
+            yield new["$ref"].removeprefix(DEFINITIONS), old["$ref"].removeprefix(DEFINITIONS)
+        for key in new:
+            if key != "$defs":
+                yield from _paired_references(new[key], old.get(key))

@@ -12,17 +12,20 @@ from typing import TYPE_CHECKING, Any, overload
 from nebula.client.core.building import Message
 from nebula.client.core.instances import classes_of, instance_of, parsed_json
 from nebula.client.core.values import refused
-from nebula.client.serialization.model_schemas import with_untyped_additions
+from nebula.client.serialization.model_schemas import with_types, with_untyped_additions
 from nebula.errors.client import InvalidRecord, SchemaRefused, UndecodableRecord
 from nebula.records.branches import BRANCH_KEY
 
 if TYPE_CHECKING:
     from nebula.client.serialization.registry import Reference, RegistryClient
+    from nebula.schemas import SchemaText
 
 MAGIC = b"\0"
 """The first byte of Confluent's wire format. The schema id follows in four bytes."""
 BUILT_IN_IMPORTS = "google/protobuf/", "google/type/", "confluent/"
 """Protobuf files that registries know without a reference."""
+INCOMPATIBLE = 409
+"""A registry's error code for an incompatible schema."""
 
 
 class Serializer:
@@ -117,15 +120,24 @@ class SchemaRegistrar:
         write = writer_of(self._registry, body, message, self._deadline)
         try:
             return Serializer(subject, self._id_of(subject, body), write)
-        except SchemaRefused:
+        except SchemaRefused as refusal:
+            if self._register and refusal.registry_code != INCOMPATIBLE:
+                raise
+            latest = None
             with suppress(SchemaRefused):
                 latest = self._registry.text_of(
                     self._registry.version(subject, "latest", self._deadline), self._deadline
                 )
-                if latest.kind == "JSON":
-                    body |= _schema_body(with_untyped_additions(schema, json.loads(latest.text)), "json")
-                    return Serializer(subject, self._id_of(subject, body), write)
-            raise
+            if latest is None or latest.kind != "JSON":
+                raise
+        untyped = body | _schema_body(with_untyped_additions(schema, json.loads(latest.text)), "json")
+        try:
+            return Serializer(subject, self._registry.look_up(subject, untyped, self._deadline)[0], write)
+        except SchemaRefused:
+            if not self._register:
+                raise
+        _check_change(subject, model, self._registry.text_of(body, self._deadline), latest)
+        return Serializer(subject, self._id_of(subject, untyped), write)
 
     def _id_of(self, subject: str, body: Mapping[str, Any]) -> int:
         if self._register:
@@ -146,6 +158,24 @@ class SchemaRegistrar:
             "schema": base64.b64encode(file.serialized_pb).decode(),
             "references": references,
         }
+
+
+def _check_change(subject: str, model: type, text: SchemaText, latest: SchemaText) -> None:
+    """Compare a model with the latest version, including the types that the registry does not see.
+
+    :raises SchemaRefused: the model cannot read the records of that version.
+    """
+    from nebula.client.serialization.registry import parse
+
+    reader: Any = parse(text)
+    writer = parse(latest._replace(text=json.dumps(with_types(json.loads(latest.text)))))
+    if found := reader.cannot_read(writer, lenient=True):
+        reasons = "; ".join(f"{kind}: {sentence}" for kind, sentence in found)
+        raise SchemaRefused(
+            f"{model.__name__} is incompatible with the latest version of {subject!r}. "
+            f"Give each new field a default, and keep the types of the others. {reasons}",
+            registry_code=INCOMPATIBLE,
+        )
 
 
 def _schema_body(schema: Any, kind: str | None) -> dict[str, Any]:
