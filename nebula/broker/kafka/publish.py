@@ -170,6 +170,7 @@ class Letter(NamedTuple):
     headers: Sequence[HeaderPair]
 
 
+@define(eq=False, repr=False, slots=False)
 class DeadLetters:
     """Dead letters (KIP-1191): records that a share group gives up go to a topic that the group names.
 
@@ -180,13 +181,10 @@ class DeadLetters:
 
     log = Logger()
 
-    def __init__(
-        self, cluster: ClusterView, topics: TopicCreation, publisher: InProcessPublisher, clock: Clock
-    ) -> None:
-        self._cluster = cluster
-        self._topics = topics
-        self._publisher = publisher
-        self._clock = clock
+    _cluster: ClusterView
+    _topics: TopicCreation
+    _publisher: InProcessPublisher
+    _clock: Clock
 
     async def write(self, led: LedSharePartition, given_up: RecordSpan) -> None:
         """Write a dead letter for each of these records. Returns early if leadership is lost; the next leader then writes them."""

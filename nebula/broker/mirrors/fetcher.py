@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from attrs import define
 from twisted.internet.defer import Deferred, TimeoutError
 from twisted.logger import Logger
 
@@ -89,37 +90,31 @@ class FetchedCopy:
         return "copying" if self.copy.is_verified else "checking", ""
 
 
+@define(eq=False, repr=False, slots=False)
 class MirrorFetcher:
     """Copies the partitions of one mirror that this node leads."""
 
     log = Logger()
 
-    def __init__(
-        self,
-        name: str,
-        client: SourceClient,
-        cluster: ClusterView,
-        clock: DatedClock,
-        turns: Turns,
-        led: Callable[[], Iterator[tuple[Replica, Topic]]],
-        on_skipped: Callable[[str, int], None],
-    ) -> None:
-        """`led` yields the mirror's partitions that this node leads. `on_skipped` receives a topic and a number of expired offsets."""
-        self._name = name
-        self._client = client
-        self._cluster = cluster
-        self._clock = clock
-        self._turns = turns
-        self._led = led
-        self._on_skipped = on_skipped
-        self._metadata = client.cluster.metadata
+    _name: str
+    _client: SourceClient
+    _cluster: ClusterView
+    _clock: DatedClock
+    _turns: Turns
+    _led: Callable[[], Iterator[tuple[Replica, Topic]]]
+    """Yields the mirror's partitions that this node leads."""
+    _on_skipped: Callable[[str, int], None]
+    """Receives a topic and a number of expired offsets."""
+
+    def __attrs_post_init__(self) -> None:
+        self._metadata = self._client.cluster.metadata
         self.partitions: dict[GroupID, FetchedCopy] = {}
         self._brokers: set[int] = set()
         """The brokers that have a loop."""
         self._refreshed_at = -METADATA_S
         self._refresh_failures = 0
-        client.repeat(self._assign)
-        client.repeat(self._claim)
+        self._client.repeat(self._assign)
+        self._client.repeat(self._claim)
 
     def logs(self) -> list[list[Any]]:
         """The topic, the number and the `LocalLog` of each partition."""

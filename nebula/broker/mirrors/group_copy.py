@@ -6,6 +6,8 @@ import re
 from collections.abc import Hashable, Iterator, Mapping
 from functools import partial
 
+from attrs import define
+
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.shard import coordinating_partition
@@ -35,25 +37,19 @@ OBSTACLES: Mapping[str, tuple[ObstacleKind, str]] = {
 SourceOffsets = dict[TopicPartition, CommittedOffset]
 
 
+@define(eq=False, repr=False, slots=False)
 class GroupCopy:
     """The part of a round that copies groups."""
 
-    def __init__(
-        self,
-        mirror: SetMirror,
-        client: SourceClient,
-        cluster: ClusterView,
-        clock: DatedClock,
-        topics: TopicCreation,
-        peers: MirrorPeers,
-    ) -> None:
-        self._mirror = mirror
-        self._client = client
-        self._cluster = cluster
-        self._clock = clock
-        self._topics = topics
-        self._peers = peers
-        self._matches = re.compile(mirror.groups, re.DOTALL).fullmatch
+    _mirror: SetMirror
+    _client: SourceClient
+    _cluster: ClusterView
+    _clock: DatedClock
+    _topics: TopicCreation
+    _peers: MirrorPeers
+
+    def __attrs_post_init__(self) -> None:
+        self._matches = re.compile(self._mirror.groups, re.DOTALL).fullmatch
         self._coordinators: dict[str, NonMemberCoordinator] = {}
         self._offsets: dict[str, SourceOffsets] = {}
         """The source's offsets in mirrored topics, as last read."""

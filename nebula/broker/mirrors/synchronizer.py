@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from functools import partial
 
+from attrs import define
 from twisted.internet.defer import TimeoutError
 
 from nebula.broker.control.change_refusals import result_or_raise
@@ -39,32 +40,25 @@ PARTITIONS_AT_ONCE = 4
 """The number of partitions whose records are compared at the same time."""
 
 
+@define(eq=False, repr=False, slots=False)
 class MirrorSynchronizer:
     """The rounds of one mirror. They run only while this node leads the controller."""
 
-    def __init__(
-        self,
-        name: str,
-        client: SourceClient,
-        cluster: ClusterView,
-        clock: DatedClock,
-        topics: TopicCreation,
-        peers: MirrorPeers,
-        checks_acls: Callable[[], bool],
-    ) -> None:
-        self._name = name
-        self._client = client
-        self._cluster = cluster
-        self._clock = clock
-        self._topics = topics
-        self._peers = peers
-        self._checks_acls = checks_acls
+    _name: str
+    _client: SourceClient
+    _cluster: ClusterView
+    _clock: DatedClock
+    _topics: TopicCreation
+    _peers: MirrorPeers
+    _checks_acls: Callable[[], bool]
+
+    def __attrs_post_init__(self) -> None:
         self._promote_until = 0.0
         self._accepted: Collection[str] = ()
         self._verifications = 0
         """The number of verifications that wait for a round."""
         self._forget()
-        client.repeat(self._step)
+        self._client.repeat(self._step)
 
     def _forget(self) -> None:
         self._mirror: SetMirror | None = None

@@ -8,6 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
+from attrs import define
+
 from nebula.broker.control.creation import TopicCreation, leaders, spread
 from nebula.broker.control.view import ClusterView
 from nebula.broker.mirrors.comparison import Comparison, some
@@ -89,26 +91,20 @@ def _nearest(key: str, text: str) -> str:
     return text
 
 
+@define(eq=False, repr=False, slots=False)
 class TopicCopy:
     """The part of a round that copies topics."""
 
-    def __init__(
-        self,
-        mirror: SetMirror,
-        client: SourceClient,
-        cluster: ClusterView,
-        topics: TopicCreation,
-        peers: MirrorPeers,
-        submit: Callable[[Command], Awaitable[None]],
-    ) -> None:
-        self._mirror = mirror
-        self._name = mirror.name
-        self._client = client
-        self._cluster = cluster
-        self._topics = topics
-        self._peers = peers
-        self._submit = submit
-        self._matches = re.compile(mirror.topics).fullmatch
+    _mirror: SetMirror
+    _client: SourceClient
+    _cluster: ClusterView
+    _topics: TopicCreation
+    _peers: MirrorPeers
+    _submit: Callable[[Command], Awaitable[None]]
+
+    def __attrs_post_init__(self) -> None:
+        self._name = self._mirror.name
+        self._matches = re.compile(self._mirror.topics).fullmatch
         self.left_out: dict[str, str] = {}
         """The topics that match the pattern and are not mirrored, and why."""
         self.configs: dict[str, CopiedConfigs] = {}

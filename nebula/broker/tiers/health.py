@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from attrs import define
+
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
@@ -32,25 +34,18 @@ class TierProblem(NamedTuple):
     affects_clients: bool = False
 
 
+@define(eq=False, repr=False, slots=False)
 class TierHealth:
-    def __init__(
-        self,
-        store: TierStore | None,
-        marker: StoreMarker | None,
-        identity: Identity,
-        view: ClusterView,
-        replicas: Replicas,
-        links: Links,
-        led: Mapping[GroupID, TieredPartition],
-    ) -> None:
-        self._store = store
-        self._marker = marker
-        self._identity = identity
-        self._view = view
-        self._replicas = replicas
-        self._links = links
-        self._led = led
-        self.url = store.bucket.url if store is not None else ""
+    _store: TierStore | None
+    _marker: StoreMarker | None
+    _identity: Identity
+    _view: ClusterView
+    _replicas: Replicas
+    _links: Links
+    _led: Mapping[GroupID, TieredPartition]
+
+    def __attrs_post_init__(self) -> None:
+        self.url = self._store.bucket.url if self._store is not None else ""
         self.unknown: set[str] = set()
         """The folders of topics that the cluster did not know at the last probe."""
 

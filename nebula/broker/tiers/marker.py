@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
 
+from attrs import define
 from twisted.internet.defer import Deferred, gatherResults
 
 from nebula.broker.control.change_refusals import result_or_raise
@@ -46,22 +47,16 @@ def has_offset(prefix: str, offset: Offset, bucket: ObjectStore) -> bool:
     return name is not None and name.first <= offset
 
 
+@define(eq=False, repr=False, slots=False)
 class StoreMarker:
-    def __init__(
-        self,
-        store: TierStore,
-        identity: Identity,
-        view: ClusterView,
-        replicas: Replicas,
-        links: Links,
-        rng: random.Random,
-    ) -> None:
-        self._store = store
-        self._identity = identity
-        self._view = view
-        self._replicas = replicas
-        self._links = links
-        self._rng = rng
+    _store: TierStore
+    _identity: Identity
+    _view: ClusterView
+    _replicas: Replicas
+    _links: Links
+    _rng: random.Random
+
+    def __attrs_post_init__(self) -> None:
         self._found: dict[str, bool] = {}
         """For each marker that this node has looked for, whether the store had it the last time."""
         self._proposed = ""
