@@ -17,7 +17,7 @@ from nebula.broker.http.console.node_actions import NodeRemoval
 from nebula.broker.http.console.record_actions import RecordActions
 from nebula.broker.http.console.responses.changes import ActionResponse, ChangedValue
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, near, text, whole
-from nebula.broker.http.console.topics import no_topic
+from nebula.broker.http.console.topics import existing_topic
 from nebula.broker.http.console.transaction_actions import TransactionAborter
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
@@ -94,9 +94,7 @@ class Actions:
     async def _configure(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         name, configs = text(body, "topic"), _plain(body)
         self._check(reader, Operation.ALTER_CONFIGS, Resource.TOPIC, name)
-        topic = self._snapshot.state.topics.topics.get(name)
-        if topic is None:
-            raise no_topic(name, self._snapshot)
+        topic = existing_topic(name, self._snapshot)
         await self._alter_configs(TOPICS, name, configs, reader, doing=False)  # validates them
         defaults = {key: each.default for key, each in DEFINITIONS.items()} | dict(self._snapshot.state.topics.defaults)
         before = defaults | dict(topic.own)
@@ -129,9 +127,7 @@ class Actions:
     async def _delete(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         name = text(body, "topic")
         self._check(reader, Operation.DELETE, Resource.TOPIC, name)
-        topic = self._snapshot.state.topics.topics.get(name)
-        if topic is None:
-            raise no_topic(name, self._snapshot)
+        topic = existing_topic(name, self._snapshot)
         health = self._snapshot.of_topic(topic)
         counts = [each.commit - each.start for each in health if each.commit is not None and each.start is not None]
         records = f"its {sum(counts):,} records" if len(counts) == len(health) else "an unknown number of records"
@@ -173,9 +169,7 @@ class Actions:
         group, topic, to = text(body, "group"), text(body, "topic"), body.get("to")
         self._check(reader, Operation.READ, Resource.GROUP, group)
         self._check(reader, Operation.READ, Resource.TOPIC, topic)
-        known = self._snapshot.state.topics.topics.get(topic)
-        if known is None:
-            raise no_topic(topic, self._snapshot)
+        known = existing_topic(topic, self._snapshot)
         strange = sorted(to.keys() - map(str, range(len(known.partitions)))) if isinstance(to, Mapping) else []
         if strange or to == {}:
             said = f"{topic} has no partition {strange[0]!r}." if strange else "`to` does not specify any partition."

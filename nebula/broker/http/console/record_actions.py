@@ -14,7 +14,7 @@ from attrs import define
 from nebula.broker.http.console.partition_search import RAW, SearchedPiece
 from nebula.broker.http.console.responses.records import RecordPart, RecordRow
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, text
-from nebula.broker.http.console.topics import no_topic
+from nebula.broker.http.console.topics import existing_topic
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
@@ -73,10 +73,7 @@ class RecordActions:
 
     def _topic(self, name: str, reader: Caller, operation: Operation) -> Topic:
         self._check(reader, operation, Resource.TOPIC, name)
-        topic = self._snapshot.state.topics.topics.get(name)
-        if topic is None:
-            raise no_topic(name, self._snapshot)
-        return topic
+        return existing_topic(name, self._snapshot)
 
     async def publish(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         topic = text(body, "topic")

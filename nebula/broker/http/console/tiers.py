@@ -15,7 +15,7 @@ from nebula.broker.http.console.responses.tiers import (
     TierTotals,
 )
 from nebula.broker.http.console.tables import BadRequest, table
-from nebula.broker.http.console.topics import no_topic
+from nebula.broker.http.console.topics import existing_topic
 from nebula.broker.http.source import Query
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.process.turns import Pace
@@ -58,9 +58,7 @@ class TierHandlers:
 
     async def one(self, name: str) -> TieredTopicResponse:
         """A topic's partitions. :raises BadRequest: there is no such topic, or it is not tiered."""
-        topic = self._snapshot.state.topics.topics.get(name)
-        if topic is None:
-            raise no_topic(name, self._snapshot)
+        topic = existing_topic(name, self._snapshot)
         if not is_tiered(topic.configs):
             raise BadRequest(f"{name} does not use tiered storage.", "Set remote.storage.enable=true to use it.", 404)
         partitions = self._partitions(topic, await self._gather([topic], name))

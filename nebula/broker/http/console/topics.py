@@ -78,9 +78,7 @@ class TopicHandlers:
     async def one(self, name: str) -> TopicResponse:
         """A topic with its partitions, groups and configs, for nobody in particular. :raises BadRequest: there is none of this name."""
         snapshot, readers = self._snapshot, await self._readers()
-        topic = snapshot.state.topics.topics.get(name)
-        if topic is None:
-            raise no_topic(name, snapshot)
+        topic = existing_topic(name, snapshot)
         health = snapshot.of_topic(topic)
         return {
             "topic": name, "id": topic.topic_id, "internal": name in INTERNAL, "replicas": len(topic.partitions[0].goal),
@@ -97,6 +95,14 @@ class TopicHandlers:
             "records": _records([health]), "bytes": health.nbytes,
             "published_per_s": per_s(rate, 0),
         }  # fmt: skip
+
+
+def existing_topic(name: str, snapshot: ClusterSnapshot) -> Topic:
+    """:raises BadRequest: there is no such topic."""
+    topic = snapshot.state.topics.topics.get(name)
+    if topic is None:
+        raise no_topic(name, snapshot)
+    return topic
 
 
 def no_topic(name: str, snapshot: ClusterSnapshot) -> BadRequest:
