@@ -71,7 +71,7 @@ ROUTES = {
     **{f"{method} {kind}{subject}": f"{method.lower()}_{kind}"
        for method in ("GET", "PUT", "DELETE") for kind in ("config", "mode") for subject in ("", "/*")},
 }  # fmt: skip
-"""The method of `RegistryCall` for each request. It is given what stands for the stars."""
+"""The method of `SubjectCall` or `SettingCall` for each request. It is given what stands for the stars."""
 Parse = Callable[..., Awaitable[Any]]
 """Runs a task of `nebula.schemas.__main__`, given its name and arguments."""
 
@@ -93,7 +93,7 @@ class RegistryRequest(NamedTuple):
     body: str
 
     def route(self) -> tuple[str, list[str], str]:
-        """The method of `RegistryCall`, its arguments, and the path's context or nothing. :raises RegistryRefusal: there is no route."""
+        """The handler's method, its arguments, and the path's context or nothing. :raises RegistryRefusal: there is no route."""
         path, context = list(self.path), ""
         if path[0] == "contexts" and len(path) > 2:
             context, path = "." + path[1].strip(":").removeprefix("."), path[2:]
@@ -110,10 +110,17 @@ class RegistryRequest(NamedTuple):
     def changes(self) -> bool:
         return self.method in ("PUT", "DELETE") or self.route()[0] == "register"
 
+    @property
+    def handler(self) -> type[RegistryCall]:
+        return SettingCall if self.route()[0].endswith(("_config", "_mode")) else SubjectCall
+
 
 @define(eq=False, repr=False, slots=False)
 class RegistryCall:
-    """One request. The store may change whenever it waits for `parse`: then its `records` must not be written."""
+    """One request. The store may change whenever it waits for `parse`: then its `records` must not be written.
+
+    The subclasses have the methods of `ROUTES`, and `RegistryRequest.handler` chooses between them.
+    """
 
     _store: SchemaStore
     _parse: Parse
@@ -137,8 +144,6 @@ class RegistryCall:
             )
         return found
 
-    # ── what a request says ─────────────────────────────────────────────────────────────────────────────────────────
-
     def _asked(self, name: str, usual: str = "") -> str:
         return self._request.query.get(name, [usual])[-1]
 
@@ -159,51 +164,74 @@ class RegistryCall:
             raise RegistryRefusal(422, "The request is not a JSON object")
         return said
 
-    def _content(self, subject: str, said: dict[str, Any]) -> dict[str, Any]:
-        """The schema in a request. References to the latest version get its number."""
-        try:
-            content = content_of(said | {part: normal(said.get(part)) for part, normal in NORMAL_FORMS.items()})
-        except ValueError as wrong:
-            raise RegistryRefusal(42201, f"Invalid schema: {wrong}") from None
-        for each, (_name, there, version) in zip(
-            content.get("references", ()), self._store.referred(subject, content), strict=True
-        ):
-            if version == -1 and self._store.versions(there):
-                each["version"] = version = self._store.versions(there)[-1].version
-            self._readable(there, self._store.subjects.get(there, {}).get(version))
-        return content
-
     def _qualified(self, said: str) -> str:
         context, name = context_of(said)
         return qualified(context if said.startswith((":.", ":*:")) else self._context, name)
 
     def _subject(self, said: str, operation: str = "") -> str:
         """Resolve a subject name, and check the permission for it."""
-        subject = self._qualified(said)
-        if not self._is_about_settings():
-            alias = self._store.settings.get(("CONFIG", subject), {}).get("alias")
-            if alias and isinstance(alias, str):
-                subject = (
-                    qualified(*context_of(alias))
-                    if alias.startswith(":.")
-                    else qualified(context_of(subject)[0], alias)
-                )
+        subject = self._unaliased(self._qualified(said))
         if operation:
             self._need(operation, subject)
         return subject
 
-    def _is_about_settings(self) -> bool:
-        return self._name.rpartition("_")[2] in ("config", "mode")
+    def _unaliased(self, subject: str) -> str:
+        """The subject that an alias stands for. An alias has its own config and mode, so only `SubjectCall` follows it."""
+        return subject
 
-    def _namesakes(self, subject: str) -> list[str]:
-        """The subjects in which to search for a version. A request without a context also finds the subject in other contexts."""
-        return [subject] if self._named_context else self._store.namesakes(subject)
-
-    # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
+    def _check_subject_name(self, subject: str) -> None:
+        """:raises RegistryRefusal: nothing can be kept under this name."""
+        context, name = context_of(subject)
+        invalid = not subject.isprintable() or len(subject) > MAX_SUBJECT_LENGTH or name in ("__GLOBAL", "__EMPTY")
+        reserved = (not name and self._name == "register") or (name and subject.startswith(GLOBAL))
+        if invalid or reserved or not re.fullmatch(r"\.[\w.-]*", context):
+            raise RegistryRefusal(
+                42208, f"The specified subject '{subject[:MAX_SUBJECT_LENGTH]}' is not a valid subject."
+            )
+        if (
+            len(self._store.subjects) + len(self._store.settings) >= MAX_SUBJECTS
+            and subject not in self._store.subjects
+        ):
+            raise RegistryRefusal(42205, "The registry is full. Delete subjects with permanent=true.")
 
     def _need(self, operation: str, subject: str) -> None:
         if not self._permissions.may(operation, topic_of(subject)):
             raise RegistryRefusal(40301, self._permissions.denied(operation, topic_of(subject)))
+
+    def _setting(self, kind: str, subject: str) -> dict[str, Any]:
+        """The config or mode in effect: a subject's own over its context's, and that over the global one.
+
+        The scope without a name is the default context. Only its READONLY_OVERRIDE also applies to other contexts, except below
+        CONTEXT_SETTINGS.
+        """
+        found = dict(USUAL[kind])
+        if self._store.settings.get((kind, ""), {}).get("mode") == "READONLY_OVERRIDE" and subject != GLOBAL:
+            return {"mode": "READONLY_OVERRIDE"}
+        outermost = (GLOBAL,) if self._level >= CONTEXT_SETTINGS else (GLOBAL, "")
+        for scope in (*outermost, qualified(context_of(subject)[0], ""), subject):
+            if found.get("mode") != "READONLY_OVERRIDE":
+                found |= _plain(self._store.settings.get((kind, scope), {}))
+        return found
+
+    def _writable(self, subject: str) -> str:
+        mode = str(self._setting("MODE", subject)["mode"])
+        if mode.startswith("READONLY"):
+            raise RegistryRefusal(42205, f"Subject {subject or 'null'} is in read-only mode")
+        return mode
+
+
+class SubjectCall(RegistryCall):
+    """A request that reads, registers or deletes schemas, subjects or contexts."""
+
+    def _unaliased(self, subject: str) -> str:
+        alias = self._store.settings.get(("CONFIG", subject), {}).get("alias")
+        if not alias or not isinstance(alias, str):
+            return subject
+        return qualified(*context_of(alias)) if alias.startswith(":.") else qualified(context_of(subject)[0], alias)
+
+    def _namesakes(self, subject: str) -> list[str]:
+        """The subjects in which to search for a version. A request without a context also finds the subject in other contexts."""
+        return [subject] if self._named_context else self._store.namesakes(subject)
 
     def _sees(self, subject: str) -> bool:
         return self._permissions.may("DESCRIBE", topic_of(subject))
@@ -217,6 +245,20 @@ class RegistryCall:
             seen |= {each[:2] for each in level}
             level = [each for each in self._store.referring(level) if each[:2] not in seen]
         self._need("DESCRIBE", subject)
+
+    def _content(self, subject: str, said: dict[str, Any]) -> dict[str, Any]:
+        """The schema in a request. References to the latest version get its number."""
+        try:
+            content = content_of(said | {part: normal(said.get(part)) for part, normal in NORMAL_FORMS.items()})
+        except ValueError as wrong:
+            raise RegistryRefusal(42201, f"Invalid schema: {wrong}") from None
+        for each, (_name, there, version) in zip(
+            content.get("references", ()), self._store.referred(subject, content), strict=True
+        ):
+            if version == -1 and self._store.versions(there):
+                each["version"] = version = self._store.versions(there)[-1].version
+            self._readable(there, self._store.subjects.get(there, {}).get(version))
+        return content
 
     # ── reading ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -543,21 +585,6 @@ class RegistryCall:
             if each.deleted and each.id == new.id and each.version < new.version and not store.referring([each]):
                 self.records.append(store.record("SCHEMA", each.subject, None, each.version))
 
-    def _check_subject_name(self, subject: str) -> None:
-        """:raises RegistryRefusal: nothing can be kept under this name."""
-        context, name = context_of(subject)
-        invalid = not subject.isprintable() or len(subject) > MAX_SUBJECT_LENGTH or name in ("__GLOBAL", "__EMPTY")
-        reserved = (not name and self._name == "register") or (name and subject.startswith(GLOBAL))
-        if invalid or reserved or not re.fullmatch(r"\.[\w.-]*", context):
-            raise RegistryRefusal(
-                42208, f"The specified subject '{subject[:MAX_SUBJECT_LENGTH]}' is not a valid subject."
-            )
-        if (
-            len(self._store.subjects) + len(self._store.settings) >= MAX_SUBJECTS
-            and subject not in self._store.subjects
-        ):
-            raise RegistryRefusal(42205, "The registry is full. Delete subjects with permanent=true.")
-
     # ── deleting ────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _deletable(self, subject: str, versions: list[SchemaVersion]) -> None:
@@ -631,28 +658,9 @@ class RegistryCall:
         if ("CONTEXT", context) in self._store.settings:
             self.records.append(self._store.record("CONTEXT", context, None))
 
-    # ── configs and modes ───────────────────────────────────────────────────────────────────────────────────────────
 
-    def _setting(self, kind: str, subject: str) -> dict[str, Any]:
-        """The config or mode in effect: a subject's own over its context's, and that over the global one.
-
-        The scope without a name is the default context. Only its READONLY_OVERRIDE also applies to other contexts, except below
-        CONTEXT_SETTINGS.
-        """
-        found = dict(USUAL[kind])
-        if self._store.settings.get((kind, ""), {}).get("mode") == "READONLY_OVERRIDE" and subject != GLOBAL:
-            return {"mode": "READONLY_OVERRIDE"}
-        outermost = (GLOBAL,) if self._level >= CONTEXT_SETTINGS else (GLOBAL, "")
-        for scope in (*outermost, qualified(context_of(subject)[0], ""), subject):
-            if found.get("mode") != "READONLY_OVERRIDE":
-                found |= _plain(self._store.settings.get((kind, scope), {}))
-        return found
-
-    def _writable(self, subject: str) -> str:
-        mode = str(self._setting("MODE", subject)["mode"])
-        if mode.startswith("READONLY"):
-            raise RegistryRefusal(42205, f"Subject {subject or 'null'} is in read-only mode")
-        return mode
+class SettingCall(RegistryCall):
+    """A request that reads or changes a config or a mode."""
 
     def _get(self, kind: str, said: str, operation: str = "") -> tuple[str, dict[str, Any]]:
         subject = self._subject(said, operation or ("DESCRIBE" if context_of(said)[1] else ""))

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.__main__ import do
-from nebula.schemas.api import RegistryCall, RegistryRequest
+from nebula.schemas.api import RegistryRequest
 from nebula.schemas.store import SchemaRecord, SchemaStore, guid_of
 from tests.schemas.test_kinds import ID, proto, record, schema
 
@@ -59,9 +59,8 @@ class ManualRegistry:
             method, _, place = line.partition(" ")
             path, _, query = place.partition("?")
             try:
-                call = RegistryCall(
-                    self.store, parse, self, RegistryRequest(method, path.split("/"), parse_qs(query), json.dumps(body))
-                )
+                request = RegistryRequest(method, path.split("/"), parse_qs(query), json.dumps(body))
+                call = request.handler(self.store, parse, self, request)
                 found = await call.answer()
             except RegistryRefusal as refused:
                 self.said = str(refused)

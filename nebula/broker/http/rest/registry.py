@@ -199,7 +199,7 @@ class SchemaRegistry:
         if topic is not None and len(topic.partitions) > 1:
             text = f"The topic {SCHEMAS_TOPIC} has {len(topic.partitions)} partitions, but the registry requires exactly one"
             raise RegistryRefusal(50001, text)
-        return RegistryCall(
+        return request.handler(
             self._schemas.store,
             self._parse,
             CallerPermissions(self._authorizer, caller),
