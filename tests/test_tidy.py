@@ -32,6 +32,7 @@ CIRCLES = {
     "broker.replicas": ("replica", "drain"),
 }
 """Modules that import each other, if only for types: a Raft node and its roles, a replica and its drain. This list may only shrink."""
+Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
 ABSENT_TOOLS = ROOT / "longtests" / "tools.py"
 """The only module that may skip a test."""
 
@@ -53,10 +54,10 @@ def parsed(path: Path) -> ast.Module:
     return ast.parse(path.read_text())
 
 
-def functions(path: Path) -> Iterator[tuple[str, int]]:
-    """Where each function is, and how many lines it has."""
+def definitions(path: Path, *kinds: type[Definition]) -> Iterator[tuple[str, int]]:
+    """Where each function or class is, and how many lines it has."""
     for node in ast.walk(parsed(path)):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+        if isinstance(node, kinds):
             lines = (node.end_lineno or node.lineno) - node.lineno + 1
             yield f"{path.relative_to(ROOT)}:{node.lineno} {node.name}", lines
 
@@ -92,9 +93,14 @@ class TidyTests(SynchronousTestCase):
 
     def test_functions(self) -> None:
         """If this failed, a function would do more than one thing."""
-        sizes = [row for path in sources("nebula") for row in functions(path)]
+        sizes = [row for path in sources("nebula") for row in definitions(path, ast.FunctionDef, ast.AsyncFunctionDef)]
         self.assertEqual([f"{where}: {n}" for where, n in sizes if n > 70], [])
         self.assertLessEqual(median(n for _where, n in sizes), 8)
+
+    def test_no_class_exceeds_the_size_limit(self) -> None:
+        """If this failed, a class would have several subjects, whose methods can all change each other's state."""
+        sizes = [row for path in sources("nebula") for row in definitions(path, ast.ClassDef)]
+        self.assertEqual([f"{where}: {n}" for where, n in sizes if n > 600], [])
 
     def test_signatures(self) -> None:
         """If this failed, signatures would have two layouts: only tables of data are kept from the formatter."""
