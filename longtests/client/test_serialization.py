@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header_schema_id_serializer
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
@@ -22,6 +23,7 @@ from pydantic import (
     ConfigDict,
     Field,
     HttpUrl,
+    Json,
     SecretStr,
     TypeAdapter,
     computed_field,
@@ -237,6 +239,58 @@ class RegistryTests(TestCase):
             self.assertRaises(SchemaRefused, register, int, register=False)
             self.assertNotEqual(register(str | None), second, subject)
             self.assertEqual(register(str), second, subject)
+
+    def test_a_model_gains_a_computed_field(self) -> None:
+        """If this failed, a release that can read all earlier records could not start, or one that cannot would."""
+
+        class Doubling(BaseModel):
+            cents: int
+
+            @computed_field(alias="twice")
+            def doubled(self) -> int:
+                return 2 * self.cents
+
+        def release(base, config, **fields):
+            line = create_model("Line", __base__=base, __config__=config, cents=(int, ...), **fields)
+            return create_model("Order", __base__=line, line=(line, ...))
+
+        given = {"cents": 1, "line": {"cents": 2}}
+        for subject, config in (("open", {}), ("closed", {"json_schema_extra": {"additionalProperties": False}})):
+            models = [release(BaseModel, config), release(Doubling, config), release(Doubling, config, note=(str, ""))]
+            first, second, third = (self.client.serializer(subject, model) for model in models)
+            found = [self.client.serializer(subject, model, register=False).schema_id for model in models]
+            self.assertEqual(found, [first.schema_id, second.schema_id, third.schema_id])
+            self.assertEqual(self.client.decode(record_of(first(models[0](**given))), models[1]).line.doubled, 4)
+            self.assertEqual(self.client.decode(record_of(second(models[1](**given))))["twice"], 2)
+            required = release(Doubling, config, total=(int, Field(json_schema_extra={"readOnly": True})))
+            self.assertRaises(SchemaRefused, self.client.serializer, subject, required)
+
+    def test_json_fields(self) -> None:
+        """If this failed, a model with a `Json` field would be published, and every consumer would dead-letter it."""
+
+        @dataclasses.dataclass
+        class Note:
+            tags: Json[list[str]]
+
+        for hint, text in (
+            (Json[dict[str, int]], '{"a": 1}'),
+            (Json[Decimal], '"0.10000000000000000001"'),
+            (Json[create_model("Inner", cents=(int, Field(0, serialization_alias="sum")))], '{"cents": 5}'),
+            (Json[str], '"12"'),
+            (Json[int | None], "null"),
+            (Json, '[1.5, "a"]'),
+            (Json[Any], '"a"'),
+            (Json[int] | None, None),
+            (Json[list[int]] | None, "[1]"),
+            (list[Json[bool]], ["true"]),
+            (Note, {"tags": '["a"]'}),
+        ):
+            model = create_model("M", field=(hint, ...))
+            value = model(field=text)
+            written = self.client.serializer(uuid4().hex, model)(value)
+            for data in (written, encoded(value, "value"), encoded({"field": text}, "value")):
+                self.assertEqual(self.client.decode(record_of(data), model), value, (hint, data))
+        self.assertEqual(record_of(encoded(Note('["a"]'), "value")).json(Note).tags, ["a"])
 
     def test_a_new_required_field(self) -> None:
         """If this failed, the refusal would blame an optional field, or not say what to do."""

@@ -19,6 +19,7 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_typ
 from uuid import UUID
 
 from nebula.client.core.aliases import for_validation
+from nebula.client.core.json_fields import annotation_of, content_hint, is_json_text, json_text, mentions_json
 from nebula.client.core.models import CACHED_CLASSES, has_fields, is_pydantic_v1, json_default
 from nebula.client.core.text_forms import parser_of
 from nebula.records.branches import BRANCH_KEY, short_name
@@ -190,7 +191,7 @@ def _field_hints(cls: Any) -> dict[str, Any]:
     """The annotation of each field, by the names under which it is read. Empty for a class without fields."""
     if hasattr(cls, "model_fields"):
         return {
-            key: field.annotation
+            key: annotation_of(field)
             for name, field in cls.model_fields.items()
             for key in (name, field.alias, field.validation_alias, field.serialization_alias)
             if isinstance(key, str)
@@ -205,12 +206,21 @@ def _field_hints(cls: Any) -> dict[str, Any]:
         raise TypeError(
             f"the annotations of {cls.__name__} cannot be resolved ({error}): define its types at module level"  # type: ignore[union-attr]
         ) from None
+    hints |= _json_hints(cls)
     return {each.name: hints[each.name] for each in fields(cls) if each.init} if is_dataclass(cls) else hints
 
 
+@lru_cache(maxsize=CACHED_CLASSES)
+def _json_hints(cls: Any) -> dict[str, Any]:
+    """The annotations of a pydantic class that mention `Json`, by field name."""
+    hints = {name: annotation_of(field) for name, field in getattr(cls, "__pydantic_fields__", {}).items()}
+    return {name: hint for name, hint in hints.items() if mentions_json(hint)}
+
+
 def _build_from_fields(cls: Any, plain: Mapping[str, Any], path: str) -> Any:
+    json_hints = _json_hints(cls)
     given = {
-        name: instance_of(hint, plain[name], f"{path}.{name}")
+        name: (_prepared if name in json_hints else instance_of)(hint, plain[name], f"{path}.{name}")
         for name, hint in _field_hints(cls).items()
         if name in plain
     }
@@ -305,8 +315,12 @@ def _prepared_fields(cls: Any, plain: Any, path: str) -> Any:
 
 def _prepared(hint: Any, plain: Any, path: str) -> Any:
     """A decoded value as pydantic needs it for a field of the type `hint`."""
-    if plain is None or (plain.__class__ is hint and not isinstance(plain, dict | list)):
+    if plain.__class__ is hint and not isinstance(plain, dict | list):
         return plain
+    if (content := content_hint(hint, plain)) is not None:
+        return plain if is_json_text(plain, _alternatives(content)) else json_text(_prepared(content, plain, path))
+    if plain is None:
+        return None
     hints = _alternatives(hint)
     if isinstance(plain, JsonNumber):
         return Decimal(plain.text) if Decimal in hints and float not in hints else float(plain)

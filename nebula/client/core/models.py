@@ -140,6 +140,13 @@ def _requires_aliases(cls: type) -> bool:
     )
 
 
+def computed_names(cls: type) -> set[str]:
+    """The names under which a model, and the models within it, write their computed fields."""
+    return {
+        field.alias or name for model in _models_in(cls, set()) for name, field in model.model_computed_fields.items()
+    }
+
+
 def _models_in(hint: Any, seen: set[type]) -> Iterator[Any]:
     for each in get_args(hint):
         yield from _models_in(each, seen)

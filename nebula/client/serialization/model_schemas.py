@@ -1,4 +1,4 @@
-"""Lets the JSON Schema of a pydantic model gain optional fields.
+"""Lets the JSON Schema of a pydantic model gain optional and computed fields.
 
 Such a schema is open: its records may have any value under any other name. A registry therefore refuses a later version that gives one of
 those names a type, but accepts one that only lists the name. The type is kept in a comment, so that the client can check later changes.
@@ -7,8 +7,9 @@ those names a type, but accepts one that only lists the name. The type is kept i
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 TYPE_COMMENT = "nebula.type "
@@ -18,13 +19,25 @@ DEFINITIONS = "#/$defs/"
 
 def with_untyped_additions(schema: dict[str, Any], earlier: Any) -> dict[str, Any]:
     """`schema` without the types of the optional properties for which `earlier` allows any value, also in nested models."""
+    return _with_changed_models(schema, earlier, _untyped)
+
+
+def with_optional_computed(schema: dict[str, Any], earlier: Any, computed: Collection[str]) -> dict[str, Any]:
+    """`schema` in which a computed field is required only if `earlier` requires it. A model reads records that lack it."""
+    return _with_changed_models(schema, earlier, partial(_optional, computed))
+
+
+def _with_changed_models(
+    schema: dict[str, Any], earlier: Any, change: Callable[[dict[str, Any], Any], dict[str, Any]]
+) -> dict[str, Any]:
+    """Apply `change` to the schema and to each nested model, with its counterpart in `earlier`."""
     if not isinstance(earlier, dict):
         return schema
-    result = _untyped(schema, earlier)
+    result = change(schema, earlier)
     if "$defs" in schema:
         models, names = earlier.get("$defs", {}), _earlier_names(schema, earlier)
         result["$defs"] = {
-            name: _untyped(each, models.get(names.get(name, name))) for name, each in schema["$defs"].items()
+            name: change(each, models.get(names.get(name, name))) for name, each in schema["$defs"].items()
         }
     return result
 
@@ -38,6 +51,14 @@ def with_types(schema: Any) -> Any:
         if isinstance(schema.get(keyword), dict):
             result[keyword] = {name: restore(each) for name, each in schema[keyword].items()}
     return result
+
+
+def _optional(computed: Collection[str], model: dict[str, Any], earlier: Any) -> dict[str, Any]:
+    if "required" not in model or not isinstance(earlier, dict):
+        return dict(model)
+    added = {name for name, each in model.get("properties", {}).items() if name in computed and each.get("readOnly")}
+    added.difference_update(earlier.get("required", ()))
+    return model | {"required": [name for name in model["required"] if name not in added]}
 
 
 def _untyped(model: dict[str, Any], earlier: Any) -> dict[str, Any]:

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any, overload
 
 from nebula.client.core.building import Message
 from nebula.client.core.instances import classes_of, instance_of, parsed_json
+from nebula.client.core.models import computed_names
 from nebula.client.core.values import refused
-from nebula.client.serialization.model_schemas import with_types, with_untyped_additions
+from nebula.client.serialization.model_schemas import with_optional_computed, with_types, with_untyped_additions
 from nebula.errors.client import InvalidRecord, SchemaRefused, UndecodableRecord
 from nebula.records.branches import BRANCH_KEY
 
@@ -130,7 +131,10 @@ class SchemaRegistrar:
                 )
             if latest is None or latest.kind != "JSON":
                 raise
-        untyped = body | _schema_body(with_untyped_additions(schema, json.loads(latest.text)), "json")
+        earlier = json.loads(latest.text)
+        schema = with_optional_computed(schema, earlier, computed_names(model))
+        body |= _schema_body(schema, "json")
+        untyped = body | _schema_body(with_untyped_additions(schema, earlier), "json")
         try:
             return Serializer(subject, self._registry.look_up(subject, untyped, self._deadline)[0], write)
         except SchemaRefused:
