@@ -13,6 +13,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from dataclasses import fields
+from datetime import timedelta
 from functools import update_wrapper, wraps
 from importlib import import_module
 from itertools import chain, repeat
@@ -54,6 +55,8 @@ SchemaKind = str
 """avro, json or protobuf."""
 WorkerOrder = str
 """auto, key or partition."""
+NonNegativeSpan = float
+"""Seconds. Unlike a plain float, a negative number is refused instead of counting as 0."""
 _WAITING: set[object] = set()
 """The methods that `call` has marked."""
 SHORTEST_S = 0.001
@@ -80,6 +83,13 @@ def _span(name: str, value: Any) -> float:
     span = seconds(name, value)
     if span < SHORTEST_S:
         raise refused(name, value, f"at least {SHORTEST_S:g} s")
+    return span
+
+
+def _non_negative_span(name: str, value: Any) -> float:
+    span = seconds(name, value)
+    if (value.total_seconds() if isinstance(value, timedelta) else value) < 0:
+        raise refused(name, value, "0 or more seconds")
     return span
 
 
@@ -164,7 +174,7 @@ CHECKS: dict[str, Check] = {
     "GroupProtocol": _one_of("classic", "consumer", "share"), "Isolation": _one_of("read_committed", "read_uncommitted"),
     "Mechanism": _one_of("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"),
     "SchemaKind": _one_of("avro", "json", "protobuf"), "RegistryUrls": _urls, "SSLContext": _ssl_context, "Tracing": _tracing,
-    "Serializer": _serializer, "WorkerOrder": _one_of("auto", "key", "partition"),
+    "Serializer": _serializer, "WorkerOrder": _one_of("auto", "key", "partition"), "NonNegativeSpan": _non_negative_span,
 }  # fmt: skip
 """The check for each annotation. Floats are seconds."""
 

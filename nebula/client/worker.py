@@ -6,14 +6,15 @@ Like `nebula.client.base`, this is written once for all three clients. The core'
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import is_dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Unpack
 
 from nebula.client.administering import Administration
-from nebula.client.checked_calls import WorkerOrder, call, checked
+from nebula.client.checked_calls import NonNegativeSpan, WorkerOrder, call, checked
+from nebula.client.core.arguments import instead
 from nebula.client.core.backlog import WorkItem
 from nebula.client.core.building import Message
 from nebula.client.core.client import Consume
@@ -23,7 +24,7 @@ from nebula.client.core.instances import check_target
 from nebula.client.core.settings import AtLeastOne
 from nebula.client.core.values import MAX_TIMEOUT_S, refused
 from nebula.client.host import ClientHost
-from nebula.client.options import reading, rules
+from nebula.client.options import OF_CLIENT, ConsumeArguments, reading, rules
 from nebula.client.serialization.methods import SchemaMethods
 from nebula.errors.client import (
     ClientClosed,
@@ -37,7 +38,6 @@ from nebula.model import RESERVED_TOPIC_NAMES, TOPIC_NAME
 
 if TYPE_CHECKING:
     from nebula.client.core.starts import Where
-    from nebula.client.options import ConsumeArguments
     from nebula.client.tracing import ClientTracer
 
 BUFFER = 10_000
@@ -119,6 +119,15 @@ def _accepts(function: Callable[..., Any], arguments: int) -> bool:
     except ValueError:  # a built-in function without a signature
         pass
     return True
+
+
+def _check_names(more: Iterable[str]) -> None:
+    """:raises TypeError: `run` has no argument of one of these names. The message suggests a correction."""
+    for name in more:
+        if name not in ConsumeArguments.__optional_keys__:
+            own = inspect.signature(checked(WorkerMethods).run).parameters.values()
+            names = [*(each.name for each in own if each.kind is each.KEYWORD_ONLY), *ConsumeArguments.__annotations__]
+            raise TypeError(f"unknown argument {name!r}: {instead(name, names, OF_CLIENT)}")
 
 
 def feed_options(given: Consume, order: str | None, stop: Any, **more: Any) -> FeedOptions:
@@ -308,12 +317,12 @@ class WorkerMethods(SchemaMethods):
         offset: Where = "earliest",
         errors: type[Exception] | tuple[type[Exception], ...] = Exception,
         tries: AtLeastOne | None = None,
-        pause: float = PAUSE_S,
+        pause: NonNegativeSpan = PAUSE_S,
         dead_letter_topic: str | None = None,
         buffer: AtLeastOne = BUFFER,
         stop: Any = None,
-        stop_timeout: float = STOP_TIMEOUT_S,
-        timeout: float | None = None,
+        stop_timeout: NonNegativeSpan = STOP_TIMEOUT_S,
+        timeout: NonNegativeSpan | None = None,
         **more: Unpack[ConsumeArguments],
     ) -> None:
         """Call a handler for each record of a consumer group or, with ``protocol="share"``, for each job of a queue, until it is stopped.
@@ -341,6 +350,7 @@ class WorkerMethods(SchemaMethods):
         :param timeout: stop after this many seconds without a record; None: never.
         :param more: as for `consume`: protocol, assignors, instance, reset …
         """
+        _check_names(more)
         host, given = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
         limits = {"concurrency": concurrency, "buffer": buffer, "stop_timeout": stop_timeout, "idle_timeout": timeout}
         options = feed_options(given, order, stop, **limits)

@@ -11,6 +11,7 @@ import threading
 import time
 from collections import Counter
 from dataclasses import dataclass
+from datetime import timedelta
 from types import SimpleNamespace
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -212,6 +213,9 @@ class MistakeTests(WithBroker, SynchronousTestCase):
             (print, {"into": Order(1)}, "a class"),
             (print, {"protocol": "share", "order": "key"}, "no order"),
             (print, {"concurrency": 0}, "concurrency"),
+            (print, {"pause": -1}, "pause is -1.*0 or more"),
+            (print, {"timeout": -1}, "timeout is -1.*0 or more"),
+            (print, {"stop_timeout": timedelta(seconds=-1)}, "stop_timeout is .*0 or more"),
             (print, {"auto_commit": False}, "auto_commit"),
             (print, {"stop": True}, "Event"),
             (print, {"dead_letter_topic": "in"}, "does not read"),
@@ -224,6 +228,22 @@ class MistakeTests(WithBroker, SynchronousTestCase):
         self.assertRaises(RecordTooLarge, self.other.run, lambda record: record.json(), "in", group="g")
         self.assertRaises(TransactionMisuse, self.broker.client(transactional_id="t").run, print, "in", group="g")
         self.assertEqual((self.lag(), self.letters()), (1, []))
+
+    def test_unknown_arguments(self):
+        """If this failed, the error for a misspelt argument would list those of `consume`, which `run` does not take."""
+        for name, said in (
+            ("concurency", "did you mean 'concurrency'"),
+            ("protocl", "did you mean 'protocol'"),
+            ("retries", "use tries"),
+            ("linger", "argument of the client"),
+            ("max_workers", "valid arguments are group, concurrency"),
+        ):
+            self.assertRaisesRegex(TypeError, said, self.other.run, print, "in", group="g", **{name: 2})
+
+    def test_a_time_in_the_wrong_unit(self):
+        """If this failed, a delay or milliseconds in `at` would be refused with the advice to give a number, which they are."""
+        for at, said in ((60, "before September 2001.*timedelta"), (1.8e12, "milliseconds"), (float("nan"), "1970")):
+            self.assertRaisesRegex(InvalidArgument, said, self.other.publish, "in", "k", "v", at=at)
 
     def test_a_forgotten_class_and_wrong_topics(self):
         """If this failed, one mistake would dead-letter every record, stop the worker at its first failure, or leave it idle in silence."""

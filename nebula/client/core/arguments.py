@@ -81,11 +81,13 @@ def instead(name: str, names: Iterable[str], others: Mapping[str, str] | None = 
     :param others: arguments of other methods that it may have been meant for, with a hint for each.
     """
     word = name.lower().replace(".", "_").replace("-", "_")
+    known, others = list(names), others or {}
+    if word == "retries" and "tries" in known:
+        return "use tries, which includes the first attempt"
     if word in ELSEWHERE:
         return ELSEWHERE[word]
     if word.startswith("ssl_"):
         return TLS
-    known, others = list(names), others or {}
     span = TIMES.get(word, word.removesuffix("_ms"))
     called = RENAMED.get(word, span)
     if called in known or called in others:

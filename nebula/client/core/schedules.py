@@ -87,13 +87,23 @@ def due_ms(at: Any, now_ms: int) -> int:
         due = max(DUE_MS.start, of_datetime("at", at) + bool(at.microsecond % 1000))
     elif isinstance(at, timedelta):
         due = max(DUE_MS.start, now_ms + 1 + at // MILLISECOND + bool(at % MILLISECOND))
-    elif isinstance(at, Real) and not isinstance(at, bool) and DUE_MS.start <= float(at) * 1000 < DUE_MS.stop:
-        due = math.ceil(float(at) * 1000)
+    elif isinstance(at, Real) and not isinstance(at, bool):
+        due = _due_ms_of_seconds(at)
     else:
         raise refused("at", at, FORMS)
     if due >= DUE_MS.stop:
         raise refused("at", at, "a time before the year 10000")
     return due
+
+
+def _due_ms_of_seconds(at: Any) -> int:
+    if at < DUE_MS.start // 1000:
+        raise refused("at", at, f"{FORMS}. This number is before September 2001: for a delay, use a timedelta")
+    if at >= DUE_MS.stop // 1000:
+        raise refused("at", at, f"{FORMS}. This number is after the year 9999: divide milliseconds by 1000")
+    if math.isnan(at):
+        raise refused("at", at, FORMS)
+    return math.ceil(float(at) * 1000)
 
 
 def due_ms_of_text(at: str, now_ms: int) -> int:
