@@ -145,6 +145,7 @@ class Restorer:
             if wish.name not in self._catalog.topics:
                 known = ", ".join(sorted(self._catalog.topics)[:5]) or "none"
                 raise BackupFailed(f"the backup has no topic {wish.name!r}; it has: {known}")
+        _check_schedule_targets(wishes)
         self._include_tier({wish.name for wish in wishes})
         if taken and not (opening and self._are_full(wishes)):
             raise BackupFailed(
@@ -160,9 +161,11 @@ class Restorer:
                     " -c remote.log.copy.disable=false and a -c local.retention.bytes=BYTES"
                 )
         names = {wish.name for wish in wishes}
-        for name in sorted(names):
-            if (schedules := schedule_topic(name)) in self._catalog.topics and schedules not in names:
-                self.notes.append(f"the scheduled records of {name} are not restored without -t {schedules}")
+        for wish in sorted(wishes):
+            if (schedules := schedule_topic(wish.name)) in self._catalog.topics and schedules not in names:
+                self.notes.append(
+                    f"the scheduled records of {wish.name} are not restored without {_schedules_option(wish)}"
+                )
         for topic, what in self._catalog.incomplete:
             if topic in names or (not topic and names == self._catalog.topics.keys()):
                 self.missing[f"missing from the backup: {what}"] = None
@@ -447,6 +450,23 @@ class Restorer:
         notes, failures = reconcile(self._client, map(target_of, names))
         self.notes += notes
         self.missing |= dict.fromkeys(failures)
+
+
+def _schedules_option(target: TopicToRestore) -> str:
+    """The option that restores the schedules of `target` together with it."""
+    renamed = "" if target.into == target.name else f"={schedule_topic(target.into)}"
+    return f"-t {schedule_topic(target.name)}{renamed}"
+
+
+def _check_schedule_targets(wishes: list[TopicToRestore]) -> None:
+    """:raises BackupFailed: schedules would be delivered to another topic than their restored target, which may have them already."""
+    for name, into in wishes:
+        targets = [each for each in wishes if each.name == target_of(name)]
+        if targets and target_of(into) and all(each.into != target_of(into) for each in targets):
+            raise BackupFailed(
+                f"{targets[0].name} would be restored as {targets[0].into}, but its scheduled records would be delivered to "
+                f"{target_of(into)}. Use {_schedules_option(targets[0])}"
+            )
 
 
 def _records(batch: Buffer) -> list[Record]:

@@ -91,6 +91,16 @@ class RestoreTests(SynchronousTestCase):
         self.assertEqual(ran.code, 1)
         self.assertIn("has compacted: 'first'", " ".join(ran.err.split()))
 
+    def test_a_renamed_target(self):
+        """If this failed, following the command's advice would deliver a copy's schedules to the live topic a second time."""
+        restore = "backup", "restore", self.backup_with({}), "-b", self.new.bootstrap, "-t", "jobs=copy"
+        advice = f"-t {SCHEDULES}=__schedules.copy"
+        ran = nebula(*restore, "-t", SCHEDULES)
+        self.assertEqual((ran.code, advice in " ".join(ran.err.split())), (1, True), ran)
+        self.assertNotIn(SCHEDULES, self.new.client().topics())
+        ran = nebula(*restore)
+        self.assertEqual((ran.code, advice in ran.err), (0, True), ran)
+
     def test_a_recreated_target(self):
         """If this failed, a restore would bring back the records of a deleted topic."""
         self.client.delete_topic("jobs")
