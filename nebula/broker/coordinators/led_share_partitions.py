@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache, partial
+from functools import partial
 from typing import NamedTuple
 
 from twisted.internet.defer import Deferred, succeed
@@ -50,9 +50,12 @@ class GroupTopic(NamedTuple):
     topic_id: str
 
 
-@lru_cache(maxsize=1024)  # each request needs them several times
-def _settings_of(own: tuple[tuple[str, str], ...], cluster: tuple[tuple[str, str], ...]) -> ShareSettings:
-    return share_settings(in_effect(dict(own), dict(cluster)))
+class KnownSettings(NamedTuple):
+    """A group's settings, and the configs that they were parsed from. The cluster's state replaces configs, and never changes them."""
+
+    own: Mapping[str, str] | None
+    cluster: Mapping[str, str]
+    settings: ShareSettings
 
 
 class LedSharePartitions:
@@ -67,6 +70,8 @@ class LedSharePartitions:
         self._clock = clock
         self._turns = turns
         self._queues: dict[str, ShareQueue] = {}
+        self._settings: dict[str, KnownSettings] = {}
+        """For the groups that have a queue. Each request needs them several times."""
         self._led: dict[ShareKey, LedSharePartition] = {}
         self._outcomes: dict[GroupTopic, Counter[ShareOutcome]] = {}
         """Counts of record outcomes per group and topic, since this node began to lead their partitions."""
@@ -80,8 +85,13 @@ class LedSharePartitions:
 
     def settings(self, group: str) -> ShareSettings:
         """A group's current settings."""
-        state = self._cluster.state
-        return _settings_of(tuple(state.group_configs.get(group, {}).items()), tuple(state.cluster_configs.items()))
+        state, known = self._cluster.state, self._settings.get(group)
+        own = state.group_configs.get(group)
+        if known is None or known.own is not own or known.cluster is not state.cluster_configs:
+            known = KnownSettings(own, state.cluster_configs, share_settings(self._configs(group)))
+            if group in self._queues:
+                self._settings[group] = known
+        return known.settings
 
     def queue(self, group: str) -> ShareQueue:
         """A group's partitions with records, and its waiting members. It is dropped when it has neither partitions nor members."""
@@ -108,8 +118,8 @@ class LedSharePartitions:
                 led.end(errors.NOT_LEADER_OR_FOLLOWER)
             outcomes = self._outcomes.setdefault(GroupTopic(key.group, key.topic_id), Counter())
             led = LedSharePartition(
-                key, replica, self.states, self._clock, lambda: self.settings(key.group), self._write_letters, outcomes,
-                partial(self._cluster.wait_for_controller, patient=True), self.queue(key.group),
+                key, replica, self.states, self._clock, partial(self.settings, key.group), self._write_letters,
+                outcomes, partial(self._cluster.wait_for_controller, patient=True), self.queue(key.group),
             )  # fmt: skip
             self._led[key] = led
         led.used_at = self._clock.seconds()
@@ -144,6 +154,7 @@ class LedSharePartitions:
                 led.tick(now)
         groups = {key.group for key in self._led}
         self._queues = {group: queue for group, queue in self._queues.items() if group in groups or queue.waiting}
+        self._settings = {group: known for group, known in self._settings.items() if group in self._queues}
         if len(self._led) < before:
             left = {GroupTopic(key.group, key.topic_id) for key in self._led}
             for each in self._outcomes.keys() - left:
@@ -378,11 +389,10 @@ class LedSharePartition:
             if self.ended:
                 break
             waiting, self._waiting = self._waiting, WaitList()
-            version = machine.version
-            self._state = self._state._replace(
-                leader_epoch=self.term, serial=self._state.serial + 1, start=machine.start, settled=machine.settled,
-                spans=tuple(machine.stored(*self._moment())),
-            )  # fmt: skip
+            version, last, spans = machine.version, self._state, tuple(machine.stored(*self._moment()))
+            self._state = ShareState(
+                last.state_epoch, self.term, last.serial + 1, machine.start, machine.settled, spans, *last[6:]
+            )
             code = await self._store()
             if code:
                 self._waiting += waiting

@@ -131,7 +131,7 @@ def joined(spans: Iterable[RecordSpan]) -> Iterator[RecordSpan]:
     last: RecordSpan | None = None
     for span in spans:
         if last is not None and last.end == span.first and last[2:] == span[2:]:
-            last = last._replace(end=span.end)
+            last = RecordSpan(last.first, *span[1:])
         else:
             if last is not None:
                 yield last
@@ -321,6 +321,8 @@ class SharePartition:
         self, member: str, first: Offset, end: Offset, limit: int, now: float, settings: ShareSettings
     ) -> list[Acquired]:
         """Acquire up to `limit` available records between two offsets for a member."""
+        if first == self.end < end and limit > 0:
+            return [self._acquire_new(member, end, limit, now + settings.lock_s)]
         self._extend(end)
         found: list[Acquired] = []
         for span in self._between(first, end):
@@ -340,6 +342,15 @@ class SharePartition:
             )
         self._advance()
         return found
+
+    def _acquire_new(self, member: str, end: Offset, limit: int, until: float) -> Acquired:
+        """Acquire records that follow all spans, as nearly all do. That needs no search and splits no span."""
+        taken = Acquired(self.end, min(end, self.end + limit), 1)
+        self._spans[-1:] = joined([*self._spans[-1:], RecordSpan(taken.first, taken.end, ACQUIRED, 1, member, until)])
+        self.outcomes[ShareOutcome.ACQUIRED] += taken.end - taken.first
+        self.end = taken.end
+        self._extend(end)
+        return taken
 
     def skip(self, first: Offset, end: Offset) -> None:
         """Skip a range without deliverable records, because compaction has removed them or their transaction was aborted."""
