@@ -13,6 +13,7 @@ from nebula.broker.control.links import Links, call_leader
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.transaction_shard import TransactionShard
 from nebula.broker.process.clock import Clock, DatedClock
+from nebula.broker.process.turns import Once, at_turn_end
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch
@@ -75,7 +76,7 @@ class MarkerSender:
         self._here = here
         self._endings: dict[tuple[int, str], PendingMarkers] = {}
         self._again_at = 0.0
-        self._soon = False
+        self._round_soon = Once(partial(at_turn_end, clock), self._round)
 
     def send(self, shard: TransactionShard, names: Iterable[str]) -> None:
         """Start sending the markers of these decided transactions."""
@@ -83,17 +84,14 @@ class MarkerSender:
             known = self._endings.get((shard.index, name))
             if known is None or known.shard is not shard or known.row is not shard.rows[name]:
                 self._endings[shard.index, name] = PendingMarkers(shard, name, shard.rows[name])
-                if not self._soon:
-                    self._soon = True
-                    self._clock.callLater(0, self._round)
+                self._round_soon()
 
     def tick(self, now: float) -> None:
         """Retry the markers that could not be sent."""
-        if self._endings and now >= self._again_at and not self._soon:
+        if self._endings and now >= self._again_at:
             self._round()
 
     def _round(self) -> None:
-        self._soon = False
         self._again_at = self._clock.seconds() + AGAIN_S
         calls: dict[NodeName, list[tuple[PendingMarkers, TransactionPartition]]] = {}
         missing: list[tuple[PendingMarkers, TransactionPartition]] = []

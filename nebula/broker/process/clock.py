@@ -50,6 +50,8 @@ class NodeClock:
         self, reactor: Clock, monotonic: Callable[[], float] = time.monotonic, wall: Callable[[], float] = time.time
     ) -> None:
         self.callLater = reactor.callLater
+        self.at_turn_end = getattr(reactor, "at_turn_end", None)
+        """See `turns.at_turn_end`. A timer would wait for the fast path's next turn, and so for a sync."""
         self.seconds = monotonic
         self.wall_s = wall
 

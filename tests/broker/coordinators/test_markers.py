@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.transaction_markers import MARKERS_CALL
@@ -42,18 +42,23 @@ class SenderTests(SynchronousTestCase):
         topics = self.node.cluster.state.topics.topics
         self.node.cluster.hinted([(info.group, 1, "n2") for info in topics["t"].partitions])
 
-    def commit(self, name: str) -> None:
-        """A transaction in both partitions."""
+    def commit(self, *names: str) -> None:
+        """Transactions in both partitions, which end together."""
         transactions = self.node.transactions
 
-        async def run() -> None:
+        async def begin(name: str) -> ProducerEpoch:
             row = await transactions.begin(name, 60_000, None)
             who = ProducerEpoch(row.producer_id, row.epoch)
             await transactions.add(name, who, [("t", 0), ("t", 1)])
-            await transactions.end(name, who, True, next_epoch=False)
+            return who
+
+        async def run() -> None:
+            producers = {name: await begin(name) for name in names}
+            ends = [transactions.end(name, who, True, next_epoch=False) for name, who in producers.items()]
+            await gatherResults(map(Deferred.fromCoroutine, ends))
 
         done = Deferred.fromCoroutine(run())
-        for _ in range(10):
+        for _ in range(10 * len(names)):
             self.node.run()
         self.successResultOf(done)
 
@@ -62,8 +67,7 @@ class SenderTests(SynchronousTestCase):
 
     def test_one_call_for_many(self) -> None:
         """If this failed, each transaction would cost a message for each of its partitions."""
-        for name in ("a", "b", "c"):
-            self.commit(name)
+        self.commit("a", "b", "c")
         self.node.clock.advance(0)
         ((_node, rows, done),) = self.node.asked
         self.assertEqual(sorted(row[:2] for row in rows), [("t", 0)] * 3 + [("t", 1)] * 3)
