@@ -9,12 +9,15 @@ so that a change is judged by what it changes. ``NEBULA_EXAMPLES=new`` has it lo
 Clusters start their nodes as forks, unless a test asks for `ProcessCluster(forked=False)`.
 """
 
+import gc
 import os
 
 from hypothesis import HealthCheck, settings
 
 from nebula.testing import fork_server
 
+# A full collection scans everything that the suite has imported, and simulations cause many.
+gc.set_threshold(*gc.get_threshold()[:2], 200)
 fork_server.usual = True
 settings.register_profile(
     "nebula",
