@@ -83,10 +83,13 @@ class PermissionTests(SynchronousTestCase):
         broker, tls = self.enterContext(Broker(secret_file=str(secret))), trusting(str(authority))
         admin = broker.client(user="admin", password=admin_password(secrets[0]), ssl_context=tls)
 
+        def connect(name, **settings):
+            return broker.client(user=name, password="a long password", ssl_context=tls, **settings)
+
         def user(name, *grants):
             admin.set_password(name, "a long password")
             admin.add_acls(Acl(f"User:{name}", operation, "topic", topic) for operation, topic in grants)
-            return broker.client(user=name, password="a long password", ssl_context=tls)
+            return connect(name)
 
         admin.create_topic("jobs", 1)
         writer = user("writer", ("write", "jobs"), ("describe-configs", "jobs"), ("write", "missing"))
@@ -94,8 +97,9 @@ class PermissionTests(SynchronousTestCase):
         other = user("other", ("all", SCHEDULES), ("all", "other"))
         self.assertRaises(NotAuthorised, other.publish, "jobs", "k", "v", at=HOUR)
         self.assertRaises(NotAuthorised, other.create_topic, SCHEDULES)
-        self.assertIn("WRITE on jobs", str(self.assertRaises(NoSuchTopic, reader.publish, "jobs", "k", "v", at=HOUR)))
-        self.assertRaises(NoSuchTopic, writer.publish, "missing", "k", "v", at=HOUR)
+        refused = self.assertRaises(NoSuchTopic, connect("reader", topic_wait=0.5).publish, "jobs", "k", "v", at=HOUR)
+        self.assertIn("WRITE on jobs", str(refused))
+        self.assertRaises(NoSuchTopic, connect("writer", topic_wait=0.5).publish, "missing", "k", "v", at=HOUR)
         self.assertEqual(admin.topics(), ["jobs"])
 
         writer.publish("jobs", "k", "allowed", at=HOUR, schedule_id="a")

@@ -31,9 +31,10 @@ sys.exit(producer.flush(60))
 
 class BrokerCase(SynchronousTestCase):
     nodes = 1
+    settings = {}
 
     def setUp(self):
-        self.broker = self.enterContext(Broker(self.nodes, offsets_partitions=1))
+        self.broker = self.enterContext(Broker(self.nodes, offsets_partitions=1, **self.settings))
         self.client = self.broker.client()
         self.client.create_topic("t", 1)
 
@@ -232,9 +233,12 @@ class ThreeNodeTests(BrokerCase):
         self.assertEqual((self.values("later"), self.values()), (b"b", b""))
 
 
-class GroupTests(BrokerCase):
+class RebalanceTests(BrokerCase):
+    settings = {"group_consumer_heartbeat": 0.3}
+
     def test_rebalance(self):
         """Broken: the commit would succeed, or the member would not get its record again."""
+        self.client = self.broker.client(heartbeat_interval=0.3)
         for protocol in ("classic", "consumer"):
             self.publish("a")
             self.broker.rebalance("g")
@@ -244,6 +248,8 @@ class GroupTests(BrokerCase):
                 self.assertEqual(next(records).offset, offset)
                 records.commit()
 
+
+class GroupTests(BrokerCase):
     def test_failed_commit(self):
         """Broken: the application would not notice, or the offset would be stored."""
         self.publish("a")

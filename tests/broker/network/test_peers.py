@@ -29,6 +29,22 @@ from nebula.broker.replicas.environment import Hello
 from nebula.raft import codec
 
 
+class ManyTimersReactor(MemoryReactorClock):
+    """A reactor that sorts only the calls that are due. `Clock` sorts all of them whenever one is added or made."""
+
+    def _sortCalls(self) -> None:
+        """Leave the order to `advance`."""
+
+    def advance(self, amount: float) -> None:
+        self.rightNow += amount
+        while due := [call for call in self.calls if call.getTime() <= self.rightNow]:
+            for call in sorted(due, key=lambda each: each.getTime()):
+                if call.active() and call.getTime() <= self.rightNow:
+                    self.calls.remove(call)
+                    call.called = 1
+                    call.func(*call.args, **call.kw)
+
+
 class Answerless:
     """A connection whose other side reads, and says nothing."""
 
@@ -45,7 +61,7 @@ class PeersTests(SynchronousTestCase):
     """One node's links."""
 
     def setUp(self) -> None:
-        self.clock = MemoryReactorClock()
+        self.clock = ManyTimersReactor()
         self.met: list[Hello] = []
         self.strangers: list[tuple[Any, ...]] = []
         self.peers = Peers(
