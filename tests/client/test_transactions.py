@@ -513,7 +513,7 @@ class FaceTests(TestCase):
             block = client.transaction()
             block.__enter__()
             client.publish("stars", "k", "a")
-            block._timeout = 0.2  # the beginning has had all the time that it needs
+            block._end.__self__._timeout = 0.2  # the beginning has had all the time that it needs
             self.assertRaises(TransactionUnknown, block.__exit__, None, None, None)
 
     def test_asyncio(self) -> None:
