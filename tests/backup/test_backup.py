@@ -22,7 +22,6 @@ from nebula.client import NebulaClient
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import TopicCalls
 from nebula.client.core.offsets import Fetched
-from nebula.errors import ClientError
 from nebula.errors.client import OutOfOrderSequence, UnsupportedByBroker
 from nebula.model import DecodeError, TopicPartition
 from nebula.testing import Broker
@@ -69,7 +68,9 @@ def records(client: NebulaClient, topic: str) -> dict:
     }
 
 
-class BackupTests(SynchronousTestCase):
+class BackupCase(SynchronousTestCase):
+    """The fixture of `BackupTests`, here and in the long suite."""
+
     def setUp(self):
         self.directory = mkdtemp()
         self.addCleanup(shutil.rmtree, self.directory)
@@ -84,6 +85,8 @@ class BackupTests(SynchronousTestCase):
             rows = [(f"k{n}", f"v{n}" * 9, (("h", b"1"),), 1_700_000_000_000 + n) for n in range(begin, begin + 100)]
             self.client.publish_many(topic, rows)
 
+
+class BackupTests(BackupCase):
     def test_a_cluster_that_cannot_list_quotas(self):
         """Broken: Kafka before 2.6 could not be backed up at all."""
         self.fill("orders", 100)
@@ -157,21 +160,6 @@ class BackupTests(SynchronousTestCase):
         self.assertEqual(len(new), 2)  # the record, and the catalog
         self.assertEqual(before, {name: self.place.read(name) for name in before})
 
-    def test_interruptions(self):
-        """Broken: an interrupted backup or restoration would have to begin anew, or would double records."""
-        self.fill("orders")
-        self.assertRaises(Interrupted, back_up, self.client, self.place, told=interrupted)
-        self.assertRaises(BackupFailed, chosen, self.place, None)
-        back_up(self.client, self.place)
-        self.assertRaises(Interrupted, put_back, self.other, self.place, told=interrupted)
-        with NebulaClient(self.new.bootstrap, delivery_timeout=2) as producer:
-            self.assertIn("being restored", str(self.assertRaises(ClientError, producer.publish, "orders", "k", "v")))
-        self.assertTrue(
-            any("orders" in note for note in back_up(self.other, BackupDirectory(self.directory + "/other")).notes)
-        )
-        put_back(self.other, self.place)
-        self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
-
     def test_disks_that_fill_up(self):
         """Broken: a restoration ends with an error about sequences, because a majority has no room for what was sent last."""
         self.fill("orders")
@@ -228,50 +216,6 @@ class BackupTests(SynchronousTestCase):
         self.assertIn("lacks offsets 0", str(self.assertRaises(BackupFailed, checked, self.place, unheard)))
         self.place.write(self.place.names()[0], b"{}")
         self.assertRaises(DecodeError, catalogs, self.place)
-
-    def test_what_is_whole_comes_back(self):
-        """Broken: one damaged file keeps all else from being restored, or a missing one is passed over without a word."""
-        for topic in ("damaged", "missing", "whole"):
-            self.fill(topic, **{"retention.ms": -1})
-        self.client.reset_group("billing", "whole", 60)
-        topics = back_up(self.client, self.place).catalog.topics
-        damaged, missing = (
-            next(name for name in self.place.names() if f"{topics[topic].id}/0/" in name)
-            for topic in ("damaged", "missing")
-        )
-        data = bytearray(self.place.read(damaged))
-        data[100] ^= 1
-        self.place.write(damaged, bytes(data))
-        self.place.remove([missing])
-        self.assertRaises(
-            Interrupted, put_back, self.other, self.place, told=lambda count: count and interrupted(count)
-        )
-        ran = nebula("backup", "restore", self.place.path, "-b", self.new.bootstrap)
-        self.assertEqual(ran.code, 1)
-        lost = records(self.client, "damaged").items() - records(self.other, "damaged").items()
-        self.assertEqual(sorted(place for place, _record in lost), [(0, offset) for offset in range(len(lost))])
-        self.assertIn(f"offsets 0 to {len(lost) - 1} of damaged-0 ({damaged} is corrupt at byte 0)", ran.err)
-        self.assertLess(len(lost), 100, "the batches behind the damaged one are whole")
-        self.assertIn("of missing-0 (their file is missing)", ran.err)
-        self.assertNotIn("To resume", ran.err)
-        self.assertEqual(records(self.other, "whole"), records(self.client, "whole"))
-        self.assertEqual(self.other.group_offsets("billing"), self.client.group_offsets("billing"))
-        for topic in topics:
-            self.other.publish(topic, "k", "open")
-
-    def test_groups_stay_within_their_topics(self):
-        """Broken: a group that had read records of an open transaction skips as many new ones."""
-        self.client.create_topic("orders", 1, 1)
-        self.client.publish_many("orders", [("k", "old")] * 5)
-        writer, place = self.old.client(transactional_id="t"), TopicPartition("orders", 0)
-        with writer.transaction():
-            writer.publish_many("orders", [("k", "in work")] * 20)
-            self.client.reset_group("billing", "orders", 25)
-            ClusterAccess(self.client).begin_share("packing", {place: 25})
-            back_up(self.client, self.place)
-        put_back(self.other, self.place)
-        self.assertEqual(self.other.group_offsets("billing"), {place: 5})
-        self.assertEqual(ClusterAccess(self.other).share_starts("packing"), {place: 5})
 
     def test_compacted_topics_are_copied_anew(self):
         """Broken: a key comes back whose deletion was compacted away between two backups; or each backup copies all."""

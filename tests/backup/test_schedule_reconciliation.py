@@ -11,16 +11,13 @@ from nebula.backup import making
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import place_at
 from nebula.backup.schedule_reconciliation import reconcile
-from nebula.broker.mirrors.partition_copy import PartitionCopy
 from nebula.cluster.cleaning import CompactionConfig
-from nebula.cluster.configs import UNRECONCILED
 from nebula.errors.client import TimedOut
 from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import back_up, put_back
-from tests.broker.mirrors.pair import Pair
-from tests.broker.test_schedules import SCHEDULES, folder, status, values
+from tests.broker.test_schedules import SCHEDULES, folder, values
 from tests.cli.running import nebula
 
 FIRST, SECOND, OWN = TopicPartition("jobs", 0), TopicPartition("jobs", 1), TopicPartition(SCHEDULES, 0)
@@ -45,7 +42,9 @@ def all_delivered(broker, topic="jobs"):
     return values(client, topic)
 
 
-class RestoreTests(SynchronousTestCase):
+class RestoreCase(SynchronousTestCase):
+    """The fixture of `RestoreTests`, here and in the long suite."""
+
     def setUp(self):
         self.old, self.new = self.enterContext(Broker()), self.enterContext(Broker())
         self.client = schedule_four(self.old)
@@ -62,14 +61,8 @@ class RestoreTests(SynchronousTestCase):
         topics = "-t", f"jobs={name}", "-t", f"{SCHEDULES}=__schedules.{name}"
         return nebula("backup", "restore", self.backup_with(spans), *topics, "-b", self.new.bootstrap)
 
-    def test_each_part_of_a_delivery_may_be_missing(self):
-        """If this failed, a restore from a tier or from a mirror's backup would lose or repeat a scheduled record."""
-        short = {FIRST: self.before[FIRST]}
-        no_tombstones, no_receipt = {OWN: self.before[OWN]}, {OWN: (0, self.before[OWN][1] + 2)}
-        for number, spans in enumerate((short, no_tombstones, short | no_tombstones, short | no_receipt)):
-            ran = self.restore(spans, f"copy{number}")
-            self.assertEqual((ran.code, all_delivered(self.new, f"copy{number}")), (0, ALL), ran)
 
+class RestoreTests(RestoreCase):
     def test_a_reused_id_and_an_interruption(self):
         """If this failed, recovering a record would replace the next schedule of its ID, or a second run would repeat or forget it."""
         self.client.publish("jobs", "k", "again", at=time.time() + 5 * 3600, schedule_id="first")
@@ -100,56 +93,3 @@ class RestoreTests(SynchronousTestCase):
         self.assertNotIn(SCHEDULES, self.new.client().topics())
         ran = nebula(*restore)
         self.assertEqual((ran.code, advice in ran.err), (0, True), ran)
-
-    def test_a_recreated_target(self):
-        """If this failed, a restore would bring back the records of a deleted topic."""
-        self.client.delete_topic("jobs")
-        self.client.create_topic("jobs", 2)
-        self.assertEqual((self.restore({}, "copy").code, all_delivered(self.new, "copy")), (0, ["pending"]))
-
-    def test_a_backup_that_compaction_may_overtake(self):
-        """If this failed, a slow backup would succeed without the schedules that were delivered and compacted meanwhile."""
-        self.client.alter_topic_configs(SCHEDULES, {"min.compaction.lag.ms": 0})
-        self.assertEqual(self.restore({}, "unchanged").code, 0)
-        ran = self.restore(self.before, "changed")
-        self.assertEqual((ran.code, "min.compaction.lag.ms" in ran.err), (1, True))
-
-
-class MirrorTests(SynchronousTestCase):
-    def mirror_without(self, *behind):
-        """A mirror in which these partitions lack the source's last delivery."""
-        pair = self.enterContext(Pair()).start()
-        old, read = schedule_four(pair.old.broker), PartitionCopy.read
-        pair.new.mirror("create", "old")
-        for topic in ("jobs", SCHEDULES):
-            pair.wait_for_copy(topic)
-
-        def read_others(copy, row, pace):
-            return read(copy, row | {"records": b""} if copy.tp in behind else row, pace)
-
-        self.patch(PartitionCopy, "read", read_others)
-        pair.old.broker.advance(hours=2)
-        others = {FIRST, SECOND, OWN}.difference(behind)
-        ends = ClusterAccess(old).offsets(others)
-        eventually("the others are copied", lambda: ClusterAccess(pair.new.client).offsets(others) == ends)
-        return pair
-
-    def test_a_promotion_without_the_source(self):
-        """If this failed, a failover would lose a record whose tombstone was copied first."""
-        pair = self.mirror_without(FIRST)
-        pair.old.stop()
-        self.assertIn("scheduled 1 record again", pair.new.mirror("promote", "old", "--now"))
-        self.assertEqual(all_delivered(pair.new.broker), ALL)
-
-    def test_a_restored_mirror(self):
-        """If this failed, a restored mirror would deliver beside its source, or repeat a record whose tombstone it never got."""
-        pair, path = self.mirror_without(OWN), str(folder(self) / "kept")
-        back_up(pair.new.client, place_at(path))
-        third = self.enterContext(Broker(sources_file=str(pair.sources)))
-        client = third.client()
-        third.advance(hours=6)
-        self.assertEqual(nebula("backup", "restore", path, "-b", third.bootstrap).code, 0)
-        eventually("both are adopted", lambda: len(client.report("mirrors")["mirrors"][0]["partitions"]) == 3)
-        self.assertEqual((status(client).state, status(client).pending), ("paused", 3))
-        self.assertIn("removed 2 schedules", nebula("mirror", "delete", "old", "--yes", "-b", third.bootstrap).err)
-        self.assertEqual((all_delivered(third), client.topic_configs(SCHEDULES)[UNRECONCILED].value), (ALL, ""))

@@ -25,14 +25,6 @@ class Meeting(SynchronousTestCase):
         nodes.append(world.start("n9", 9, [77, 78, 3]))
         world.run_until(all_alive(nodes, 4), 3.0)
 
-    def test_newcomer_learns_of_all(self) -> None:
-        """Broken: the full state of a large cluster does not get into bounded datagrams, or is cut short."""
-        world = World()
-        nodes = [world.start(f"n{i}", i, [1]) for i in range(1, 61)]
-        world.run_until(all_alive(nodes, 60), 20.0)
-        newcomer = world.start("late", 99, [7])
-        world.run_until(all_alive([newcomer], 61), 1.5)
-
     def test_unspecified_host(self) -> None:
         """Broken: a node that listens on all interfaces is announced to others as 0.0.0.0, where they find themselves."""
         world = World()
@@ -82,15 +74,6 @@ class Death(SynchronousTestCase):
         before = {name: list(events) for name, events in world.events.items()}
         world.run(60.0)
         self.assertEqual(world.events, before)
-
-    def test_loss_kills_nobody(self) -> None:
-        """Broken: if a tenth of all datagrams is lost, healthy members are declared dead."""
-        for seed in range(4):
-            world = World(seed, loss=0.1)
-            world.cluster(5)
-            world.run(60.0)
-            dead = [event for events in world.events.values() for event in events if event[1] == "dead"]
-            self.assertEqual(dead, [])
 
     def test_broken_path_is_probed_around(self) -> None:
         """Broken: two members suspect each other because only the path between them is broken."""

@@ -10,13 +10,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.client import NebulaClient, Records
 from nebula.errors import (
     ClientClosed,
-    ClientError,
     CommitFailed,
-    HTTPPort,
     NoSuchTopic,
-    NotKafka,
     OffsetOutOfRange,
-    TimedOut,
 )
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.interop.shared import NO_GROUP_DELAYS, fresh, shared
@@ -59,15 +55,6 @@ class PublishTests(SynchronousTestCase):
             rows += [future.result(30) for future in futures]
         self.assertEqual(len({(row["partition"], row["offset"]) for row in rows}), 400)
 
-    def test_wrong_ports(self) -> None:
-        """If this failed, a newcomer who takes the wrong one of a node's ports would not be told so."""
-        raft = "127.0.0.1", nodes().port("n1") + 1000
-        for address, kinds in ((raft, (NotKafka, TimedOut)),):
-            with NebulaClient(*address, connect_timeout=1.0, request_timeout=1.0) as nebula:
-                with self.assertRaises(ClientError) as caught:
-                    nebula.publish("a", "b", "c")
-                self.assertIsInstance(caught.exception, (*kinds, HTTPPort), str(caught.exception))
-
     def test_closed(self) -> None:
         """If this failed, a closed client would hang its callers."""
         nebula = client()
@@ -76,13 +63,35 @@ class PublishTests(SynchronousTestCase):
         self.assertRaises(ClientClosed, nebula.publish, "a", "b", "c")
 
 
-class ConsumeTests(SynchronousTestCase):
-    """Reading back, by assignment and in groups."""
+class ConsumeCase(SynchronousTestCase):
+    """The fixture of `ConsumeTests`, here and in the long suite."""
 
     def filled(self, nebula: NebulaClient, count: int, value: bytes = b"x") -> str:
         topic = fresh("read")
         nebula.publish_many(topic, [(f"key{n}", value + str(n).encode()) for n in range(count)])
         return topic
+
+    def share(self, *members_given: dict[str, Any]) -> None:
+        """Two members read everything once between them, and when one leaves the other has it all."""
+        with client(heartbeat_interval=0.3) as nebula:
+            topic, group = self.filled(nebula, 60), fresh("group")
+            members = [nebula.consume(topic, group=group, **given) for given in members_given]
+            self.wait(members, lambda: sorted(len(each.assignment()) for each in members) == [1, 2])
+            members.pop().close()
+            self.wait(members, lambda: len(members[0].assignment()) == 3)
+            members[0].close()
+
+    def wait(self, members: list[Records], done: Any) -> None:
+        for _ in range(300):
+            for each in members:
+                each.poll(0.1)
+            if done():
+                return
+        raise AssertionError([each.assignment() for each in members])
+
+
+class ConsumeTests(ConsumeCase):
+    """Reading back, by assignment and in groups."""
 
     def test_what_was_published(self) -> None:
         """If this failed, bytes, text, nulls, headers or times would come back as something else."""
@@ -137,16 +146,6 @@ class ConsumeTests(SynchronousTestCase):
             with nebula.consume(topic, 0) as alone:
                 self.assertRaises(CommitFailed, alone.commit)
 
-    def share(self, *members_given: dict[str, Any]) -> None:
-        """Two members read everything once between them, and when one leaves the other has it all."""
-        with client(heartbeat_interval=0.3) as nebula:
-            topic, group = self.filled(nebula, 60), fresh("group")
-            members = [nebula.consume(topic, group=group, **given) for given in members_given]
-            self.wait(members, lambda: sorted(len(each.assignment()) for each in members) == [1, 2])
-            members.pop().close()
-            self.wait(members, lambda: len(members[0].assignment()) == 3)
-            members[0].close()
-
     def test_queue(self) -> None:
         """If this failed, protocol="share" (KIP-932) would leave records out, or give them to two; or nobody could look at a queue."""
         topic, group = fresh("jobs"), fresh("queue")
@@ -185,20 +184,7 @@ class ConsumeTests(SynchronousTestCase):
             self.assertGreater(sum(row.lag for row in nebula.group_lag(group)), 60)
             nebula.delete_group(group)
 
-    def wait(self, members: list[Records], done: Any) -> None:
-        for _ in range(300):
-            for each in members:
-                each.poll(0.1)
-            if done():
-                return
-        raise AssertionError([each.assignment() for each in members])
-
     def test_members_share(self) -> None:
         """If this failed, two members of a group would read the same partitions, or none."""
         for assignors in (["range", "cooperative-sticky"], ["sticky"], ["cooperative-sticky"]):
             self.share({"assignors": assignors}, {"assignors": assignors})
-
-    def test_the_coordinator_assigns(self) -> None:
-        """If this failed, protocol="consumer" (KIP-848) would not work, or not beside members that are not restarted yet."""
-        self.share({"protocol": "consumer"}, {"protocol": "consumer"})
-        self.share({"protocol": "classic"}, {"protocol": "consumer"})

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import secrets
 import socket
 from typing import Any
 from unittest import mock
@@ -12,8 +11,6 @@ from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.trust.client_trust import client_authorities
-from nebula.broker.trust.secret import Secret, admin_password
 from nebula.ports import Ports
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import nebula
@@ -31,8 +28,8 @@ def the_cluster() -> ProcessCluster:
     return shared("secured", settings=NO_GROUP_DELAYS, secured=True)
 
 
-class SecuredTests(SynchronousTestCase):
-    """A cluster as an orchestrator starts it."""
+class SecuredCase(SynchronousTestCase):
+    """The fixture of `SecuredTests`, here and in the long suite."""
 
     def config(self, **more: Any) -> dict[str, Any]:
         cluster = the_cluster()
@@ -42,6 +39,10 @@ class SecuredTests(SynchronousTestCase):
             "bootstrap.servers": cluster.bootstrap, "security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-256",
             "sasl.username": user, "sasl.password": password, "ssl.ca.location": cluster.trusted, "log_level": 0, **more,
         }  # fmt: skip
+
+
+class SecuredTests(SecuredCase):
+    """A cluster as an orchestrator starts it."""
 
     def test_publish_and_read(self) -> None:
         """Broken: nodes with one secret form no cluster, or clients cannot verify them, log in, publish and read."""
@@ -91,36 +92,6 @@ class SecuredTests(SynchronousTestCase):
                 stranger.sendall(said)
                 heard = b"".join(iter(lambda: stranger.recv(4096), b""))
             self.assertLess(len(heard), 16, "an alert of TLS, at most")
-
-    def test_the_secret_is_replaced_under_load(self) -> None:
-        """Broken: a secret cannot be replaced without failed publishes, or the old one opens something afterwards."""
-        cluster = the_cluster()
-        path = os.path.join(cluster.directory, "secret")
-        with open(path, "rb") as file:
-            old = file.read().strip()
-        new = secrets.token_hex(32).encode()
-        with open(cluster.trusted, "wb") as pem:
-            pem.write(client_authorities((Secret(old), Secret(new))))
-        admin = AdminClient(self.config())
-        (made,) = admin.create_topics([NewTopic("rotated", 3, 3)]).values()
-        made.result(20)
-        producer, errors = Producer(self.config()), list[Any]()
-        for lines in ((old, new), (new, old), (new,)):
-            written = "accepts " + Secret(lines[1]).name if len(lines) > 1 else "no other"
-            replace(path, b"\n".join(lines))
-
-            def taken_up(said: str = f"now uses the secret {Secret(lines[0]).name}, and {written}") -> bool:
-                producer.produce("rotated", b"x", on_delivery=lambda error, _: errors.append(error))
-                producer.poll(0.01)
-                return all(said in cluster.log(name) for name in cluster.names)
-
-            eventually("all nodes use it", taken_up)
-        producer.flush(20)
-        self.assertGreater(len(errors), 3)
-        self.assertEqual(set(errors), {None})
-        cluster.login = ("admin", admin_password(Secret(new)))
-        cluster.stop("n1")
-        cluster.restart("n1")
 
     def test_the_command(self) -> None:
         """Broken: the administrator has the secret, and the nebula command does not get in with it."""

@@ -1,4 +1,4 @@
-"""The catchers of a mutant: a test of the quick suite, a kind of simulated world, or a scenario of the model checker."""
+"""The catchers of a mutant: a test, a kind of simulated world, or a scenario of the model checker."""
 
 from __future__ import annotations
 
@@ -49,15 +49,16 @@ class Seeds:
 
 @dataclass(frozen=True, slots=True)
 class Test:
-    """A test of the quick suite, or a class or module of tests."""
+    """A test, or a class or module of tests."""
 
     name: str
+    suite: str = "tests"
 
     def __str__(self) -> str:
         return self.name
 
     def catch(self) -> str:
-        failed = failures([f"tests.{self.name}"])
+        failed = failures([f"{self.suite}.{self.name}"])
         return f"{failed[0][0]}: {failed[0][1]}" if failed else ""
 
 

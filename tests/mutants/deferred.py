@@ -14,14 +14,18 @@ def _by(name: str) -> tuple[Test]:
     return (Test(f"simulation.test_deferred_syncs.DeferredSyncTests.{name}"),)
 
 
+def _by_long(name: str) -> tuple[Test]:
+    return (Test(f"simulation.test_slow_syncs.DeferredSyncTests.{name}", suite="longtests"),)
+
+
 # fmt: off
 DEFERRED = (
     Mutant("deferred batches are acknowledged when their frame is written",
            Drain._request_sync, "fast_path.deferred_framed()", "fast_path.deferred_framed(); fast_path.deferred_synced()",
-           _by("test_a_record_waits_for_one_to_two_syncs")),
+           _by_long("test_a_record_waits_for_one_to_two_syncs")),
     Mutant("a frame lacks the deferred batches' bytes",
            NodeJournal.write, "[foreign.data, *data]", "[bytes(len(foreign.data)), *data]",
-           _by("test_all_nodes_lose_power")),
+           _by_long("test_all_nodes_lose_power")),
     Mutant("nobody syncs the deferred batches of a detached replica",
            AttachedReplicas.detach, "self._take_over_deferred(attached)", "pass",
            _by("test_the_batches_of_a_detached_replica_are_synced")),
@@ -30,7 +34,7 @@ DEFERRED = (
            _by("test_batches_that_the_journal_refuses_are_synced_in_their_segments")),
     Mutant("a checkpoint overlooks the segments of deferred batches",
            AttachedReplicas._record_frames, "chain.journaled(progress.journaled_size)", "pass",
-           _by("test_a_checkpoint_syncs_the_segments_of_deferred_batches")),
+           _by_long("test_a_checkpoint_syncs_the_segments_of_deferred_batches")),
     Mutant("a disk with slow flushes is synced in place",
            GroupCommit._expect, "self._slow_flushes.are_usual", "False",
            _by("test_the_reactor_does_not_wait_for_a_sync")),

@@ -17,7 +17,8 @@ def _by(name: str) -> tuple[Test]:
     return (Test(f"simulation.test_fitness.{name}"),)
 
 
-HUNG = _by("RowTests.test_an_idle_node_with_a_hung_disk_hands_over_and_is_not_live")
+UNFIT = "simulation.test_unfit_nodes"
+HUNG = (Test(f"{UNFIT}.RowTests.test_an_idle_node_with_a_hung_disk_hands_over_and_is_not_live", suite="longtests"),)
 VANISH = _by("RowTests.test_a_leader_whose_appends_vanish_steps_down")
 CUT = _by("RowTests.test_the_third_node_leads_while_a_link_is_cut")
 PORTS = "simulation.test_client_ports.ClientPortTests"

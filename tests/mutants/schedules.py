@@ -13,6 +13,10 @@ def _by(name: str) -> tuple[Test]:
     return (Test(f"broker.test_schedules.{name}"),)
 
 
+def _by_long(name: str) -> tuple[Test]:
+    return (Test(f"process.test_schedules.{name}", suite="longtests"),)
+
+
 # fmt: off
 SCHEDULES = (
     Mutant("a schedule topic has ACLs of its own",
@@ -23,12 +27,12 @@ SCHEDULES = (
            (Test("simulation.test_schedules.DeliveryTests.test_a_schedule_that_changes_during_its_delivery"),)),
     Mutant("a schedule topic delivers during its restore",
            Scheduler._pause_reason, "if topic.copies_offsets", "if False",
-           _by("CopyTests.test_an_open_transaction_and_a_restore_in_progress")),
+           _by_long("CopyTests.test_an_open_transaction_and_a_restore_in_progress")),
     Mutant("a restored schedule topic delivers before it is reconciled",
            Scheduler._target_refusal, "return self._unreconciled()", 'return ""',
-           _by("CopyTests.test_an_open_transaction_and_a_restore_in_progress")),
+           _by_long("CopyTests.test_an_open_transaction_and_a_restore_in_progress")),
     Mutant("a backup divides a delivery",
            schedule_cut._attempt, 'target, after["rows"])', "target, [])",
-           _by("CopyTests.test_a_delivery_during_a_backup")),
+           _by_long("CopyTests.test_a_delivery_during_a_backup")),
 )
 # fmt: on

@@ -15,14 +15,18 @@ def _by(name: str) -> tuple[Test]:
     return (Test(f"simulation.test_fitness.{name}"),)
 
 
+def _by_long(name: str) -> tuple[Test]:
+    return (Test(f"simulation.test_unfit_nodes.{name}", suite="longtests"),)
+
+
 # fmt: off
 STALLS = (
     Mutant("a lost announcement is not repeated",
            LeaderAnnouncements.tick, "self.announce_all(name)", "pass",
-           _by("CutLinkTests.test_an_announcement_that_its_relay_has_lost_is_repeated")),
+           _by_long("CutLinkTests.test_an_announcement_that_its_relay_has_lost_is_repeated")),
     Mutant("a call to a leader has the usual timeout",
            links.call_leader, "within(clock, seconds,", "within(clock, 60.0,",
-           _by("CutLinkTests.test_a_transaction_does_not_wait_for_an_isolated_node")),
+           _by_long("CutLinkTests.test_a_transaction_does_not_wait_for_an_isolated_node")),
     Mutant("one report decides that a replica is behind",
            ReportRounds._go_on, "is_first and", "False and",
            _by("DiagnosisTests.test_an_acknowledgement_in_flight_is_no_alarm")),

@@ -251,7 +251,7 @@ DISK = (
            LogStart.move,
            "self._files.disk.replace_file(self._files.layout.start, self._prepare(start))",
            "self._files.disk.open(self._files.layout.start).pwritev([self._prepare(start)], 0)",
-           (Test(f"{SCENES}.DurabilityTests.test_power_cuts_after_snapshots"),)),
+           (Test("simulation.test_large_scenes.DurabilityTests.test_power_cuts_after_snapshots", suite="longtests"),)),
     Mutant("a node votes again after a power cut, because the sync of its ballots was left out",
            Drain._sync_ballots, "self._ballots.files", "[]",
            (Seeds("a forgotten vote"),)),

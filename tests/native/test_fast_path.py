@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import errno
-import gc
 import random
 import struct
-import sys
 from collections import defaultdict
-from itertools import pairwise
 from typing import Any
 from unittest.mock import patch
 
@@ -33,7 +30,6 @@ from tests.native.harness import ANY_BATCH, INBOUND, OUTBOUND, Harness, framed, 
 from tests.native.model import take
 from tests.native.publishes import NOW, TOPICS, WRAPPING, Producer, open_runs, stream
 from tests.native.test_functions import compiled_extension, some_run
-from tests.native.test_transactions import compare_transactions
 
 JOURNAL = 999
 LEASE = JournalLease(JOURNAL, 0, 1 << 20, 40, 77, ENTRY.pack(*range(8)), 256 << 10, 32 << 10)
@@ -196,22 +192,6 @@ class FastPathTests(SynchronousTestCase):
         """If this failed, a consumer would get uncommitted or wrong batches, or a response to a request that Python refuses."""
         served = sum(compare_fetches(compiled_extension(), random.Random(seed)) for seed in range(500))
         self.assertIn(served, range(300, 490))
-
-    def test_references_are_released(self) -> None:
-        """If this failed, a node would leak memory with each request or each attachment."""
-
-        def blocks(seeds: range) -> int:
-            for rng in map(random.Random, seeds):
-                for compare in (compare_publishes, compare_appends, compare_fetches, compare_transactions):
-                    compare(compiled_extension(), rng)
-            gc.collect()
-            # The type cache keeps the names of the methods that C has called. Python 3.14 warns about the older function.
-            getattr(sys, "_clear_internal_caches", sys._clear_type_cache)()
-            return sys.getallocatedblocks()
-
-        # The interpreter's caches grow at times, for longer in Python 3.14. A leak grows every time.
-        counts = (blocks(range(40)) for _ in range(20))
-        self.assertTrue(any(after - before < 10 for before, after in pairwise(counts)))
 
     def test_transactions_that_are_followed(self) -> None:
         """If this failed, a follower that becomes the leader would know other transactions, or other producers, than its log has."""

@@ -41,20 +41,10 @@ class ImitationTestCase(SynchronousTestCase):
 class OtherSystemsTests(ImitationTestCase):
     """The first steps of a user without Linux."""
 
-    def test_macos(self) -> None:
-        """Broken: the test broker, the client or a command needs a feature that only Linux has."""
-        self.assertIn("passed on darwin", self.python("macos", str(HERE / "tour.py")))
-
     def test_imitation_avoids_reserved_ports(self) -> None:
         """Broken: a cluster that imitates macOS takes the ports of another test that runs at the same time."""
         program = f"from nebula.platforms import reserve_port_number; print(reserve_port_number({free_base(1)}))"
         self.assertEqual(self.python("macos", "-c", program), "False\n")
-
-    def test_windows(self) -> None:
-        """Broken: the client or a command needs POSIX, or `nebula dev` ends in a traceback."""
-        with Broker() as broker:
-            self.assertTrue(broker.registry_url)
-            self.assertIn("passed", self.python("windows", str(HERE / "tour.py"), broker.bootstrap))
 
     def test_fixture_on_windows(self) -> None:
         """Broken: the pytest fixture fails without naming the alternative, or the alternative does not work."""

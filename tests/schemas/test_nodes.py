@@ -8,11 +8,8 @@ import json
 import os
 import ssl
 import time
-from concurrent.futures import ThreadPoolExecutor
 from http.client import IncompleteRead
-from itertools import islice
 from pathlib import Path
-from threading import Event
 from typing import Any
 from unittest import mock
 from urllib.request import urlopen
@@ -185,26 +182,6 @@ class RecordTests(ThreeNodes):
         self.assertEqual(self.n1("PUT", "/config", {"compatibility": "NONE"}, foreign).status, 403)
         self.assertEqual(self.n1("GET", self.records).rows, [])
 
-    def test_slow_reader(self) -> None:
-        """If this failed, a node would read a whole topic into its memory for a client that takes nothing."""
-        self.client.create_topic(self.topic, 1)
-        for _ in range(10):
-            self.assertEqual(self.n1.publish(self.topic, *[{"value": "x" * 100_000}] * 30).status, 200)
-        leader = self.cluster.leader_of(self.topic, 0)
-
-        def fetched() -> int:
-            lines = NodePort(self.cluster, leader)("GET", "/metrics").body.decode().splitlines()
-            return sum(
-                int(float(each.split()[-1]))
-                for each in lines
-                if each.startswith("nebula_fetch_bytes") and self.topic in each
-            )
-
-        with self.n2.begin("GET", self.records) as slow:
-            self.assertEqual(len(self.n2("GET", self.records).rows), 300)  # meanwhile the other could have got as far
-            self.assertTrue(30e6 < fetched() < 45e6, fetched())
-            self.assertEqual(len(slow.read().splitlines()), 300)
-
 
 class BrokerForTestsTests(SynchronousTestCase):
     def test_registry(self) -> None:
@@ -218,54 +195,6 @@ class BrokerForTestsTests(SynchronousTestCase):
                 self.assertIn(b"_schemas", answer.read())
         self.assertRaises(OSError, urlopen, url)
         self.assertRaises(StartRefused, lambda: broker.registry_url)
-
-
-class FailOverTests(SynchronousTestCase):
-    def test_leader_is_killed(self) -> None:
-        """If this failed, a node's death would give an id twice, lose a schema, store a record twice, or leave a gap in a stream."""
-        with ProcessCluster(3) as cluster:
-            NodePort(cluster, "n1").register("first", FIRST)
-            victim = cluster.leader_of("_schemas", 0)
-            living = [NodePort(cluster, name) for name in cluster.names if name != victim]
-            self.assertEqual(living[0].publish("t", {"value": "before"}).status, 200)
-            stream = NodePort(cluster, victim).begin("GET", "/topics/t/records", None, {"accept": "text/event-stream"})
-            place, _ = next(events(stream))
-            lasting = living[1].begin("GET", "/topics/t/records?format=events")
-            self.addCleanup(lasting.close)
-
-            def work(n: int) -> int:
-                if n == 20:
-                    self.assertTrue(begun.wait(60))
-                    cluster.kill(victim)
-                self.assertEqual(
-                    living[n % 2].publish("t", *({"key": str(k), "value": f"{n}.{k}"} for k in range(5))).status, 200
-                )
-                return int(living[n % 2].register(f"s{n}", record(name=f"R{n}")).json["id"])
-
-            begun = Event()
-            with ThreadPoolExecutor(6) as pool:
-                pending = pool.map(work, range(60))
-                heard = list(islice(events(stream), 10))
-                begun.set()
-                ids = list(pending)
-            stream.close()
-            self.assertEqual(sorted(ids), list(range(2, 62)))
-            sent = sorted(f"{n}.{k}" for n in range(60) for k in range(5))
-            self.assertEqual(
-                sorted(row["value"] for row in living[0]("GET", f"/topics/t/records?from={place}").rows), sent
-            )
-            self.assertEqual(sorted(row["value"] for _place, row in islice(events(lasting), 1, 301)), sent)
-            with living[0].begin(
-                "GET", "/topics/t/records?format=events", None, {"last-event-id": heard[-1][0]}
-            ) as resumed:
-                heard += islice(events(resumed), 1, 291)
-            self.assertEqual(sorted(row["value"] for _place, row in heard), sent)
-            cluster.restart(victim)
-            again = NodePort(cluster, victim)("GET", "/schemas").json
-            self.assertEqual(
-                {row["subject"]: row["id"] for row in again},
-                {"first": 1} | {f"s{n}": each for n, each in enumerate(ids)},
-            )
 
 
 class LoginTests(SynchronousTestCase):

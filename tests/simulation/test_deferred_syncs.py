@@ -1,7 +1,6 @@
 """Whole nodes on disks with slow syncs: the fast path keeps turning while a thread syncs its batches."""
 
 from contextlib import contextmanager
-from statistics import median
 from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -17,7 +16,9 @@ from tests.simulator.cluster.scene import Scene
 SYNC_S, PARTITIONS = 0.01, 12
 
 
-class DeferredSyncTests(SynchronousTestCase):
+class DeferredSyncCase(SynchronousTestCase):
+    """The fixture of `DeferredSyncTests`, here and in the long suite."""
+
     def setUp(self):
         self.patch(native, "EXTENSION", compiled_extension())
         self.patch(reactor, "WITH_FAST_PATH", 1.0)
@@ -49,6 +50,16 @@ class DeferredSyncTests(SynchronousTestCase):
     def total(self, counter):
         return sum(getattr(fast_path_of(member).partitions, counter) for member in self.members)
 
+    def assert_a_power_loss_loses_nothing(self):
+        acknowledged = self.scene.acks
+        for member in self.members:
+            member.cut_power()
+        self.scene.heal()
+        ends = [self.scene.leader("t", partition).end.offset for partition in range(PARTITIONS)]
+        self.assertEqual(sum(ends), acknowledged)
+
+
+class DeferredSyncTests(DeferredSyncCase):
     def test_python_does_no_work_for_each_partition(self):
         """Periodic checks refresh the replicas, but not each of the 600 appends."""
         with self.slow_disks():
@@ -70,22 +81,6 @@ class DeferredSyncTests(SynchronousTestCase):
             self.stream(30, time_an_event)
             self.assertLess(max(delays), SYNC_S / 5)
 
-    def test_a_record_waits_for_one_to_two_syncs(self):
-        with self.slow_disks() as scene:
-            delays = []
-
-            def publish():
-                sent_at = scene.clock.now
-                published = scene.writer.client.publish("other", value=b"v", partition=len(delays) % 3)
-                published.addCallback(lambda _place: delays.append(scene.clock.now - sent_at))
-
-            scene.do(scene.admin.create_topic("other", 3, 3))
-            scene.do(scene.writer.client.publish("other", value=b"v"))
-            scene.run_for(1.0)
-            self.stream(60, publish)
-            self.assertGreater(min(delays), SYNC_S)
-            self.assertLess(median(delays), 2.2 * SYNC_S)
-
     def test_the_batches_of_a_detached_replica_are_synced(self):
         def detach_all():
             for member in self.members:
@@ -106,30 +101,6 @@ class DeferredSyncTests(SynchronousTestCase):
             self.stream(30)
             self.assertGreater(self.total("refreshes"), before)
 
-    def test_a_checkpoint_syncs_the_segments_of_deferred_batches(self):
-        with self.slow_disks() as scene:
-            journals = [member.node.drain.journal for member in self.members]
-            for _ in range(2):
-                self.stream(PARTITIONS)
-                scene.run_for(2 * SYNC_S)
-                for member in self.members:
-                    for replica in member.node.replicas.groups.values():
-                        replica.refresh()
-                    member.machine.process.later(0.0, member.node.drain.journal.checkpoint)
-                scene.wait("the journals are empty", lambda: not any(journal.ring.used for journal in journals))
-            for member in self.members:
-                segments = [
-                    each for path, each in member.machine.files.walk() if "t-" in path and path.endswith(".log")
-                ]
-                self.assertEqual([inode.durable == inode.seen for inode in segments], PARTITIONS * [True])
-                member.cut_power()
-
-    def test_all_nodes_lose_power(self):
-        """The replay of the journal restores the acknowledged records; the end of the scene checks them."""
-        with self.slow_disks():
-            self.stream(30)
-            self.assert_a_power_loss_loses_nothing()
-
     def test_the_fast_path_writes_the_frames_of_a_disk_that_takes_a_millisecond(self):
         with self.slow_disks(0.001):
             self.stream(30)
@@ -137,11 +108,3 @@ class DeferredSyncTests(SynchronousTestCase):
             with mock.patch.object(NodeJournal, "write", side_effect=AssertionError("Python wrote a frame")):
                 self.stream(30)
             self.assert_a_power_loss_loses_nothing()
-
-    def assert_a_power_loss_loses_nothing(self):
-        acknowledged = self.scene.acks
-        for member in self.members:
-            member.cut_power()
-        self.scene.heal()
-        ends = [self.scene.leader("t", partition).end.offset for partition in range(PARTITIONS)]
-        self.assertEqual(sum(ends), acknowledged)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.fitness.checks import DEAD_DISK_S, LINKS
+from nebula.broker.fitness.checks import LINKS
 from nebula.broker.http.console.console_users import caller
 from nebula.broker.network import link_monitor
 from nebula.broker.replicas import repair
@@ -14,17 +14,12 @@ from nebula.storage import CorruptLog
 from tests.simulator.cluster import reactor
 from tests.simulator.cluster.files import UNLIMITED
 from tests.simulator.cluster.member import NEVER
-from tests.simulator.cluster.partial import PartialFailureWorld, Prober
+from tests.simulator.cluster.partial import PartialFailureWorld
 from tests.simulator.cluster.scene import Scene
 
 
 def failed(member):
     return [check.name for check in member.node.fitness.failed]
-
-
-def hang_syncs(scene, member, seconds):
-    member.node.data.log_syncs.synced_in_place([(0.6, 1)], None)  # the next syncs run on the thread
-    member.machine.hang_syncs(seconds)
 
 
 def cut(scene, one, *others):
@@ -41,8 +36,8 @@ def controller_of(scene):
     return next(each for each in scene.members.values() if each.node.replicas.groups[CONTROLLER].leads)
 
 
-class RowTests(SynchronousTestCase):
-    """A leader fails one check."""
+class RowCase(SynchronousTestCase):
+    """The fixture of `RowTests`, here and in the long suite."""
 
     def taken_over(self, scene, topic, leader, check, seconds=10.0):
         scene.wait("another node leads", lambda: scene.leads(topic) not in ("", leader.name), seconds, every=20)
@@ -52,20 +47,9 @@ class RowTests(SynchronousTestCase):
         send = member.node.drain.send
         return self.patch(member.node.drain, "send", lambda *sent: None if is_dropped(*sent) else send(*sent))
 
-    def test_an_idle_node_with_a_hung_disk_hands_over_and_is_not_live(self) -> None:
-        """If this failed, a node whose syncs never return would lead, count as in sync, and never be restarted."""
-        with Scene() as scene:
-            topic = scene.create("t")
-            leader = scene.leader_of(topic)
-            scene.run_for(1.0)
-            hang_syncs(scene, leader, DEAD_DISK_S + 15)
-            self.taken_over(scene, topic, leader, "syncs", 14.0)
-            scene.run_for(2.0)
-            (described,) = scene.do(scene.admin.describe_topic("t", offsets=False))
-            self.assertNotIn(int(leader.name[1:]), described.partitions[0].isr)
-            self.assertEqual(leader.node.health.alive(), "")
-            scene.wait("the node is not live", leader.node.health.alive, DEAD_DISK_S, every=100)
-            scene.wait("the leadership returns", lambda: scene.leads(topic) == leader.name, 40.0, every=100)
+
+class RowTests(RowCase):
+    """A leader fails one check."""
 
     def test_a_node_with_a_full_disk_hands_over_to_one_with_space(self) -> None:
         """If this failed, one full disk would stop the writes to a third of all partitions."""
@@ -194,36 +178,6 @@ class CutLinkTests(SynchronousTestCase):
             )
             self.assertEqual(two.node.view.live_leader(group)[0], "n1")
 
-    def test_an_announcement_that_its_relay_has_lost_is_repeated(self) -> None:
-        """If this failed, a node would never learn of a leader behind a cut link, and its transactions would stall."""
-        with Scene(size=5) as scene:
-            topic = scene.create("t", on=("n2", "n3", "n4"))
-            old, outsider = scene.leader_of(topic), scene.members["n1"]
-            heirs = [each for each in others(scene, old) if scene.replica(each.name, topic)]
-            cut(scene, outsider, *heirs)
-            scene.run_for(8.0)
-            for heir in heirs:
-                heir.node.fitness.links._known["n1"].relay = heir.node.peers.relays["n1"] = old.name
-            old.away_s = NEVER
-            old.kill()
-            scene.wait("another node leads", lambda: scene.leads(topic))
-            group, leader = scene.replica(scene.leads(topic), topic).group, scene.leads(topic)
-            scene.wait("n1 knows the leader", lambda: outsider.node.view.leader(group)[0] == leader, 8.0, every=20)
-            old.start()
-
-    def test_a_transaction_does_not_wait_for_an_isolated_node(self) -> None:
-        """If this failed, calls to the former coordinator or leader would stall transactions for ten seconds."""
-        world = PartialFailureWorld(4)
-        with world as scene:
-            scene.do(scene.admin.create_topic("probes", 3, 3))
-            scene.prober = Prober(scene)
-            scene._probe("before the fault")
-            scene.run_for(3.0)
-            node = scene.members["n1"].node
-            coordinator = scene.members[node.view.leader(node.broker.transactions.locate("prober")[1])[0]]
-            cut(scene, coordinator, *others(scene, coordinator))
-            self.assertLess(scene._probe("after the cut"), 8.0)
-
     def test_a_link_that_heals_is_not_blamed_for_its_packet_size(self) -> None:
         """If this failed, NEB-1320 would point to the MTU while one connection recovers before the other, or never."""
         with Scene() as scene:
@@ -281,10 +235,6 @@ class DiagnosisTests(SynchronousTestCase):
     def test_a_cut_link_is_named(self) -> None:
         """If this failed, `doctor` would miss a cut link, or call the only node safe to stop that reaches both ends."""
         PartialFailureWorld(0, "cut_link").run()
-
-    def test_a_hung_disk_is_named(self) -> None:
-        """If this failed, `doctor` would say that everything works, and allow a stop that ends all writes."""
-        PartialFailureWorld(1, "hung_syncs").run()
 
     def test_an_acknowledgement_in_flight_is_no_alarm(self) -> None:
         """If this failed, `doctor` would report a replica as catching up because it is a few milliseconds further away."""

@@ -14,6 +14,17 @@ from tests.simulator.partition.transacting import CompactedTransactionWorld, Tra
 from tests.simulator.partition.world import World
 
 SEEDS = 6
+PARTITION_SEEDS, WHOLE_SEEDS = 2, 1
+"""The slowest worlds get fewer seeds here. `longtests.simulation.test_first_seeds` runs the next ones."""
+
+
+def run_partition(seed: int) -> None:
+    World(seed, seconds=8.0).run()
+    World(seed, seconds=4.0, turmoil=True, producing=True).run()
+
+
+def run_whole_nodes(seed: int) -> None:
+    WholeWorld(seed, 3.0).run()
 
 
 class SeedTests(SynchronousTestCase):
@@ -21,9 +32,8 @@ class SeedTests(SynchronousTestCase):
 
     def test_one_partition(self) -> None:
         """If this failed, delays, losses, cuts and crashes lose, double or reorder a record."""
-        for seed in range(SEEDS):
-            World(seed, seconds=8.0).run()
-            World(seed, seconds=4.0, turmoil=True, producing=True).run()
+        for seed in range(PARTITION_SEEDS):
+            run_partition(seed)
 
     def test_what_clients_see(self) -> None:
         """If this failed, a client gets an old answer from a deposed leader, or records that are not committed, or skips some."""
@@ -63,5 +73,5 @@ class SeedTests(SynchronousTestCase):
 
     def test_whole_nodes(self) -> None:
         """If this failed, what clients and operators ask of whole nodes is lost in the middle of ordinary faults."""
-        for seed in range(3):
-            WholeWorld(seed, 3.0).run()
+        for seed in range(WHOLE_SEEDS):
+            run_whole_nodes(seed)

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.membership import MAX_REOPENS_AT_ONCE
 from nebula.broker.replicas.host import TICK_CALM, TICK_IDLE
 from tests.simulator.cluster import reactor
 from tests.simulator.cluster.files import SYNC_S
-from tests.simulator.cluster.member import Member
 from tests.simulator.cluster.scene import Scene
 from tests.simulator.cluster.users import GroupReader
 
@@ -18,12 +14,6 @@ ASLEEP_S = 1.5
 """An idle partition sleeps after this time at the latest."""
 SLOW_S = 0.3
 """How long a sync takes on a slow disk, about."""
-
-
-def known(member: Member) -> list[tuple[str, int]]:
-    """The leader and the term of each partition, as a node knows them."""
-    replicas = member.node.replicas.by_name if member.node is not None else {}
-    return [(r.leader.node if r.leader is not None else "", r.term) for _place, r in sorted(replicas.items())]
 
 
 class CalmTests(SynchronousTestCase):
@@ -71,16 +61,6 @@ class DurabilityTests(SynchronousTestCase):
                 for _ in range(4):
                     scene.publish(topic)
 
-    def test_power_cuts_after_snapshots(self) -> None:
-        """If this failed, nodes would forget topics, because a snapshot of the cluster's state was not on disk."""
-        with Scene() as scene:
-            for number in range(6):
-                topic = scene.create(f"t{number}")
-                scene.run_for(1.0)  # time for a snapshot
-                for member in scene.members.values():
-                    member.cut_power()
-                scene.wait("a node leads", lambda topic=topic: scene.leads(topic))
-
 
 class LostDiskTests(SynchronousTestCase):
     """Nodes that come back with an empty disk."""
@@ -107,32 +87,6 @@ class LostDiskTests(SynchronousTestCase):
             member.machine.files.failing = member.machine.files.excused = True
             scene.wait("the node ends", lambda: member.node is not node, 10.0)
             self.assertEqual(node.exit_code, 5)
-
-
-class ManyPartitionsTests(SynchronousTestCase):
-    """Idle partitions in such numbers that a start takes several turns."""
-
-    def test_a_node_that_comes_back(self) -> None:
-        """If this failed, each start of a node with thousands of partitions would begin thousands of elections."""
-        with Scene() as scene:
-            topic = scene.create("t", 3 * MAX_REOPENS_AT_ONCE)
-            scene.run_for(ASLEEP_S)
-            back = scene.members["n2"]
-            back.away_s = 4.0, 4.0
-            back.kill()
-            others = [scene.members["n1"], scene.members["n3"]]
-            scene.wait("the others lead all", lambda: {leader for leader, _term in known(others[0])} == {"n1", "n3"})
-            scene.run_for(ASLEEP_S)
-            self.assertIsNone(back.node)
-            before = known(others[0])
-            awake = Counter[int]()
-            scene.wait("it is back", lambda: back.node is not None)
-            while known(back) != before:
-                for member in others:
-                    awake.update(member.node.replicas.active.keys())
-                scene.run_for(0.02)
-            self.assertEqual(len(before), topic.partitions)
-            self.assertLess(len(awake), 10)
 
 
 class GroupTests(SynchronousTestCase):

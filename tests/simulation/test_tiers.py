@@ -14,7 +14,6 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control import assigned_replicas
 from nebula.broker.tiers import cache, service
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
@@ -24,7 +23,7 @@ from nebula.records.tier_objects import ObjectName, ObjectWriter, TierObject
 from nebula.storage import NotLocal
 from tests.simulator.cluster.bucket import SimulatedBucket
 from tests.simulator.cluster.machine import EPOCH_S
-from tests.simulator.cluster.tiers import TIERED, TieredScene, TieredWorld
+from tests.simulator.cluster.tiers import TIERED, TieredScene
 from tests.simulator.cluster.users import User
 
 TOPIC = SimpleNamespace(name="t", partitions=1)
@@ -290,17 +289,6 @@ class Failures(TierCase):
         self.assertEqual((self.problems(), self.metric("nebula_tier_pending_seconds")), ("", 0))
         self.scene.run_for(2)
         self.assertRegex(" ".join(map(formatEvent, logged)), "object store fail.* the store refuses.* no longer fail")
-
-    def test_a_store_that_hangs(self):
-        """Each partition would wait for its own timeout, and the node would take hours to notice that the store is back."""
-        self.patch(
-            assigned_replicas, "MAX_OPENS_AT_ONCE", 15
-        )  # the limit of a turn's time has no effect in simulated time
-        self.bucket.fault = "hangs"
-        self.create(90)
-        self.scene.run_for(33)
-        partitions = [each for member in self.scene.members.values() for each in member.node.tiers._led.values()]
-        self.assertGreater(sum(bool(each.error) for each in partitions), 75)
 
     def test_missing_and_corrupt_objects(self):
         """A consumer would skip records that cannot be read, or the replica would be treated as corrupt."""
@@ -599,11 +587,3 @@ class Moving(TierCase):
 
         self.assertEqual(self.do(count()), [9])
         self.assertFalse(any(b"voters" in data for data in self.bucket.objects.values()))
-
-
-class Worlds(SynchronousTestCase):
-    def test_one_seed(self):
-        """Some order of operations and faults would break a tier rule. `longtests.simulation.test_tiers` plays more seeds."""
-        world = TieredWorld(0, 3.0)
-        world.run()
-        self.assertGreater(world.seen["local deletions"], 0)

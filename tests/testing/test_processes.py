@@ -2,10 +2,6 @@
 
 import json
 import os
-import select
-import signal
-import subprocess
-import sys
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -14,42 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing import ProcessCluster
 from nebula.testing.faults.kinds import KINDS
 
-OWNER = """
-import signal, sys, threading
-from nebula.testing import ProcessCluster
-
-cluster = ProcessCluster(1, directory=sys.argv[1], forked=sys.argv[2] == "True")
-starter = threading.Thread(target=cluster.start)
-starter.start()
-starter.join()
-cluster.client("n1").metadata([])
-cluster.processes["n1"].send_signal(signal.SIGSTOP)
-print(cluster.processes["n1"].pid, flush=True)
-sys.stdin.read()
-"""
-
 
 class ProcessClusterTests(SynchronousTestCase):
-    def test_nodes_end_with_their_owner(self):
-        """Broken: a test run that is killed would leave its nodes running, or they would end with the thread that started them."""
-        self.check_nodes_end(signal.SIGKILL, forked=False)
-
-    def test_forked_nodes_end_with_their_owner(self):
-        """Broken: the fork server would keep the nodes of a terminated test run."""
-        self.check_nodes_end(signal.SIGTERM, forked=True)
-
-    def check_nodes_end(self, signum, forked):
-        folder = os.path.abspath(self.mktemp())
-        os.mkdir(folder)
-        with subprocess.Popen(
-            [sys.executable, "-c", OWNER, folder, str(forked)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-        ) as owner:
-            node = os.pidfd_open(int(owner.stdout.readline()))
-            self.addCleanup(os.close, node)
-            self.assertEqual(select.select([node], [], [], 0)[0], [])
-            owner.send_signal(signum)
-        self.assertEqual(select.select([node], [], [], 60)[0], [node])
-
     def test_client_and_registry(self):
         """Broken: a test could not move from `Broker` to real processes without building its own client."""
         for options in ({"password": "p@ss/word"}, {"secured": True}):

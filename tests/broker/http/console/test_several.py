@@ -11,8 +11,8 @@ from nebula.broker.process.clock import pause
 from nebula.testing.embedded import EmbeddedCluster
 
 
-class SeveralTests(TestCase):
-    """Two real nodes in this process, looked at through the first."""
+class SeveralCase(TestCase):
+    """The fixture of `SeveralTests`, here and in the long suite."""
 
     timeout = 600
 
@@ -50,27 +50,9 @@ class SeveralTests(TestCase):
             except BadRequest:
                 await pause(self.cluster.node.clock, 0.05)
 
-    async def test_what_is_elsewhere(self) -> None:
-        """Broken: a node's console knows only what is on that node: its records, its groups, its past."""
-        await self.act("topic-create", topic="one", partitions=2, replicas=1)
-        for index in (0, 1):
-            await self.act("publish", topic="one", value=f"v{index}", partition=index)
-        partitions = (await self.get("topics", "one"))["partitions"]
-        self.assertEqual({row["leader"] for row in partitions}, {"n1", "n2"})
-        lines = [line async for line in self.console.records({"topic": ["one"], "value": ["v"]}, self.me)]
-        self.assertEqual(sorted(line["record"]["value"]["text"] for line in lines if "record" in line), ["v0", "v1"])
-        await self.have_groups()
-        coordinators = set()
-        for name in "abcdefgh":  # their coordinators are on both nodes
-            await self.act("group-reset", group=name, topic="one", to="latest")
-            coordinators.add(await self.coordinator(name))
-        self.assertEqual(coordinators, {"n1", "n2"})
-        past = await self.get("history", at="-1")
-        self.assertEqual((past["gaps"], past["map"]["nodes"]), ([], ["n1", "n2"]))
-        while (await self.get("cluster"))["verdict"][
-            "text"
-        ] != "Everything works. With 2 nodes, the cluster cannot tolerate a failure.":
-            await pause(self.cluster.node.clock, 0.05)  # a replica may be late for a moment
+
+class SeveralTests(SeveralCase):
+    """Two real nodes in this process, looked at through the first."""
 
     async def test_a_node_that_leaves(self) -> None:
         """Broken: nobody sees how far a drain is and what comes after it, or a preview promises a removal that is then refused."""
@@ -95,16 +77,3 @@ class SeveralTests(TestCase):
             seen.append(await n2())
         self.assertEqual({partitions for partitions, _ in seen}, {0}, "where they shall be, at once")
         self.assertEqual(await refused(), "n2 is still running.")
-
-    async def test_while_leaders_move(self) -> None:
-        """Broken: who acts while the controller or a coordinator moves is refused, and has to press the button again."""
-        await self.act("topic-create", topic="one", partitions=2)
-        await self.have_groups()
-        for name, body in (
-            ("topic-create", {"topic": "two"}), ("topic-configure", {"topic": "two", "configs": {"retention.ms": "1d"}}),
-            ("group-reset", {"group": "g", "topic": "one", "to": "latest"}), ("group-delete", {"group": "g"}),
-            ("node-yield", {"node": "n2"}), ("topic-delete", {"topic": "two"}),
-        ):  # fmt: skip
-            for node in self.cluster.nodes.values():
-                node.broker.replicas.hand_over()
-            self.assertTrue((await self.act(name, **body))["done"])
