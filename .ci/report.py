@@ -12,6 +12,12 @@ from textwrap import indent
 
 BAD = ("failures", "errors", "skips", "expectedFailures", "todos", "unexpectedSuccesses")
 
+
+def shortened(text):
+    """The beginning and the end of a message: a long one often has its result last."""
+    return text if len(text) <= 1800 else f"{text[:600]}\n[...]\n{text[-1200:]}"
+
+
 folder, steps = Path(sys.argv[1]), sys.argv[2:]
 times = Counter()
 if (folder / "quick").exists():
@@ -35,7 +41,7 @@ for step in ("tests", "longtests"):
     for block in re.split(r"^[-=]{79}\n", text, flags=re.M):
         if found := re.fullmatch(r"(\[[A-Z]+\]\n.*?)\n((?:(?:long)?tests\.[\w.]+\n)+)", block, re.S):
             reason = re.sub(r"\A.*?^Traceback[^\n]*\n(?: [^\n]*\n)*", "", found[1], flags=re.S | re.M)
-            print(f"\nFAILED: {' '.join(found[2].split())}\n{indent(reason.strip()[:900], '    ')}")
+            print(f"\nFAILED: {' '.join(found[2].split())}\n{indent(shortened(reason.strip()), '    ')}")
     ends = re.findall(r"^(?:PASSED|FAILED) \((.*)\)$", text, re.M)
     counts = dict(pair.split("=") for pair in ends[-1].split(", ")) if ends else {"errors": 1}
     passed += int(counts.get("successes", 0))
