@@ -7,6 +7,7 @@ import difflib
 import inspect
 import math
 import re
+import sys
 import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
@@ -259,8 +260,9 @@ SETTABLE = tuple(setting for setting in fields(NodeSettings) if setting.name != 
 @cache
 def meanings() -> dict[str, str]:
     """The meaning of each setting: the texts under the fields above."""
-    (table,) = ast.parse(inspect.getsource(NodeSettings)).body
-    assert isinstance(table, ast.ClassDef)
+    # A DescribeConfigs request calls this on the event loop. Finding the source of a class takes twice as long as parsing its module.
+    module = ast.parse(inspect.getsource(sys.modules[__name__]))
+    (table,) = (each for each in module.body if isinstance(each, ast.ClassDef) and each.name == NodeSettings.__name__)
     return {
         ast.unparse(setting.target): " ".join(str(text.value.value).split())
         for setting, text in pairwise(table.body)
