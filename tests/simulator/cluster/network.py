@@ -160,6 +160,8 @@ class End:
         self.on_lost: Callable[[Failure], object] = lambda _reason: None
         self.dead = False
         """Nothing is told to the protocol any more."""
+        self.gave_up = False
+        """Whether this side has ended the connection without telling the other."""
         self._sent: deque[tuple[float, bytes]] = deque()
         """What has not arrived yet, and since when it is on its way."""
         self._moving = False
@@ -182,14 +184,14 @@ class End:
     def _arrive(self) -> None:
         """All that was sent until now is there, or is tried again."""
         network, there = self.network, self.other
-        if there.dead and there.process.alive:  # it was aborted there
+        if there.dead and there.process.alive and not there.gave_up:  # it was aborted there
             self._sent.clear()
             self._moving = False
             return
-        if not self._passes() or not there.process.alive:
+        if not self._passes() or not there.process.alive or there.gave_up:
             if network.clock.now - self._sent[0][0] > PATIENCE_S or self._is_refused():
                 self._sent.clear()
-                self._moving = False
+                self._moving, self.gave_up = False, True
                 self.lose(error.ConnectionLost())
             else:
                 network.clock.later(AGAIN_S, self._arrive)
@@ -217,7 +219,7 @@ class End:
         self.lose(error.ConnectionLost())
 
     def _is_refused(self) -> bool:
-        """The other machine has started again, and knows nothing of this connection."""
+        """The other machine has started again or given up, and knows nothing of this connection."""
         there = self.other
         return self._passes() and there.process.machine.process is not None
 
