@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from functools import partial
+from itertools import product
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.fitness.checks import LINKS
@@ -192,6 +195,18 @@ class CutLinkTests(SynchronousTestCase):
             scene.wait("the packet size is blamed", lambda: "large" in one.node.fitness.failed[LINKS], 10.0, every=20)
             network.small_packets.clear()
             scene.wait("the link is trusted", lambda: not failed(one), 10.0, every=20)
+
+    def test_the_packet_size_is_blamed_while_large_calls_block_the_control_connection(self) -> None:
+        with PartialFailureWorld(1) as world:
+            world.create("orders", 3)
+            one = world.members["n1"]
+            world.lost_large_packets(one, one)
+            for _ in range(35):
+                for name, is_bulk in product(("n2", "n3"), (False, True)):
+                    probe = partial(one.node.peers.channels(name)[is_bulk].calls.probe, large=True)
+                    one.machine.process.later(0.0, probe)
+                world.run_for(1.0)
+            self.assertIn("loses large packets", one.node.fitness.failed[LINKS])
 
     def test_a_suspected_cut_makes_the_third_node_unsafe_to_stop(self) -> None:
         """If this failed, `doctor` could name a new cut, and call the only node that bridges it safe to stop."""

@@ -29,6 +29,9 @@ CONTROL_PROOFS, BULK_PROOFS = 2, 4
 SMALL_PACKET_PROOFS = 8
 """The rounds for which only the control connection must work before the size of packets is blamed. After a repair of the network, one
 connection recovers some seconds before the other."""
+SMALL_PACKET_HELLOS = 2
+"""The same is proved by so many new bulk connections that have exchanged hellos and passed no large probe. The control connection
+is no proof while large calls block it."""
 NEW_CONNECTION_S = 2.0
 """For so long, the missed probes of a connection may be those of its predecessor."""
 MAX_STATUS_AGE = 3
@@ -67,6 +70,9 @@ class _Peer:
     proofs: int = 0
     control_rounds: int = 0
     """The consecutive rounds in which the control connection has worked."""
+    bulk_up_at: float = 0.0
+    bulk_hellos: int = 0
+    """The bulk connections that have been opened since the link was found cut, or since it last passed a large probe."""
     is_distrusted: bool = False
     """Whether the link was found cut, and has not passed a large probe since."""
 
@@ -114,8 +120,11 @@ class LinkMonitor:
         return name in self._peers.relays or self._has_control(name)
 
     def passes_small_packets(self, name: NodeName) -> bool:
-        """Whether the control connection of a cut link keeps working."""
-        return name in self.cut and self._known[name].control_rounds >= SMALL_PACKET_PROOFS
+        """Whether a cut link keeps passing the probes of the control connection, or the hellos of new connections."""
+        if name not in self.cut:
+            return False
+        peer = self._known[name]
+        return peer.control_rounds >= SMALL_PACKET_PROOFS or peer.bulk_hellos >= SMALL_PACKET_HELLOS
 
     def _has_control(self, name: NodeName) -> bool:
         links = self._peers.channels(name)
@@ -142,6 +151,8 @@ class LinkMonitor:
         if peer.status_age > MAX_STATUS_AGE:
             peer.status = peer.relay = None
         peer.control_rounds = peer.control_rounds + 1 if _works(control) else 0
+        is_new, peer.bulk_up_at = bulk.up_at != peer.bulk_up_at, bulk.up_at
+        peer.bulk_hellos = peer.bulk_hellos + is_new if peer.is_distrusted and bulk.calls.missed_probes else 0
         missed = max(control.calls.missed_probes, bulk.calls.missed_probes)
         peer.proofs = peer.proofs + 1 if peer.responded and missed > 1 else 0
         if peer.proofs >= (BULK_PROOFS if _works(control) else CONTROL_PROOFS):
