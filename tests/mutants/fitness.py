@@ -6,6 +6,7 @@ from nebula.broker.control.view import UnreachableNodes
 from nebula.broker.disk.probe import DiskProbe
 from nebula.broker.fitness import checks
 from nebula.broker.fitness.handover import Handover
+from nebula.broker.kafka.api_table import Calls
 from nebula.broker.monitoring.partition_health import PartitionHealth
 from nebula.broker.network.link_monitor import LinkMonitor
 from nebula.broker.network.peers import Peers
@@ -61,6 +62,12 @@ FITNESS = (
     Mutant("the packet size is blamed as soon as a cut link begins to heal",
            LinkMonitor.passes_small_packets, ">= SMALL_PACKET_PROOFS", "> 0",
            _by("CutLinkTests.test_a_link_that_heals_is_not_blamed_for_its_packet_size")),
+    Mutant("the packet size is never blamed while the control connection is blocked",
+           LinkMonitor.passes_small_packets, " or peer.bulk_hellos >= SMALL_PACKET_HELLOS", "",
+           _by("CutLinkTests.test_the_packet_size_is_blamed_while_large_calls_block_the_control_connection")),
+    Mutant("a node executes an abandoned change after a pause",
+           Calls._change_unless_abandoned, "if not caller.connection.open", "if False",
+           (Test("simulation.test_late_requests.AbandonedChangeTests.test_an_abandoned_deletion_leaves_the_recreated_topic"),)),
     Mutant("calls are not relayed around a cut link",
            Peers.call, "name in self.relays", "False",
            _by("CutLinkTests.test_calls_and_metadata_pass_through_a_third_node")),

@@ -16,7 +16,7 @@ from functools import partial
 from inspect import iscoroutinefunction
 from typing import Any, NamedTuple
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 
 from nebula import wire
 from nebula.broker.control.view import ClusterView
@@ -76,6 +76,7 @@ from nebula.broker.kafka.auth.request_checks import (
 )
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.quotas import ClientQuotas
+from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import NO_ROWS, Rows, parts
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replicas import Replicas
@@ -89,6 +90,10 @@ Change = tuple[str, int]
 Changes = Callable[[Rows, Any, Any], Iterable[Change]]
 """Extracts the changes from the request body and the response body."""
 NAMES = {code: name for name, code in vars(errors).items() if isinstance(code, int)}
+BACKLOG_S = 5.0
+"""For so long after a pause, this process may read requests that have waited through it."""
+END_OF_STREAM_S = 0.1
+"""The time in which the end of a connection is read after its last request."""
 
 
 def changed_rows(rows: Rows, _asked: Any, response: Any) -> Iterable[Change]:
@@ -403,8 +408,22 @@ class Calls:
         call = CALLS[request.api_key]
         if call.catch_up is CatchUp.NEVER:
             return self._answer(call, request, caller)
+        if call.catch_up is CatchUp.TO_CHANGE and self._replicas.has_resumed_within(BACKLOG_S):
+            return Deferred.fromCoroutine(self._change_unless_abandoned(call, request, caller))
         known = self._cluster.wait_for_controller(patient=call.catch_up is CatchUp.TO_CHANGE)
         return known.addCallback(lambda _none: self._answer(call, request, caller))
+
+    async def _change_unless_abandoned(self, call: Call, request: wire.Request, caller: Caller) -> Any:
+        """Handle a change that may have waited through a pause.
+
+        A client that has given up may have repeated it on another node, and made further changes since. So it is dropped then: it
+        could delete a topic that was created again, or restore a revoked ACL.
+        """
+        await self._cluster.wait_until(lambda: not caller.connection.open, END_OF_STREAM_S)
+        await self._cluster.wait_for_controller(patient=True)
+        if not caller.connection.open:
+            raise CloseConnection
+        return await maybeDeferred(self._answer, call, request, caller)
 
     def _answer(self, call: Call, request: wire.Request, caller: Caller) -> Any:
         authorizer, version = self._authorizer, request.version

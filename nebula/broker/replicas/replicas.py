@@ -128,6 +128,7 @@ class Replicas(ReplicaListener):
         """This node has just started, and `reopen` is not through."""
         self.pauses = 0
         """The number of times that this process was found to have paused for an election timeout."""
+        self._resumed_at: float | None = None
         self.afterwards = drain.afterwards
         """Defers calls that open or close replicas; see `Drain.afterwards`."""
 
@@ -335,7 +336,7 @@ class Replicas(ReplicaListener):
         pause = now - self._ticked
         if pause <= timeout:
             return False
-        self.pauses += 1
+        self.pauses, self._resumed_at = self.pauses + 1, now
         self.log.warn("this process was paused for {seconds:.1f} s: its partitions may have new leaders", seconds=pause)
         if pause < AWAKE_PAUSE * timeout:
             led = [replica for replica in self.active.values() if replica.leads]
@@ -348,6 +349,10 @@ class Replicas(ReplicaListener):
             self._doubt(self.activity.steady_with_traffic(pause))
         self.tick(pause)
         return True
+
+    def has_resumed_within(self, seconds: float) -> bool:
+        """Whether a pause of this process has ended in the last `seconds`."""
+        return self._resumed_at is not None and self._clock() - self._resumed_at <= seconds
 
     @property
     def paused_after(self) -> float:

@@ -187,6 +187,9 @@ class SimulatedCluster:
         self._stacks.append(stack_of(frame))
         nodes = [name for name, member in self.members.items() if member.machine.process is event.f_locals["self"]]
         if nodes and len(self._stacks) > LONG_S / STEP_S:
+            node = self.members[nodes[0]].node
+            if node is not None and node.replicas.has_resumed_within(1.0):
+                return  # it reads all that has arrived during its pause, and others lead its partitions
             self.fail(f"{nodes[0]} computed for more than {LONG_S * 1000:.0f} ms in one turn, in {doing(self._stacks)}")
 
     def _observe(self, event: dict[str, Any]) -> None:
