@@ -1,7 +1,10 @@
 """Requests that wait in the socket of a paused node while their client repeats them elsewhere."""
 
+from unittest import mock
+
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.kafka import api_table
 from nebula.broker.replicas.environment import CONTROLLER
 from tests.simulator.cluster.scene import Scene
 
@@ -38,12 +41,14 @@ class AbandonedChangeTests(SynchronousTestCase):
             self.assertEqual([topic.configs["retention.ms"] for topic in topics(scene)], 3 * ["-1"])
 
     def test_a_change_is_made_if_its_client_still_waits(self):
-        with Scene(size=1) as scene:
-            scene.do(scene.admin.create_topic("t", 1, 1))
-            process = scene.members["n1"].machine.process
-            process.stand_still()
-            scene.clock.later(1.5, process.go_on)
-            began = scene.clock.now
-            scene.do(scene.admin.delete_topic("t"))
-            self.assertEqual((topics(scene), scene.members["n1"].node.replicas.pauses), ([None], 1))
-            self.assertLess(scene.clock.now - began, 1.7)
+        with Scene() as scene:
+            processes = [member.machine.process for member in scene.members.values()]
+            scene.do(scene.admin.create_topic("t", 1, 3))
+            for process in processes:
+                process.stand_still()
+                scene.clock.later(1.5, process.go_on)
+            with mock.patch.object(api_table, "CloseConnection", side_effect=AssertionError("it was dropped")):
+                scene.do(scene.admin.delete_topic("t"))
+            scene.run_for(1.0)
+            self.assertEqual(topics(scene), [None, None, None])
+            self.assertEqual([member.node.replicas.pauses for member in scene.members.values()], [1, 1, 1])

@@ -408,9 +408,10 @@ class Calls:
         call = CALLS[request.api_key]
         if call.catch_up is CatchUp.NEVER:
             return self._answer(call, request, caller)
-        if call.catch_up is CatchUp.TO_CHANGE and self._replicas.has_resumed_within(BACKLOG_S):
+        is_change = call.catch_up is CatchUp.TO_CHANGE
+        if is_change and len(self._cluster.state.nodes) > 1 and self._replicas.has_resumed_within(BACKLOG_S):
             return Deferred.fromCoroutine(self._change_unless_abandoned(call, request, caller))
-        known = self._cluster.wait_for_controller(patient=call.catch_up is CatchUp.TO_CHANGE)
+        known = self._cluster.wait_for_controller(patient=is_change)
         return known.addCallback(lambda _none: self._answer(call, request, caller))
 
     async def _change_unless_abandoned(self, call: Call, request: wire.Request, caller: Caller) -> Any:
