@@ -54,11 +54,16 @@ class FastPathTests(SynchronousTestCase):
         for seed in range(2):
             BusyWorld(seed, 1.0).run()
 
+    def publish_on_the_fast_path(self, scene: Scene, topic: OperatedTopic, leader: Member) -> None:
+        before = fast_path_of(leader).produces
+        scene.writer.publish(topic)
+        scene.wait("the fast path has taken the record", lambda: fast_path_of(leader).produces > before, 1.0)
+
     def test_another_thread_is_refused(self) -> None:
         """If this failed, a job that reads a replica would change Raft's state and C's during the reactor's wait."""
         with self.steady() as (scene, topic, leader, _followers):
             replica = scene.replica(leader.name, topic)
-            scene.writer.publish(topic)
+            self.publish_on_the_fast_path(scene, topic, leader)
             scene.wait("the replica is stale", lambda: replica.take_progress, 1.0)
             with ThreadPoolExecutor(1) as pool, self.assertRaisesRegex(RuntimeError, "from another thread"):
                 pool.submit(lambda: replica.producers).result()
@@ -228,7 +233,7 @@ class FastPathTests(SynchronousTestCase):
         """If this failed, the console's graphs would refresh every replica, or miss what the fast path has acknowledged."""
         self.patch(attached_replicas, "FEW_STALE", 0)
         with self.steady() as (scene, topic, leader, followers):
-            scene.writer.publish(topic)
+            self.publish_on_the_fast_path(scene, topic, leader)
             for member, expected in ((leader, (11, False)), (followers[0], (0, True))):
                 replica = scene.replica(member.name, topic)
                 assert replica is not None
