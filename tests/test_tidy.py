@@ -127,7 +127,16 @@ class TidyTests(SynchronousTestCase):
     def test_only_raft_changes_its_state(self) -> None:
         """If this failed, the Raft package alone would not show that Raft is safe: other code would assign to its objects, or call what is
         meant for its roles."""
-        private = {"become_follower", "take_ballot", "lead_now", "set_commit", "promise", "say", "add", "send"}
+        private = {
+            "become_follower",
+            "take_ballot",
+            "lead_now",
+            "set_commit",
+            "promise",
+            "bound_quarantine",
+            "add",
+            "send",
+        }
         queries = {
             "contains", "start", "end", "at", "room", "is_stalled", "reachable", "silence", "streams_to", "lagging", "durable",
             "get", "items", "values",
