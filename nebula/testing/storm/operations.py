@@ -202,7 +202,11 @@ async def trim(cluster: OperatedCluster, dice: Random) -> None:
         if high > low >= 0:
             before = dice.randint(low, high)
             topic.recorded.trim(partition, before)
-            topic.recorded.trimmed(partition, await cluster.admin.delete_records(topic.name, partition, before))
+            try:
+                topic.recorded.trimmed(partition, await cluster.admin.delete_records(topic.name, partition, before))
+            finally:
+                for successor in cluster.topics.successors(topic):
+                    successor.recorded.trim(partition, before)
 
 
 async def configure(cluster: OperatedCluster, dice: Random) -> None:
@@ -215,7 +219,11 @@ async def configure(cluster: OperatedCluster, dice: Random) -> None:
     changes = _sized(cluster, dice.choice(allowed))
     with cluster.timeline.doing("configure", f"{topic.name}: {changes}", topic):
         topic.configure(changes)
-        await cluster.admin.alter_topic_configs(topic.name, changes)
+        try:
+            await cluster.admin.alter_topic_configs(topic.name, changes)
+        finally:
+            for successor in cluster.topics.successors(topic):
+                successor.configure(changes)
 
 
 async def reset(cluster: OperatedCluster, dice: Random) -> None:

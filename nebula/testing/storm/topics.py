@@ -132,6 +132,11 @@ class OperatedTopics:
         with self._lock:
             return list(self._all)
 
+    def successors(self, topic: OperatedTopic) -> list[OperatedTopic]:
+        """The later topics with the name of `topic`. A request that names it may have reached one of them in a retry."""
+        with self._lock:
+            return [each for each in self._all[self._all.index(topic) + 1 :] if each.name == topic.name]
+
     def live(self) -> list[OperatedTopic]:
         """The topics whose deletion was not asked for."""
         with self._lock:
