@@ -30,8 +30,8 @@ SMALL_PACKET_PROOFS = 8
 """The rounds for which only the control connection must work before the size of packets is blamed. After a repair of the network, one
 connection recovers some seconds before the other."""
 SMALL_PACKET_HELLOS = 2
-"""The same is proved by so many new bulk connections that have exchanged hellos and passed no large probe. The control connection
-is no proof while large calls block it."""
+"""The new bulk connections that must exchange hellos and pass no large probe before the size of packets is blamed. The control
+connection is no proof while large calls block it."""
 NEW_CONNECTION_S = 2.0
 """For so long, the missed probes of a connection may be those of its predecessor."""
 MAX_STATUS_AGE = 3
