@@ -327,6 +327,29 @@ class TroubleTests(SynchronousTestCase):
         row["base_offset"] = 0
         self.assertEqual(world.failure(world.core.producer.publish("stars", "k", "2")), "DeliveryUnknown")
 
+    def test_a_timeout_has_the_reason_of_the_refusal(self) -> None:
+        """If this failed, a caller whose time is over would not learn why the broker refuses the partition's records."""
+        world = World(delivery_timeout=3.0, max_in_flight=1)
+        world.topic("stars", 1)
+        row = {"index": 0, "error_code": errors.NOT_ENOUGH_REPLICAS, "error_message": "stars-0 is being restored"}
+
+        def refuse(link: Any, request: wire.Request) -> bool:
+            if request.api_key != PRODUCE:
+                return False
+            link.answer(request, {"responses": [{"name": "stars", "partition_responses": [row]}]})
+            return True
+
+        def publish(seconds: float | None) -> Any:
+            return world.core.publisher.one("stars", world.core.producer.prepared("k", bytes(large)), seconds)
+
+        world.on_request, large = refuse, world.core.settings.batch_bytes
+        retried = publish(1.0)
+        world.run(0.5)
+        promises = [retried, publish(1.0), publish(None), publish(None)]
+        self.assertEqual([world.failure(each) for each in promises], ["DeliveryUnknown", *["DeliveryTimeout"] * 3])
+        for each in promises:
+            self.assertIn("stars-0 is being restored", str(each.error))
+
     def test_too_large_together(self) -> None:
         """If this failed, a batch above the topic's limit would fail although each record is below it."""
         world = World()

@@ -297,14 +297,23 @@ class Producer:
 
     def give_up(self, promise: Publication | Publications, seconds: float) -> None:
         """Handle the caller's timeout. Unsent records are withdrawn, and so certainly not stored; the others may be."""
+        error = self._cluster.not_found.get(promise.topic) or self._retry_error_of(promise) or self._sender.last_error
         unsent = self.withdraw(promise.topic, promise)
-        error = self._cluster.not_found.get(promise.topic) or self._sender.last_error
         left = sorted(set(range(promise.count)) - set(unsent))
         for kind, indices in ((DeliveryTimeout, unsent), (DeliveryUnknown, left)):
             for index in indices:
                 self.spoil(kind())
                 text = f"{counted(len(indices), 'record')} for {promise.topic} waited {seconds:g} s, the call's timeout"
                 promise.failed(index, kind(text + (f"; last error: {brief(error)}" if error is not None else "")))
+
+    def _retry_error_of(self, promise: Publication | Publications) -> ClientError | None:
+        """The error of the last attempt in a partition queue that has records of `promise`."""
+        for queue in self._busy:
+            if queue.tp.topic == promise.topic and (error := _retry_error(queue)) is not None:
+                batches = (*queue.sent, *queue.again, *queue.waiting)
+                if any(promise in batch.targets for batch in batches):
+                    return error
+        return None
 
     # Settling them.
 
@@ -364,8 +373,10 @@ class Producer:
         self._alarm.at(wake)
 
     def _expire(self, queue: PartitionQueue, now: float) -> None:
+        error = None
         for batches in (queue.again, queue.waiting):
             while batches and batches[0].deadline <= now:
+                error = batches[0].error = batches[0].error or error or _retry_error(queue)
                 batch = batches.pop(0)
                 batch.closed = True
                 if batch.producer[0] >= 0:
@@ -383,6 +394,11 @@ class Producer:
         if error is not None:
             text += f"; last error: {brief(error)}"
         return DeliveryUnknown(text) if batch.doubt else DeliveryTimeout(text)
+
+
+def _retry_error(queue: PartitionQueue) -> ClientError | None:
+    """The error for which a batch of the queue is retried. It also holds back the batches behind that one."""
+    return next((batch.error for batch in (*queue.again, *queue.sent) if batch.error is not None), None)
 
 
 # Routes a record to its partition's queue. Every record passes through here, so this code creates few objects.
