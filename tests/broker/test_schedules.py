@@ -92,8 +92,9 @@ class PermissionTests(SynchronousTestCase):
         other = user("other", ("all", SCHEDULES), ("all", "other"))
         self.assertRaises(NotAuthorised, other.publish, "jobs", "k", "v", at=HOUR)
         self.assertRaises(NotAuthorised, other.create_topic, SCHEDULES)
-        refused = self.assertRaises(NoSuchTopic, connect("reader", topic_wait=0.5).publish, "jobs", "k", "v", at=HOUR)
-        self.assertIn("WRITE on jobs", str(refused))
+        refused = self.assertRaises(NotAuthorised, reader.publish, "jobs", "k", "v", at=HOUR)
+        self.assertIn("nebula acl add reader write topic jobs", str(refused))
+        self.assertRaises(NotAuthorised, reader.cancel_schedule, "jobs", "a")
         self.assertRaises(NoSuchTopic, connect("writer", topic_wait=0.5).publish, "missing", "k", "v", at=HOUR)
         self.assertEqual(admin.topics(), ["jobs"])
 

@@ -177,9 +177,7 @@ async def find_schedule_topic(cluster: Cluster, name: str, deadline: float, only
         await cluster.topic(name, deadline, create=True)
     except NoSuchTopic:
         await cluster.topic(target_of(name), deadline)
-        raise NoSuchTopic(
-            f"{name} was not created: that needs WRITE on {target_of(name)}, and room for a partition"
-        ) from None
+        raise NoSuchTopic(f"{name} was not created: the cluster may have reached max_partitions") from None
 
 
 async def list_schedules(topics: TopicCalls, topic: str | None, limit: int, deadline: float) -> list[TopicSchedules]:

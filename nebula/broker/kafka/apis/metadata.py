@@ -137,6 +137,8 @@ class _MetadataResponse:
             lacks = None
             if name is not None and not self._may(Operation.DESCRIBE, name):
                 lacks = Operation.DESCRIBE
+            elif name is not None and topic is None and self._lacks_write_to_create(name):
+                lacks = Operation.WRITE
             elif name is not None and topic is None and creates and not self._may(Operation.CREATE, name):
                 lacks = None if self._api.cluster.topic(target_of(name)) else Operation.CREATE
             if name is not None and lacks is not None:
@@ -144,6 +146,11 @@ class _MetadataResponse:
                 self._api.authorizer.denied(self._caller, lacks, Resource.TOPIC, name)
             await self._spend(PARTITION)
         return refused
+
+    def _lacks_write_to_create(self, name: str) -> bool:
+        """Whether the request is to create a schedule topic, for a caller that may not schedule records."""
+        asks = self._body.get("allow_auto_topic_creation", True)
+        return bool(asks and target_of(name)) and not self._may(Operation.WRITE, name)
 
     # ── slices ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
