@@ -7,7 +7,7 @@ import json
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 from uuid import uuid4
 
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header_schema_id_serializer
@@ -340,6 +340,38 @@ class RegistryTests(TestCase):
         simple = create_model("M", cents=(int, Field(0, serialization_alias="sum")))
         avro = Codec("AVRO", {"type": "record", "name": "M", "fields": [{"name": "sum", "type": "long"}]})
         self.assertEqual(avro.decode(avro.encode(simple(cents=5)), simple).cents, 5)
+
+    def test_a_literal_tells_nested_classes_apart(self) -> None:
+        """If this failed, a member of a union would be read with the aliases of another, and its field would get the default."""
+
+        def event(kind):
+            cents = Field(0, validation_alias=f"{kind}_cents", serialization_alias="sum")
+            data = create_model(f"{kind}Data", cents=(int, cents))
+            return create_model(kind, kind=(Literal[kind], ...), data=(data, ...))
+
+        either = event("Paid") | event("Refunded")
+        for field in (Field(), Field(discriminator="kind")):
+            model = create_model("Envelope", event=(either, field))
+            for kind in ("Paid", "Refunded"):
+                value = model(event={"kind": kind, "data": {f"{kind}_cents": 5}})
+                for data in (encoded(value, "value"), self.client.serializer(uuid4().hex, model)(value)):
+                    self.assertEqual(self.client.decode(record_of(data), model), value, data)
+
+    def test_a_computed_field_of_a_nested_dataclass(self) -> None:
+        """If this failed, a dataclass that forbids extra fields would refuse the computed field that it has written."""
+
+        @dataclasses.dataclass(config=ConfigDict(extra="forbid"))
+        class Line:
+            cents: int
+
+            @computed_field(alias="twice")
+            def doubled(self) -> int:
+                return 2 * self.cents
+
+        model = create_model("Order", line=(Line, ...))
+        value = model(line=Line(1))
+        for data in (encoded(value, "value"), self.client.serializer("orders-value", model)(value)):
+            self.assertEqual(self.client.decode(record_of(data), model), value, data)
 
     def test_a_reader_schema(self) -> None:
         """If this failed, `decode` would not apply the aliases of the program's own schema."""

@@ -61,10 +61,10 @@ def _names(cls: Any) -> FieldNames:
         read.update(paths)
         written = [field.serialization_alias or name] if is_model else [field.serialization_alias or name, name]
         moved |= {key: paths[0] for key in written if (key,) not in paths}
-    minds_extras = is_model and config.get("extra") in ("forbid", "allow")
-    computed = {each.alias or name for name, each in cls.model_computed_fields.items()} if minds_extras else set()
-    if computed:
-        computed.update(cls.model_computed_fields)
+    computed: set[str] = set()
+    if config.get("extra") in ("forbid", "allow") and hasattr(cls, "__pydantic_decorators__"):
+        for name, each in cls.__pydantic_decorators__.computed_fields.items():
+            computed |= {name, each.info.alias or name}
     return FieldNames(moved, frozenset(read), frozenset(computed - {path[0] for path in read} - moved.keys()))
 
 

@@ -348,10 +348,23 @@ def _prepared_dict(hints: list[Any], plain: dict[Any, Any], path: str) -> Any:
     classes = [each for each in hints if isinstance(each, type) and _has_named_fields(each)]
     if classes and BRANCH_KEY in plain:
         return _build_union(classes, plain, path)
+    if len(classes) > 1:
+        classes.sort(key=lambda each: (_contradicts_literal(each, plain), _misfit(each, plain)))
     if classes:
-        return _prepared_fields(min(classes, key=lambda each: _misfit(each, plain)), plain, path)
+        return _prepared_fields(classes[0], plain, path)
     values = next((get_args(each)[1] for each in hints if len(get_args(each)) == 2), Any)
     return {key: _prepared(values, each, f"{path}[{key!r}]") for key, each in plain.items()}
+
+
+def _contradicts_literal(cls: type, plain: Mapping[str, Any]) -> bool:
+    """Whether a `Literal` field of the class excludes the record, so that pydantic will choose another class of the union."""
+    try:
+        for name, hint in _field_hints(cls).items():
+            if name in plain and get_origin(hint) is Literal:
+                instance_of(hint, plain[name])
+    except ValueError:
+        return True
+    return False
 
 
 def _has_named_fields(cls: type) -> bool:
