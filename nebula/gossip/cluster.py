@@ -743,7 +743,7 @@ class Table:
             entry.member = claim.member
         if moved and (claim.status is not Status.ALIVE or entry.status is Status.ALIVE):
             self.events.append((entry.member.name, "updated"))
-        self._stand(entry, claim, now)
+        self._adopt_claim(entry, claim, now)
         return entry.live and not was
 
     def _learn(self, claim: Claim, now: float) -> bool:
@@ -752,7 +752,7 @@ class Table:
         entry = KnownMember(claim.member, Status.ALIVE, claim.number, now)
         self._entries[claim.member.name] = entry
         self.events.append((claim.member.name, "alive"))
-        self._stand(entry, claim, now)
+        self._adopt_claim(entry, claim, now)
         return True
 
     def _has_capacity(self) -> bool:
@@ -763,7 +763,7 @@ class Table:
             del self._entries[min(gone, key=lambda entry: entry.since).member.name]
         return bool(gone)
 
-    def _stand(self, entry: KnownMember, claim: Claim, now: float) -> None:
+    def _adopt_claim(self, entry: KnownMember, claim: Claim, now: float) -> None:
         """Change the entry to what the claim says, record the event, and pass the claim on."""
         if entry.status is not claim.status:
             self.events.append((entry.member.name, claim.status.value))
@@ -784,7 +784,7 @@ class Table:
         """Declare suspects dead whose time is up. Forget members that are long dead or gone, and return their names."""
         for entry in self._entries.values():
             if entry.suspicion is not None and now >= entry.suspicion.deadline():
-                self._stand(entry, Claim(entry.member, Status.DEAD, entry.number), now)
+                self._adopt_claim(entry, Claim(entry.member, Status.DEAD, entry.number), now)
         kept = {Status.DEAD: dead_kept, Status.LEFT: left_kept}
         over = [n for n, e in self._entries.items() if not e.live and now - e.since > kept[e.status]]
         for name in over:

@@ -95,8 +95,8 @@ async def _deliver_schedules(nodes: Collection[NebulaNode], due_ms: int) -> None
 def _awaits_election(nodes: Collection[NebulaNode]) -> bool:
     """Whether a partition has no leader although all nodes run. Only leaders apply retention and deliver schedules."""
     replicas = [row for node in nodes for row in node.replicas.by_name.items()]
-    served = {place for place, replica in replicas if replica.serving}
-    return all(node.running for node in nodes) and any(place not in served for place, _replica in replicas)
+    served = {tp for tp, replica in replicas if replica.serving}
+    return all(node.running for node in nodes) and any(tp not in served for tp, _replica in replicas)
 
 
 def _has_the_time(node: NebulaNode) -> bool:

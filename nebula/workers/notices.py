@@ -39,9 +39,9 @@ class WorkerNotices(Supervisor):
 class CaughtUpNotice:
     """Attached to a node that is a worker."""
 
-    def __init__(self, say: Callable[[str], None], missing: Callable[[], Deferred[list[str]]], clock: Clock) -> None:
+    def __init__(self, notify: Callable[[str], None], missing: Callable[[], Deferred[list[str]]], clock: Clock) -> None:
         """`missing` returns the node's unmet readiness conditions, as /readyz does."""
-        self._say = say
+        self._notify = notify
         self._missing = missing
         self._clock = clock
         self._timer: Timer | None = None
@@ -57,7 +57,7 @@ class CaughtUpNotice:
 
     def _on_readiness(self, missing: list[str]) -> None:
         if not missing:
-            self._say(CAUGHT_UP)
+            self._notify(CAUGHT_UP)
         elif not self._stopping:
             self._timer = self._clock.callLater(PAUSE_S, self.ready)
 
