@@ -47,7 +47,7 @@ react(main)
 
 
 class DeferredTests(DeferredCase):
-    """What a Twisted program does."""
+    """The Deferred client, used as a Twisted program uses it."""
 
     async def test_any_reactor(self) -> None:
         """If this failed, a program that has chosen its reactor, as for asyncio, could not use the client."""

@@ -19,7 +19,7 @@ def known(member: Member) -> list[tuple[str, int]]:
 
 
 class DurabilityTests(SynchronousTestCase):
-    """What is answered is on disk."""
+    """Acknowledged writes are on disk."""
 
     def test_power_cuts_after_snapshots(self) -> None:
         """If this failed, nodes would forget topics, because a snapshot of the cluster's state was not on disk."""

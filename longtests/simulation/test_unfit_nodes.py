@@ -36,7 +36,7 @@ class RowTests(RowCase):
 
 
 class CutLinkTests(SynchronousTestCase):
-    """What nodes tell clients and each other while links are cut."""
+    """The responses of nodes to clients and to each other while links are cut."""
 
     def test_an_announcement_that_its_relay_has_lost_is_repeated(self) -> None:
         """If this failed, a node would never learn of a leader behind a cut link, and its transactions would stall."""

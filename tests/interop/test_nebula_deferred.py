@@ -44,7 +44,7 @@ class DeferredCase(TestCase):
 
 
 class DeferredTests(DeferredCase):
-    """What a Twisted program does."""
+    """The Deferred client, used as a Twisted program uses it."""
 
     async def test_there_and_back(self) -> None:
         """If this failed, a Twisted program could not publish and read with real sockets."""

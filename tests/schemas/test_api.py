@@ -1,4 +1,4 @@
-"""The registry's API over a store in hand: what each request is answered, and what its records say to whoever reads them later."""
+"""The registry's API over an in-memory store: the response to each request, and the records that it writes."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ class ApiTests(SynchronousTestCase):
             (later.subjects, later.settings, later.last_ids), (store.subjects, store.settings, store.last_ids)
         )
 
-    def test_ids_and_versions(self) -> None:
+    def test_a_schema_has_one_id_and_a_version_in_each_subject(self) -> None:
         """If this failed, one schema would have two ids, or a serializer would not find what it has registered."""
         ask = self.ask
         found = [
@@ -112,7 +112,7 @@ class ApiTests(SynchronousTestCase):
         self.assertEqual(key, b'{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}')
         self.assertEqual(list(json.loads(value or b"")), ["subject", "version", "id", "guid", "schema", "deleted"])
 
-    def test_codes(self) -> None:
+    def test_refusals_have_confluents_codes_and_write_nothing(self) -> None:
         """If this failed, a client of Confluent's would take one refusal for another."""
         self.ask.register("a", FIRST)
         for line, body, code in [
@@ -128,7 +128,7 @@ class ApiTests(SynchronousTestCase):
             self.assertEqual(self.ask(line, body), code, line)
         self.assertEqual(len(self.ask.log), 1)
 
-    def test_seven_levels(self) -> None:
+    def test_each_compatibility_level_allows_only_its_changes(self) -> None:
         """If this failed, a level would look in the wrong direction, or not far enough back."""
         changes = {
             "gains a field": ([FIRST], REQUIRED), "loses a field": ([REQUIRED], FIRST),
@@ -149,7 +149,7 @@ class ApiTests(SynchronousTestCase):
                 self.assertEqual(self.ask.register(level + name, new) != 409, may == "1", (level, name))
         self.assertIn("Version 1 cannot read the new schema. The reader has a field without a default", self.ask.said)
 
-    def test_deletes(self) -> None:
+    def test_a_soft_delete_keeps_the_schema_and_no_id_is_reused(self) -> None:
         """If this failed, old records could not be read after a soft delete, or an id would be given again after a hard one."""
         ask = self.ask
         self.assertEqual([ask.register("a", FIRST), ask.register("a", OPTIONAL)], [(1, 1), (2, 2)])
@@ -171,7 +171,7 @@ class ApiTests(SynchronousTestCase):
         self.assertEqual([ask("GET schemas/ids/2"), ask.compacted().register("a", REQUIRED)], [40403, (3, 1)])
         self.assertEqual(ask("GET config/a"), 40408)
 
-    def test_latest_is_not_deleted(self) -> None:
+    def test_latest_skips_deleted_versions(self) -> None:
         """If this failed, `latest` would show a deleted version, or a permanent delete would erase one that was not meant."""
         ask = self.ask
         self.assertEqual([ask.register("a", FIRST), ask.register("a", OPTIONAL)], [(1, 1), (2, 2)])
@@ -179,7 +179,7 @@ class ApiTests(SynchronousTestCase):
         self.assertEqual(ask("GET subjects/a/versions/latest?deleted=true")["version"], 1)
         self.assertEqual(ask("DELETE subjects/a/versions/latest?permanent=true"), 40407)
 
-    def test_avro_references_written_out(self) -> None:
+    def test_an_avro_schema_is_found_with_its_references_resolved(self) -> None:
         """If this failed, a producer for Java would not find a schema that has references, or would register a second version."""
         ask, refers = self.ask, [{"name": "Order", "subject": "a", "version": 1}]
         outer, resolved = (record({"name": "order", "type": each}, name="Sale") for each in ("Order", FIRST))
@@ -200,7 +200,7 @@ class ApiTests(SynchronousTestCase):
         ask("PUT config/new", {"validateNewSchemas": False})
         self.assertEqual(ask.register("new", wrong), (5, 1))
 
-    def test_one_id_for_all_spellings(self) -> None:
+    def test_all_spellings_of_a_schema_get_one_id(self) -> None:
         """If this failed, spaces, comments or an import would give one schema several ids."""
         ask, text = self.ask, proto("message A {}")
         sent = [{"schemaType": "PROTOBUF", "schema": each} for each in (text, f"// An order.\n{text}")]
@@ -211,7 +211,7 @@ class ApiTests(SynchronousTestCase):
         ask.register("a", OPTIONAL, id=10, guid=guid)
         self.assertEqual(ask(f"GET schemas/guids/{guid}")["version"], 2)
 
-    def test_records_of_release_0_2_0(self) -> None:
+    def test_schemas_stored_by_release_0_2_0_keep_their_ids_and_guids(self) -> None:
         """If this failed, an upgrade would change the id or GUID of a stored schema, or make it unusable."""
         guid, text = "3f1d7c52-0000-4000-8000-000000000001", f"// An order.\n{proto('message A {}')}"
         ordered = json.dumps(record(ID | {"order": "ascending"}, aliases="Sale"))
@@ -226,7 +226,7 @@ class ApiTests(SynchronousTestCase):
         found = ask("POST subjects/n/versions", {"schema": '"int"', "metadata": {"properties": {"n": 1}}})
         self.assertEqual((found["id"], found["guid"], ask(f"GET schemas/guids/{guid}")["schema"]), (3, guid, '"int"'))
 
-    def test_guid_with_metadata(self) -> None:
+    def test_guids_cover_metadata_and_rules_as_confluents_do(self) -> None:
         """If this failed, records that name their schema by its GUID could not be read after a move. The GUID is Confluent's."""
         said = {
             "schema": json.dumps(record({"name": "x", "type": "int"}, name="A")),
@@ -237,7 +237,7 @@ class ApiTests(SynchronousTestCase):
         found = self.ask("POST subjects/b/versions", {"schema": '"int"', "ruleSet": {"domainRules": [rule]}})
         self.assertEqual(found["guid"], str(UUID(md5(b'"int"\1rTRANSFORMWRITEREADCELxya1b2').hexdigest())))
 
-    def test_new_versions_by_metadata(self) -> None:
+    def test_new_metadata_or_the_next_version_number_creates_a_version(self) -> None:
         """If this failed, metadata could not be added to a schema, or an unchanged schema could not be made the latest."""
         ask = self.ask
         ask.register("a", FIRST)
@@ -250,7 +250,7 @@ class ApiTests(SynchronousTestCase):
         )
         self.assertEqual(ask("POST subjects/b/versions", {"metadata": {"properties": {"owner": "crm"}}}), 42201)
 
-    def test_configs(self) -> None:
+    def test_subject_configs_take_effect_and_can_be_cleared(self) -> None:
         """If this failed, a config of Confluent's would be refused, have no effect, or never be cleared."""
         ask = self.ask
         defaults = {"properties": {"owner": "crm", "confluent:reserved": "note"}}
@@ -272,7 +272,7 @@ class ApiTests(SynchronousTestCase):
             ask("PUT config/j", {"compatibilityPolicy": policy})
             self.assertEqual(ask.register("j", {"properties": {"a": {"type": "string"}}}, schemaType="JSON"), outcome)
 
-    def test_scopes_of_contexts(self) -> None:
+    def test_lookups_and_the_global_mode_reach_other_contexts(self) -> None:
         """If this failed, a mode would apply to the wrong contexts, or a producer would not find its subject in another context."""
         ask = self.ask
         ask.register(":.dc1:a", FIRST)
@@ -288,7 +288,7 @@ class ApiTests(SynchronousTestCase):
         ask("DELETE mode/:.dc1:?recursive=true")
         self.assertEqual([ask("GET mode/:.dc1:c"), ask.register(":.__GLOBAL:a", "int")], [40409, 42208])
 
-    def test_details_of_responses(self) -> None:
+    def test_responses_have_confluents_attributes_and_errors(self) -> None:
         """If this failed, a tool would miss an attribute that Confluent's registry sends."""
         ask = self.ask
         self.assertEqual([ask.register("a", FIRST), ask.register("b", FIRST)], [(1, 1)] * 2)
@@ -299,7 +299,7 @@ class ApiTests(SynchronousTestCase):
         self.assertEqual(ask("POST compatibility/subjects/c/versions/1", {"schema": '"int"'}), 40402)
         self.assertEqual((ask.register("c", {"type": "array"}), ask.said[:14]), (42201, "Invalid schema"))
 
-    def test_references(self) -> None:
+    def test_a_referenced_schema_must_exist_and_cannot_be_deleted(self) -> None:
         """If this failed, a schema could lose one that it needs."""
         ask, outer = self.ask, record({"name": "order", "type": "Order"}, name="Sale")
         refers = [{"name": "Order", "subject": "a", "version": -1}]
@@ -309,7 +309,7 @@ class ApiTests(SynchronousTestCase):
         self.assertEqual([ask("GET subjects/a/versions/1/referencedby"), ask("DELETE subjects/a")], [[2], 42206])
         self.assertEqual([ask(f"DELETE subjects/{each}") for each in ("b", "a", "a?permanent=true")], [[1], [1], 42206])
 
-    def test_normalize(self) -> None:
+    def test_property_order_creates_a_version_unless_normalized(self) -> None:
         """If this failed, the order of properties would make a new version where it should not, or none where it should."""
         one, other = {"type": "string", "title": "t"}, {"title": "t", "type": "string"}
         self.ask("PUT config/b", {"normalize": True})
@@ -318,7 +318,7 @@ class ApiTests(SynchronousTestCase):
                 [self.ask.register(subject, each, query, schemaType="JSON")[1] for each in (one, other)], versions
             )
 
-    def test_modes(self) -> None:
+    def test_import_mode_keeps_given_ids_and_readonly_mode_refuses_changes(self) -> None:
         """If this failed, schemas could not be moved in with their ids, or an id could come to mean another schema."""
         ask = self.ask
         self.assertEqual([ask.register("a", FIRST, id=9), ask.register("a", FIRST)], [42205, (1, 1)])
@@ -335,7 +335,7 @@ class ApiTests(SynchronousTestCase):
             [ask.register("a", FIRST), ask.register("a", OPTIONAL), ask("DELETE subjects/a")], [(1, 1), 42205, 42205]
         )
 
-    def test_contexts(self) -> None:
+    def test_each_context_has_its_own_ids_and_configs(self) -> None:
         """If this failed, ids or configs of one context would be taken for another's."""
         ask = self.ask
         ask("PUT config/:.test:", {"compatibility": "NONE"})
@@ -350,7 +350,7 @@ class ApiTests(SynchronousTestCase):
             [ask("GET config"), ask("GET config/a?defaultToGlobal=true")], [{"compatibilityLevel": "BACKWARD"}] * 2
         )
 
-    def test_metadata(self) -> None:
+    def test_metadata_separates_compatibility_groups_and_finds_versions(self) -> None:
         """If this failed, an application could not begin a new line of versions, or find its own."""
         ask = self.ask
         ask("PUT config/a", {"compatibilityGroup": "major"})
@@ -362,7 +362,7 @@ class ApiTests(SynchronousTestCase):
         ask("PUT config/other", {"alias": "a"})
         self.assertEqual(ask("GET subjects/other/metadata?key=major&value=1")["id"], 1)
 
-    def test_rights(self) -> None:
+    def test_a_user_sees_and_changes_only_the_schemas_of_permitted_topics(self) -> None:
         """If this failed, somebody could see or change the schemas of a topic that is not theirs."""
         ask, refers = self.ask, [{"name": "Order", "subject": "shared", "version": 1}]
         found = [
@@ -388,7 +388,7 @@ class ApiTests(SynchronousTestCase):
             self.assertEqual(ask(line, {"mode": "IMPORT"}), 40301, line)
         self.assertEqual(ask.register("a-value", "long", references=[refers[0] | {"subject": "secret-value"}]), 40301)
 
-    def test_another_registry_moves_in(self) -> None:
+    def test_records_of_another_registry_keep_their_meaning(self) -> None:
         """If this failed, a copy of another registry's topic would mean something else here."""
         ask = self.ask = ManualRegistry(FOREIGN)
         self.assertEqual([ask("GET subjects"), ask("GET schemas/ids/41/schema")], [["p"], '"int"'])

@@ -165,7 +165,7 @@ class LimitTests(SynchronousTestCase):
 
 
 class CutLinkTests(SynchronousTestCase):
-    """What nodes tell clients and each other while links are cut."""
+    """The responses of nodes to clients and to each other while links are cut."""
 
     def test_calls_and_metadata_pass_through_a_third_node(self) -> None:
         """If this failed, transactions and queues on partitions that cannot move would stop while one link is cut."""

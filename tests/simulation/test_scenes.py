@@ -46,7 +46,7 @@ class CalmTests(SynchronousTestCase):
 
 
 class DurabilityTests(SynchronousTestCase):
-    """What is answered is on disk."""
+    """Acknowledged writes are on disk."""
 
     def test_slow_disks(self) -> None:
         """If this failed, a record would be acknowledged that a power cut can take from a majority."""
