@@ -136,6 +136,12 @@ class AlertTests(SynchronousTestCase):
                     found[f"{metric}{{{said}}}"] = f"{value:f}+0x{MINUTES}"
         return found
 
+    def series_with(self, kinds: set[str]) -> dict[str, str] | None:
+        """The same, if it has a health problem of each of these kinds."""
+        found = self.series()
+        problems = [name for name in found if name.startswith("nebula_trouble{")]
+        return found if all(any(f'kind="{kind}"' in name for name in problems) for kind in kinds) else None
+
     def fire(self, series: dict[str, str], expected: Iterable[str], among: str = "Nebula.*", **more: Any) -> None:
         """These alerts fire, and no others. `more` has other fields of promtool's test."""
         names = sorted(expected)
@@ -177,12 +183,13 @@ class AlertTests(SynchronousTestCase):
     def troubles(self) -> list[dict[str, Any]]:
         return list(json.loads(self.cluster.page("n1", "/api/cluster"))["troubles"])
 
-    def doctor(self) -> tuple[int, str]:
+    def doctor_with(self, subject: str) -> tuple[int, str] | None:
+        """The status and output of `nebula doctor`, if the output mentions the subject."""
         command = [str(Path(sys.executable).with_name("nebula")), "doctor", "-b", self.cluster.bootstrap]
         done = subprocess.run(
             command, env={**os.environ, "XDG_CONFIG_HOME": str(self.folder)}, capture_output=True, text=True
         )
-        return done.returncode, done.stdout + done.stderr
+        return (done.returncode, done.stdout + done.stderr) if subject in done.stdout else None
 
     def test_each_alert_fires(self) -> None:
         """Broken: somebody sleeps through a night in which a cluster needs them, or is woken by one that is well."""
@@ -233,7 +240,8 @@ class AlertTests(SynchronousTestCase):
             cluster.tell("n1", "rejects", 1)
             cluster.tell("n3", "computes", 0.7)
             cluster.page("n3", "/healthz")
-            for kind in set(get_args(ProblemKind)) - {"replica", "fitness"}:  # their alerts were played above
+            kinds = set(get_args(ProblemKind)) - {"replica", "fitness"}  # their alerts were played above
+            for kind in kinds:
                 eventually(f"a trouble: {kind}", lambda kind=kind: kind in [each["kind"] for each in self.troubles()])
             eventually(
                 "one wrong clock",
@@ -241,13 +249,14 @@ class AlertTests(SynchronousTestCase):
             )
             # Whether the machine's real disk is filling up is not in the test's hands.
             filling = {'nebula_tier_disk_full_seconds{job="nebula",instance="n1"}': f"3600+0x{MINUTES}"}
-            self.fire(self.series() | filling, [
+            # The stall of n3 can move the coordinator, and a new one knows the groups' lag only after its next measurement.
+            self.fire(eventually("each kind in one scrape", lambda: self.series_with(kinds)) | filling, [
                 "NebulaWrongClock", "NebulaCertificateEnds", "NebulaDiskFillsUp", "NebulaTopicWaitsForRestore", "NebulaGroupUnread",
                 "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls", "NebulaDeadLettersBlocked",
                 "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
                 "NebulaMirrorProblem", "NebulaPeerRejected", "NebulaSchedulesLate",
             ])  # fmt: skip
-            code, said = self.doctor()
+            code, said = eventually("doctor names the group", lambda: self.doctor_with("The group billing"))
         self.assertEqual(code, 10, said)
         for sentence in (
             "The clock of n2 is 10 days ahead of the others.", "The certificate of n3 for nebula.example.org expires in 3 days",
