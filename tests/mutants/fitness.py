@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from nebula.broker.control.view import UnreachableNodes
+from nebula.broker.control.view import ClusterView, UnreachableNodes
 from nebula.broker.disk.probe import DiskProbe
 from nebula.broker.fitness import checks
 from nebula.broker.fitness.handover import Handover
+from nebula.broker.fitness.service import NodeFitness
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.monitoring.partition_health import PartitionHealth
 from nebula.broker.network.link_monitor import LinkMonitor
@@ -74,6 +75,12 @@ FITNESS = (
     Mutant("an isolated node presents itself as the whole cluster",
            UnreachableNodes.__contains__, " or not self._has_majority", "",
            _by("CutLinkTests.test_an_isolated_node_lists_all_brokers")),
+    Mutant("a node behind cut links keeps its clients",
+           ClusterView.is_isolated, "name in self.behind_cut_links or ", "",
+           _by("CutLinkTests.test_clients_leave_an_isolated_node")),
+    Mutant("a peer is fitter until it has reported the same cut",
+           NodeFitness._with_suspected, " | own.intersection(status.unanswered)", "",
+           _by("CutLinkTests.test_nodes_with_the_same_cut_exchange_no_leaderships")),
     Mutant("the only node that reaches both ends of a cut link is safe to stop",
            PartitionHealth.has_quorum_without, "if self.failures.cuts", "if False",
            _by("DiagnosisTests.test_a_cut_link_is_named")),

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from functools import partial
 from itertools import product
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.fitness.checks import LINKS
 from nebula.broker.http.console.console_users import caller
+from nebula.broker.kafka.connection import Caller
 from nebula.broker.network import link_monitor
 from nebula.broker.replicas import repair
 from nebula.broker.replicas.environment import CONTROLLER
+from nebula.client.core.apis import FIND_COORDINATOR, METADATA
 from nebula.raft.messages import Append
 from nebula.storage import CorruptLog
 from tests.simulator.cluster import reactor
@@ -33,6 +37,15 @@ def cut(scene, one, *others):
 
 def others(scene, *members):
     return [each for each in scene.members.values() if each not in members]
+
+
+def keeps_client(scene, member, api_key, body):
+    """Whether a node keeps a client's connection open after this request."""
+    calls, connection = member.node.broker.calls, Mock()
+    request = SimpleNamespace(api_key=api_key, version=4, body=body)
+    member.machine.process.later(0.0, lambda: calls.dispatch(request, Caller(connection, "test", "/127.0.0.1")))
+    scene.run_for(1.5)
+    return not connection.end_soon.called
 
 
 def controller_of(scene):
@@ -232,6 +245,33 @@ class CutLinkTests(SynchronousTestCase):
             scene.run_for(13.0)
             listed = [len(each.node.broker.partitions.brokers(caller("", ""))) for each in scene.members.values()]
             self.assertEqual((listed, alone.node.view.is_isolated), ([2, 3, 2], True))
+
+    def test_clients_leave_an_isolated_node(self) -> None:
+        """If this failed, a client could ask a node that misses the elections for a leader or a coordinator for ever."""
+        for fault in ("isolation", "cannot_be_dialled"):
+            with PartialFailureWorld(1) as world:
+                world.create("orders", 3)
+                world.do(world.admin.reset_group("billing", "orders", "earliest"))
+                alone = world.members["n3"]
+                getattr(world, fault)(alone, alone)
+                world.run_for(9.0)
+                for api_key, body in (
+                    (METADATA, {"topics": [{"name": "orders"}], "allow_auto_topic_creation": False}),
+                    (FIND_COORDINATOR, {"key": "billing", "key_type": 0, "coordinator_keys": ["billing"]}),
+                ):
+                    kept = [name for name, each in world.members.items() if keeps_client(world, each, api_key, body)]
+                    self.assertEqual(kept, ["n1", "n2"], (fault, api_key))
+
+    def test_nodes_with_the_same_cut_exchange_no_leaderships(self) -> None:
+        """If this failed, two nodes that lose their links to the third together would hold an election every 0.1 s."""
+        with PartialFailureWorld(1) as world:
+            topic = world.create("t", on=["n1", "n2", "n3"])
+            world.run_for(3.0)
+            replica = world.replica("n1", topic)
+            term = replica.term
+            world.cannot_be_dialled(world.members["n3"], world.members["n3"])
+            world.run_for(9.0)
+            self.assertEqual((replica.leads, replica.term), (True, term))
 
     def test_an_idle_partition_has_a_new_leader_within_two_seconds(self) -> None:
         """If this failed, the manual would understate the failover after a hung node."""

@@ -218,8 +218,8 @@ class ClusterView(ReplicaListener):
 
     @property
     def is_isolated(self) -> bool:
-        """Whether this node reaches no majority, and cannot tell whether the others still form one."""
-        away = [name for name in self.state.nodes if not self.is_there(name)]
+        """Whether this node has working links to no majority, while the others may form one. It then misses their elections."""
+        away = [name for name in self.state.nodes if name in self.behind_cut_links or not self.is_there(name)]
         return 2 * sum(not self._links.ended(name) for name in away) > len(self.state.nodes)
 
     def up(self) -> dict[NodeName, str]:

@@ -29,7 +29,7 @@ class ClusterFitness(NamedTuple):
     unfit: Collection[NodeName] = ()
     """The nodes that should lead nothing."""
     cuts: Mapping[NodeName, Collection[NodeName]] = {}
-    """For each node, the peers with which it cannot exchange data in both directions."""
+    """For each node, the peers with which it cannot exchange data in both directions, or probably cannot."""
     stalled: Collection[GroupID] = ()
     """The groups led here whose commits are stalled."""
 

@@ -155,7 +155,9 @@ class NodeFitness:
             unfit.discard(
                 self._me
             )  # wait one round for the others' statuses: replicas fill their disks at the same time
-        self.handover.fitness = ClusterFitness(unfit, cuts, {each.group for each in stalled if COMMITS in self.failed})
+        self.handover.fitness = ClusterFitness(
+            unfit, self._with_suspected(cuts), {each.group for each in stalled if COMMITS in self.failed}
+        )
         self._hand_over()
 
     def _hand_over(self) -> None:
@@ -187,6 +189,17 @@ class NodeFitness:
                 cuts.setdefault(status.node, set()).add(peer)
                 cuts.setdefault(peer, set()).add(status.node)
         return cuts
+
+    def _with_suspected(self, cuts: dict[NodeName, set[NodeName]]) -> dict[NodeName, set[NodeName]]:
+        """Add the peers' unanswered probes of the nodes from which this one is cut off.
+
+        A peer's status is a round old. Two nodes that find their cuts in the same round would each take the other for fitter.
+        """
+        own = cuts.get(self._me, set())
+        return cuts | {
+            name: cuts.get(name, set()) | own.intersection(status.unanswered)
+            for name, status in self.links.statuses.items()
+        }
 
     def _metadata_lag_s(self, elapsed: float) -> float:
         applied, (before, lag_s) = self._status().applied, self._metadata_lag

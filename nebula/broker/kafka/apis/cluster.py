@@ -294,6 +294,8 @@ class CoordinatorApi:
             await self.cluster.peer_check.wait()
             await self.topics.ensure(topic.name)
             await self.cluster.wait_until(lambda: all(self._leader(topic, key) for key in keys), COORDINATOR_S)
+            if self.cluster.is_isolated:  # the client would keep asking this node
+                caller.connection.end_soon()
         rows = [self._row(caller, key, topic) if topic else _none_of(key, kind, version) for key in keys]
         return {"coordinators": rows} if version >= 4 else rows[0]
 

@@ -103,12 +103,16 @@ class _MetadataResponse:
         return self._whole()
 
     def _send_away_if_isolated(self, wants: list[WantedTopic]) -> None:
-        """Kafka's clients keep asking a broker that responds, although the other nodes may have the leaders that it lacks."""
+        """Clients keep asking a broker that responds, although the other nodes may know the topics and leaders that it lacks."""
         cluster = self._api.cluster
-        if not self._asks_why and cluster.is_isolated:
-            topics = filter(None, (cluster.topic(*want) for want in wants))
-            if not all(self._topic_metadata.cached(topic).led for topic in topics):
-                self._caller.connection.end_soon()
+
+        def is_led_here(topic: Topic | None) -> bool:
+            return topic is not None and all(
+                cluster.leader(each.group)[0] == cluster.me.node for each in topic.partitions
+            )
+
+        if cluster.is_isolated and not all(is_led_here(cluster.topic(*want)) for want in wants):
+            self._caller.connection.end_soon()
 
     # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
 
