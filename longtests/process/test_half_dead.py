@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 from typing import Any
 
@@ -46,6 +47,25 @@ class HalfDeadTests(ThreeNodes):
         self.assertEqual(looked.code, 10)
         self.assertIn(f"{victim} is not responding", looked.out)
         self.assertEqual(self.nebula("topic", "produce", "stars", text="a\nb\n").err, "2 records published to stars\n")
+
+    def test_doctor_names_the_missing_nodes_after_a_restart_without_quorum(self) -> None:
+        """If this failed, `doctor` would call running nodes unreachable, and advise running `doctor`."""
+        for name in self.cluster.names:
+            self.cluster.kill(name, signal.SIGKILL)
+        os.truncate(os.path.join(self.cluster.data_dir("n2"), "journal"), 8192)
+        for name, reason in (
+            ("n1", "voters missing: n2 (unreachable), n3"),
+            ("n2", "the vote of n2 makes no majority"),
+        ):
+            self.cluster.spawn(name)
+            looked = eventually(reason, lambda reason=reason: reason in (ran := self.nebula("doctor")).out and ran)
+            self.assertEqual(looked.code, 10)
+            self.assertIn("Do: start the missing nodes", looked.out)
+
+    def test_the_first_doctor_reports_the_syncs(self) -> None:
+        """If this failed, a slow disk would pass the check of a `doctor` that is the first to ask."""
+        rows = json.loads(self.nebula("doctor", "-o", "json").out)
+        self.assertEqual([row["text"][:9] for row in rows if row["check"] == "pace"], 3 * ["fsync p99"])
 
     def test_one_is_dead(self) -> None:
         """If this failed, Kafka's tools, which ask every node for its groups, would fail for as long as one is dead; or our

@@ -406,8 +406,8 @@ class NebulaNode(MultiService):
         self._beats = Repeated(self.clock, lambda _late: traffic.beat(), lambda: STEP_S)
 
     def _awaited(self) -> str:
-        """Why this node belongs to no cluster yet; empty if it does."""
-        return self.membership.formation.awaited
+        """Why this node belongs to no cluster yet, or else why its controller has no leader; empty if neither is known."""
+        return self.health.without_controller() if self.view.formed else self.membership.formation.awaited
 
     async def _order(self, name: str, value: str, caller: Caller) -> None:
         """Execute an operator's order for which the Kafka protocol has no API."""

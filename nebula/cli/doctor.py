@@ -38,9 +38,11 @@ from nebula.errors.client import (
     ClientError,
     ConnectionRefused,
     ConnectTimeout,
+    ControllerUnavailable,
     HTTPPort,
     NameNotResolved,
     NotKafka,
+    TimedOut,
     Unreachable,
 )
 from nebula.errors.words import NEXT_UPGRADE_STEP, listed, span, upgrade_in_progress
@@ -65,6 +67,10 @@ CLOCKS_S, REFUSED_S = 120.0, 3600.0
 """The clock skew between the cluster and this machine at which a warning is given, and at which writes are refused."""
 WRONG_ADDRESS = (NameNotResolved, ConnectionRefused, ConnectTimeout, Unreachable, HTTPPort, NotKafka)
 """The errors that a wrong advertised address causes."""
+WITHOUT_QUORUM = (
+    "Start the missing nodes; if they are running, check their network and their logs. Do not delete a data directory."
+)
+"""The advice for nodes that run, but cannot report on their cluster because its controller has had no quorum since they started."""
 WORDS = {"ok": "ok", "warn": "!", "bad": "BAD", "unknown": "?"}
 COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 
@@ -76,18 +82,17 @@ COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 @output_option
 def doctor(verbose: bool, brokers: Any, output: str) -> int:
     """Check the cluster's health, and suggest what to do. Exits with status 10 if there is a problem."""
-    with slowly("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
-        first, levels = cluster_report(client), upgrade_levels(client)
-        upgrading = list(_upgrade(levels))
-        if has_first_release(levels):
-            first, findings = levels, [*upgrading, *examine(client, foreign=False)]
-        elif first is None:
-            findings = [*examine(client)]
-        else:
-            findings = _check_nodes(client, first) + upgrading
+    try:
+        with slowly("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
+            findings, has_verdict = _check_cluster(client)
+    except (TimedOut, ControllerUnavailable):
+        reasons = [text for error in together(contact_error, brokers) if (text := _waits_for_quorum(error))]
+        if not reasons:
+            raise
+        findings, has_verdict = [Finding("bad", "cluster", None, " ".join(reasons), WITHOUT_QUORUM)], True
     if output == "json":
         click.echo(json.dumps([_json_row(finding) for finding in findings], indent=2 if sys.stdout.isatty() else None))
-    elif verbose or first is None:
+    elif verbose or not has_verdict:
         show(
             [{"": WORDS[f.status], "check": f.check, "node": f.node or "", "detail": f.text} for f in findings], output
         )
@@ -95,6 +100,23 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
         for line in summary(findings):
             click.echo(line)
     return UNHEALTHY if any(f.status == "bad" for f in findings) or findings[0].status == "warn" else 0
+
+
+def _check_cluster(client: Any) -> tuple[list[Finding], bool]:
+    """Return all findings, and whether they can be summarized. Those about Apache Kafka cannot."""
+    first, levels = cluster_report(client), upgrade_levels(client)
+    upgrading = list(_upgrade(levels))
+    if has_first_release(levels):
+        return [*upgrading, *examine(client, foreign=False)], True
+    if first is None:
+        return [*examine(client)], False
+    return _check_nodes(client, first) + upgrading, True
+
+
+def _waits_for_quorum(error: ClientError | None) -> str:
+    """A node's own explanation, if its error says that it has no controller; otherwise an empty string."""
+    cause = error.__cause__ if isinstance(error, TimedOut) else error
+    return f"{cause.text}." if isinstance(cause, ControllerUnavailable) else ""
 
 
 def _json_row(finding: Finding) -> dict[str, Any]:

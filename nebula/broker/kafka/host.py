@@ -96,7 +96,7 @@ class ServiceHost:
         fast_path: FastPath | None = None,
     ) -> None:
         """:param jobs: creates a thread for long-running work. :param trust: None unless the cluster has a secret.
-        :param awaited: returns why this node has not joined a cluster yet, or an empty string.
+        :param awaited: returns why this node has no cluster or no controller yet, or an empty string.
         """
         self.identity, self.cluster, self.replicas, self.peers = identity, cluster, replicas, peers
         self.settings, self.reactor, self.wall_ms = settings, reactor, wall_ms

@@ -255,6 +255,10 @@ class NodeSnapshot:
         """Whether the node's latest report is recent enough to be used."""
         return now - self.heard_at < HEARD_S
 
+    def sync_counts(self) -> list[int]:
+        """The histogram of the syncs since the previous report, or since the node's start if this is its first."""
+        return (self.histograms or self.now["histograms"]).get("sync", [])
+
     def take(self, account: NodeReport, now: float) -> None:
         """Add an account that has come, or the next part of one."""
         same = account["life"] == self.life

@@ -93,7 +93,7 @@ class Health:
         now = self._clock.seconds()
         if self._cluster.caught_up or self._stopping or now < self._warn_at:
             return
-        missing = self._without_controller()
+        missing = self.without_controller()
         if missing:
             self._warn_at = now + WARN_EVERY_S
             text = "{node} cannot serve clients yet ({missing}). Start these nodes with their data directories"
@@ -135,7 +135,7 @@ class Health:
         if not self._cluster.formed:
             return [f"the node has not joined a cluster yet: {self._awaited()}"]
         if not self._cluster.caught_up:
-            return [self._without_controller() or "the node is not registered with the cluster yet"]
+            return [self.without_controller() or "the node is not registered with the cluster yet"]
         goals, missing = await self._goals()
         missing += self._refusals()
         behind, unfit = list(goals.items()), await self._unfit()
@@ -156,13 +156,18 @@ class Health:
                 )
             await pause(self._clock, STEP_S)
 
-    def _without_controller(self) -> str:
+    def without_controller(self) -> str:
         """Name the controller's missing voters if it has no leader for lack of them; otherwise return an empty string."""
         controller = self._replicas.groups.get(CONTROLLER)
         if controller is None or self._cluster.live_leader(CONTROLLER)[0] is not None:
             return ""
         absent = self._absent(controller)
-        return f"no leader: {controller.name}; voters missing: {_voters(absent)}" if absent else ""
+        text = f"no leader: {controller.name}; voters missing: {_voters(absent)}" if absent else ""
+        if text and controller.raft.former_end_unknown:
+            text += (
+                f"; the vote of {self._cluster.me.node} makes no majority, because its files were corrupt (NEB-1303)"
+            )
+        return text
 
     def _is_lost(self, group: GroupID) -> bool:
         """Whether this node has the partition's only replica, on a new disk. Waiting does not help it, so readiness ignores it."""

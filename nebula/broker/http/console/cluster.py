@@ -53,7 +53,7 @@ class ClusterHandlers:
             "disk_used": seen.disk_used, "disk_free_bytes": now["disk_free"], "disk_full": now["disk_full"],
             "log_bytes": sum(replica.nbytes for replica in news.replicas.values()),
             "long_turns": turns, "longest_turn": longest,
-            "sync_ms": percentile_ms(news.histograms.get("sync", [])), "stall_ms": now["stall_ms"], "clients": now["clients"],
+            "sync_ms": percentile_ms(news.sync_counts()), "stall_ms": now["stall_ms"], "clients": now["clients"],
             "published_per_s": per_s(rate, 0), "read_per_s": per_s(rate, 2), "may_stop": not snapshot.totals.needed[name],
         }  # fmt: skip
 

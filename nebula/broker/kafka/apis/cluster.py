@@ -100,8 +100,9 @@ class ClusterApi:
             code = errors.MISMATCHED_ENDPOINT_TYPE if kind == CONTROLLERS else errors.UNSUPPORTED_ENDPOINT_TYPE
             text = "controllers have no separate endpoints" if kind == CONTROLLERS else f"unknown endpoint type {kind}"
             return {"error_code": code, "error_message": text, "cluster_id": "", "brokers": []}
-        if self.awaited() and not self.cluster.formed:
-            text = f"{self.cluster.me.node} has not joined a cluster yet: {self.awaited()}"
+        if not (self.cluster.formed and self.cluster.state.nodes) and (reason := self.awaited()):
+            state = "has not caught up with its cluster" if self.cluster.formed else "has not joined a cluster"
+            text = f"{self.cluster.me.node} {state} yet: {reason}"
             return {"error_code": errors.LEADER_NOT_AVAILABLE, "error_message": text, "cluster_id": "", "brokers": []}
         up = {self.cluster.node_id(name) for name in self.cluster.up()}
         rows: list[bodies.DescribeClusterResponseBrokers] = [
