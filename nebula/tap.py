@@ -247,7 +247,7 @@ def attach_all(node: Any, reactor: Any) -> None:
         from nebula.workers.notices import CaughtUpNotice, WorkerNotices
 
         notices = WorkerNotices(reactor, node.observer.alive)
-        node.attached += [notices, CaughtUpNotice(notices.say, lambda: node.health.ready(), reactor)]
+        node.attached += [notices, CaughtUpNotice(notices.notify, lambda: node.health.ready(), reactor)]
     elif Supervisor.is_there(os.environ):
         node.attached.append(Supervisor(os.environ, reactor, node.observer.alive))
 

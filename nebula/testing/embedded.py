@@ -143,7 +143,7 @@ class EmbeddedCluster:
                 if not others:
                     replica.wake()
                     replica.step_down()
-                    self._reactor.callLater(0, replica.members.stand)
+                    self._reactor.callLater(0, replica.members.start_election)
                 elif not replica.members.transferring:
                     replica.members.transfer(max(others, key=replica.members.progress))
             return not any(replica.leads for replica in left)

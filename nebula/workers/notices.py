@@ -30,7 +30,7 @@ class WorkerNotices(Supervisor):
         super().__init__({"NOTIFY_SOCKET": "", "WATCHDOG_USEC": str(WATCHDOG_S * 1_000_000)}, clock, alive)
         os.set_blocking(NOTICES, False)
 
-    def say(self, state: str) -> None:
+    def notify(self, state: str) -> None:
         """Send one state. If that fails the supervisor is gone, and the worker is about to stop."""
         with suppress(OSError):
             os.write(NOTICES, f"{state}\n".encode())

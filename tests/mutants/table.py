@@ -398,7 +398,7 @@ READERS = (
            FetchAttempts._follower_lacks, 'part["fetch_offset"] > replica.high_watermark', "False",
            (Test("broker.kafka.test_follower_reads.FollowerTests.test_what_is_committed"),)),
     Mutant("a learner serves consumers",
-           PartitionServers._follows, "replica.members.may_stand", "True",
+           PartitionServers._follows, "replica.members.is_eligible", "True",
            (Test("broker.kafka.test_follower_reads.FollowerTests.test_learners"),)),
     Mutant("a consumer is sent to a replica that lacks its place",
            PartitionServers.nearby, "members.progress(voter).offset >= offset", "True",

@@ -24,7 +24,7 @@ def lost_partner(state: ClusterState, me: Voter, replica: Replica) -> tuple[Vote
     to ask first.
     """
     members = replica.members
-    if replica.leads or len(members.voters) != 2 or not members.may_stand:
+    if replica.leads or len(members.voters) != 2 or not members.is_eligible:
         return None
     other = next(voter for voter in members.voters if voter != me)
     known, tp = state.nodes.get(other.node), state.topics.by_group.get(replica.group)

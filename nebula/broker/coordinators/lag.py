@@ -232,8 +232,8 @@ class LagWatch:
         """The positions of share groups in the partitions that they have begun to read."""
         states = await self._states.describe([(key, 0) for key in keys.values()], 0.0) if keys else []
         return [
-            (*place, state.start)
-            for place, state in zip(keys, states, strict=True)
+            (*partition, state.start)
+            for partition, state in zip(keys, states, strict=True)
             if state is not None and state.start != UNKNOWN
         ]
 

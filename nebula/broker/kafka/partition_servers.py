@@ -78,7 +78,7 @@ class PartitionServers:
         of the log, and a replica without a leader receives nothing new.
         """
         leader = replica.leader
-        if leader is None or replica.stopped or not replica.members.may_stand:
+        if leader is None or replica.stopped or not replica.members.is_eligible:
             return False
         return self._cluster.is_there(leader.node) and leader.node not in self._cluster.behind_cut_links
 

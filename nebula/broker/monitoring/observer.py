@@ -120,10 +120,10 @@ class FirstPublish:
 
     def __call__(self) -> None:
         replica = self._replica
-        in_vain = monotonic() - self._began > SOON_S or not replica.leads or replica.term != self._term
-        if in_vain or replica.high_watermark > self._end:
+        has_expired = monotonic() - self._began > SOON_S or not replica.leads or replica.term != self._term
+        if has_expired or replica.high_watermark > self._end:
             replica.unwatch(self)
-            if not in_vain:
+            if not has_expired:
                 self._events.emit("node", "publishes", group=replica.name, term=self._term, offset=self._end)
 
 

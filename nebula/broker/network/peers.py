@@ -368,10 +368,10 @@ def numbered(hello: Callable[[], Hello]) -> Callable[[], Hello]:
     """Wrap `hello` so that each result has an increasing sequence number."""
     said = count(1)
 
-    def say() -> Hello:
+    def numbered() -> Hello:
         return {**hello(), "said": next(said)}
 
-    return say
+    return numbered
 
 
 def newest(hello: Hello, connections: Iterable[GreetedConnection]) -> Hello:

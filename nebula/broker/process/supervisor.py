@@ -43,7 +43,7 @@ class Supervisor:
         """Whether this process was started by a supervisor that listens for notifications."""
         return environ.get("NOTIFY_SOCKET", "")[:1] in ("/", "@") and environ.get("NOTIFY_SOCKET", "") != ""
 
-    def say(self, state: str) -> None:
+    def notify(self, state: str) -> None:
         """Send one state, a moment later if the supervisor is busy. A failure is logged, and does not stop the node."""
         if state not in self._unsent:
             self._unsent.append(state)
@@ -68,15 +68,15 @@ class Supervisor:
 
     def begin(self) -> None:
         """Begin the watch now: a start may hang, too."""
-        self.say("STATUS=starting: waiting for the cluster")
+        self.notify("STATUS=starting: waiting for the cluster")
         self._watch()
 
     def ready(self) -> None:
-        self.say("READY=1\nSTATUS=serving")
+        self.notify("READY=1\nSTATUS=serving")
 
     def stopping(self) -> None:
         """Report that the node is stopping. The watchdog stays active, because a stop can hang too."""
-        self.say("STOPPING=1\nSTATUS=transferring leadership")
+        self.notify("STOPPING=1\nSTATUS=transferring leadership")
 
     def end(self) -> None:
         """Leave no timer behind."""
@@ -88,4 +88,4 @@ class Supervisor:
         if self._period_s:
             self._timer = self._clock.callLater(self._period_s, self._watch)
             if not self._alive():
-                self.say("WATCHDOG=1")
+                self.notify("WATCHDOG=1")

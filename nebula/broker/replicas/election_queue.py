@@ -162,7 +162,7 @@ class ElectionQueue:
             elif self._is_others_turn(replica):
                 self._enter(replica, now + self._yield_s(replica))
             else:
-                self._stand(replica, now)
+                self._start_election(replica, now)
                 room -= 1
 
     def _is_others_turn(self, replica: Replica) -> bool:
@@ -176,7 +176,7 @@ class ElectionQueue:
         self._yielded.add(group)
         return there[group % len(there) if raft.leader is not None else 0] != raft.me
 
-    def _stand(self, replica: Replica, now: float) -> None:
+    def _start_election(self, replica: Replica, now: float) -> None:
         self._yielded.discard(replica.group)
         self._standing[replica.group] = now + self._timeout
         replica.wake()

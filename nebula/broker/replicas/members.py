@@ -56,7 +56,7 @@ class Members:
         return self._node.role
 
     @property
-    def may_stand(self) -> bool:
+    def is_eligible(self) -> bool:
         """Whether this replica may be elected. It may not while its disk has less than it once acknowledged."""
         return self._raft.elector.eligible
 
@@ -134,7 +134,7 @@ class Members:
         self._raft.continue_without(lost, in_marker)
         self._touch()
 
-    def stand(self) -> None:
+    def start_election(self) -> None:
         """Start an election now. Voters that are in contact with a leader refuse."""
         self._wake()
         self._raft.campaign()

@@ -25,7 +25,7 @@ class LoneReplicasTests(SynchronousTestCase):
             self.apply(RegisterNode(name, "disk-1", "127.0.0.1", 5001))
         self.apply(CreateTopic("t", "t", ((0, ("n1", "n2")),)))
         self.leads = False
-        self.members = SimpleNamespace(voters=(ME, OTHER), may_stand=True, since=START)
+        self.members = SimpleNamespace(voters=(ME, OTHER), is_eligible=True, since=START)
 
     def apply(self, command: Command) -> None:
         self.assertNotIn("error", self.state.apply(encode(command)))
@@ -39,7 +39,7 @@ class LoneReplicasTests(SynchronousTestCase):
         self.assertIsNone(self.lost())
         self.apply(RegisterNode("n2", "disk-2", "127.0.0.1", 5001))
         self.assertEqual(self.lost(), (OTHER, []))
-        for wrong in ({"voters": (ME, OTHER, Voter("n3", "disk-1"))}, {"may_stand": False}):
+        for wrong in ({"voters": (ME, OTHER, Voter("n3", "disk-1"))}, {"is_eligible": False}):
             kept = dict(vars(self.members))
             vars(self.members).update(wrong)
             self.assertIsNone(self.lost(), wrong)

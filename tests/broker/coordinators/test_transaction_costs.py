@@ -344,7 +344,7 @@ class VerificationTests(WideTestCase):
         replica = self.node.replicas.by_name["t", 1]
         replica.step_down()
         self.settle()
-        replica.members.stand()
+        replica.members.start_election()
         self.settle()
         self.assertEqual(self.first(1), errors.TRANSACTION_ABORTABLE)
 

@@ -170,7 +170,7 @@ class CompleteTests(TransactionTestCase):
         replica = self.node.transactions.shard(NAME).replica
         replica.step_down()
         self.settle()
-        replica.members.stand()
+        replica.members.start_election()
         for _ in range(3):
             self.settle()
         self.assertEqual(self.node.replicas.by_name["t", 0].end.offset, 3)  # the record, and the marker twice
