@@ -168,12 +168,12 @@ class LeaderElector:
         if raft.former_end_unknown:
             self.campaign.if_unanimous.add(raft.me)
         if self._won():
-            return self.start_election()
+            return self.stand()
         for voter in raft.members.voters:
             if voter != raft.me:
                 raft.send(voter, m.PreVote(raft.term + 1, raft.end()))
 
-    def start_election(self) -> None:
+    def stand(self) -> None:
         """Take the next term. Once that ballot is on disk, the requests for votes leave and this node's own vote counts."""
         raft = self._raft
         raft.take_ballot(Ballot(raft.term + 1, raft.me))
@@ -184,13 +184,13 @@ class LeaderElector:
             if voter != raft.me:
                 raft.promise(voter, m.Vote(raft.term, raft.end()))
 
-    def start_election_to_change(self, voters: tuple[Voter, ...], learners: tuple[Voter, ...]) -> None:
+    def stand_to_change(self, voters: tuple[Voter, ...], learners: tuple[Voter, ...]) -> None:
         """Step down and stand for the next term, whose marker is to name these members (rule 5)."""
         raft = self._raft
         raft.become_follower(raft.term, None)
         mark_rare("a leader stands to change the members")
         self._planned = PlannedChange(raft.term + 1, voters, learners)
-        self.start_election()
+        self.stand()
 
     @property
     def planned_change(self) -> PlannedChange | None:
@@ -227,7 +227,7 @@ class LeaderElector:
             mark_rare("a vote counts only if it is unanimous")
             self.campaign.if_unanimous.add(voter)
         if self._won():
-            self.start_election() if is_pre_vote else self._raft.lead_now()
+            self.stand() if is_pre_vote else self._raft.lead_now()
 
     # ── messages ────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -286,4 +286,4 @@ class LeaderElector:
     def timeout_now(self, sender: Voter, message: m.TimeoutNow) -> None:
         """The leader of this term hands over. There is no pre-vote: nodes that still hear that leader would refuse it."""
         if message.term == self._raft.term and self._raft.lead is None and self.eligible:
-            self.start_election()
+            self.stand()

@@ -248,7 +248,7 @@ class RaftNode:
             return self.propose(control.voters_batch(voters, learners, 0), 1, VOTERS)
         if self.lead is None or self.lead.target is not None or not self.elector.eligible:
             raise NotLeading("this node cannot stand for the next term now")
-        self.elector.start_election_to_change(voters, learners)
+        self.elector.stand_to_change(voters, learners)
         return Position(self.term, self.end().offset)
 
     def _reverts_to_one_voter(self, voters: tuple[Voter, ...]) -> bool:
@@ -545,13 +545,13 @@ class RaftNode:
             if self.lead is not None:
                 self.lead.config_changed()
 
-    def set_commit(self, position: Position) -> None:
-        if position < self.commit:
-            raise InvariantBroken(f"group {self.group}: commit would move back from {self.commit} to {position}")
-        self.commit = position
+    def set_commit(self, place: Position) -> None:
+        if place < self.commit:
+            raise InvariantBroken(f"group {self.group}: commit would move back from {self.commit} to {place}")
+        self.commit = place
         if self.lead is not None:
-            self.lead.committed(position)
-            if self.me not in self.members.voters and self.members.since <= position:
+            self.lead.committed(place)
+            if self.me not in self.members.voters and self.members.since <= place:
                 self._step_down_after_removal()
 
     def _step_down_after_removal(self) -> None:

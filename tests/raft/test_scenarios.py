@@ -58,7 +58,7 @@ class LateWordTests(SynchronousTestCase):
         leader.step(N3, m.VoteReply(0, True))
         self.assertEqual(leader.commit, START)
         candidate = node(term=1)
-        candidate.elector.start_election()
+        candidate.elector.stand()
         drain(candidate)
         candidate.step(N2, m.VoteReply(1, True))
         self.assertEqual((candidate.role, candidate.term), ("candidate", 2))
@@ -67,7 +67,7 @@ class LateWordTests(SynchronousTestCase):
         """31. Broken: a node whose term is higher than the leader's is never led, and never leads."""
         script = played("cluster n1 n2 n3", "elect n1", "settle", "tick 0.5", "cut n3 n1 n2", "crash n3", "restart n3")
         lonely = script.members["n3"].up
-        lonely.elector.start_election()
+        lonely.elector.stand()
         script.run("tick 0.1")
         self.assertGreater(lonely.term, script.members["n1"].up.term)
         for command in ("heal", "tick 5", "settle"):
