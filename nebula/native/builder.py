@@ -148,7 +148,7 @@ def compile_extension(to: Path) -> str:
     return "no C compiler was found when Nebula was installed"
 
 
-def place() -> str:
+def build_in_place() -> str:
     """Put the extension beside this file, or else a note why it is missing. Return the note's text.
 
     :raises SystemExit: it is missing, and NEBULA_NATIVE=c requires it.
@@ -211,7 +211,7 @@ def build_editable(directory: str, config: BuildConfig = None, metadata: str | N
     """An installation that runs the source's own files."""
     from setuptools import build_meta
 
-    place()
+    build_in_place()
     return str(build_meta.build_editable(directory, config, metadata))
 
 
@@ -229,7 +229,7 @@ def build_wheel(directory: str, config: BuildConfig = None, metadata: str | None
             extension, platform_tag = compile_for(config["target"], Path(folder))
             return add(pure, extension, compiled_tag(platform_tag), Path(directory))
         # It stays in the source, too: a Python that is started there takes Nebula from there.
-        why = place()
+        why = build_in_place()
         return add(
             pure,
             HERE / (MISSING if why else COMPILED),
@@ -296,7 +296,7 @@ def add(pure: Path, file: Path, tag: str, directory: Path) -> str:
 
 def main() -> int:
     """The command of `make native`. Returns 1 and says why, if there is no extension now."""
-    why = place()
+    why = build_in_place()
     if why:
         print(why, file=sys.stderr)
     return int(bool(why))
