@@ -137,7 +137,7 @@ class AlertTests(SynchronousTestCase):
         return found
 
     def series_with(self, kinds: set[str]) -> dict[str, str] | None:
-        """The same, if it has a health problem of each of these kinds."""
+        """The nodes' series, if they include a health problem of each of these kinds."""
         found = self.series()
         problems = [name for name in found if name.startswith("nebula_trouble{")]
         return found if all(any(f'kind="{kind}"' in name for name in problems) for kind in kinds) else None
