@@ -247,6 +247,7 @@ class ProcessCluster:
         """Start one node's process, and do not wait for it."""
         path = os.path.join(self.directory, f"{name}.log")
         if self._forks(name):
+            open(path, "ab").close()  # the process may be killed before it creates its log
             calls = [*self._first(name), ("nebula.testing.fork_server:twistd", self.arguments(name))]
             self.processes[name] = fork_server.fork_server().start(calls, self.environ(name), self.directory, path)
             return
