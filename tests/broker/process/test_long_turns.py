@@ -95,3 +95,13 @@ class LongTurnTests(SynchronousTestCase):
             scene.members["n2"].node.reactor.callLater(0, compute, 0.4)
             scene.run_for(1)
         self.assertIn("n2 computed for more than 50 ms in one turn, in words.counted", str(failed.exception))
+
+    def test_in_a_simulated_node_that_starts(self) -> None:
+        """If this failed, the simulator would report stalls that a real node does not, and fail on a slow machine."""
+        with Scene() as scene:
+            member = scene.members["n2"]
+            member.machine.kill()
+            member.start()
+            member.node.reactor.callLater(0, compute, 0.4)
+            scene.wait("n2 is ready", lambda: member.node.ready.called)
+        self.assertEqual(scene.failure, "")

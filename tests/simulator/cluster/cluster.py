@@ -3,7 +3,7 @@
 - After every event of a node: Raft's invariants of all its replicas. All nodes come to the same state at the same command (scenario 41).
 - At every acknowledgement that a client gets: a majority of the partition's voters has the record on disk.
 - No node ends by itself or logs an error, but for a disk that fails.
-- No event of a node takes more than 50 ms of the real processor.
+- No event of a node that is ready takes more than 50 ms of the real processor.
 
 `world.py` draws from a seed what happens in a cluster, and `scene.py` lets a test tell it. `settled.py` says what must hold at the end.
 """
@@ -24,6 +24,7 @@ from unittest import mock
 
 from twisted.logger import LogLevel, globalLogPublisher
 
+from nebula import wire
 from nebula.broker.control import membership
 from nebula.broker.control.assigned_replicas import AssignedReplicas
 from nebula.broker.control.controller import Controller
@@ -41,6 +42,7 @@ from nebula.storage.layout import LogLayout, NodeLayout
 from nebula.testing.history.recorder import History
 from nebula.testing.storm.timeline import Timeline
 from nebula.testing.storm.topics import OperatedTopic, OperatedTopics
+from nebula.wire.source import FunctionSource
 from tests.simulator.clock import SimulatedClock
 from tests.simulator.cluster.machine import EPOCH_S, Machine, Process
 from tests.simulator.cluster.member import DATA, Member
@@ -59,6 +61,8 @@ TIME_SLICED = {
     each.__code__ for each in (AssignedReplicas._open_some, AssignedReplicas._configure_all, membership._some)
 }
 """Loops that end their turn by the node's clock. That does not advance during a simulated event, so they are no stalls."""
+ONCE_PER_PROCESS = {wire._codec.__wrapped__.__code__, FunctionSource.compile.__code__}
+"""Code generation. Like imports, it runs in whichever test comes first, so it would make results depend on their order."""
 EXPECTED = ("NEB-1301", "NEB-1303", "NEB-1304", "NEB-1306", "NEB-1308")
 """Errors that nodes log of disks that fail, rot or are full, and of descriptors that have run out."""
 SNAPSHOT_BYTES = 600
@@ -173,7 +177,7 @@ class SimulatedCluster:
         while event is not None and event.f_code is not Process._run.__code__:
             if event.f_code is SimulatedCluster._check.__code__ or "importlib" in event.f_code.co_filename:
                 return
-            if event.f_code in TIME_SLICED:
+            if event.f_code in TIME_SLICED or event.f_code in ONCE_PER_PROCESS:
                 return
             event = event.f_back
         if (
@@ -188,7 +192,9 @@ class SimulatedCluster:
         nodes = [name for name, member in self.members.items() if member.machine.process is event.f_locals["self"]]
         if nodes and len(self._stacks) > LONG_S / STEP_S:
             node = self.members[nodes[0]].node
-            if node is not None and node.replicas.has_resumed_within(1.0):
+            if node is None or not node.ready.called:
+                return  # as in `StallProfiler`: a node that is starting delays no client
+            if node.replicas.has_resumed_within(1.0):
                 return  # it reads all that has arrived during its pause, and others lead its partitions
             self.fail(f"{nodes[0]} computed for more than {LONG_S * 1000:.0f} ms in one turn, in {doing(self._stacks)}")
 
