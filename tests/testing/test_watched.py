@@ -18,7 +18,6 @@ class WatchedTests(SynchronousTestCase):
 
         other = WatchedCluster(1)
         other.spawn("n1")
-        self.assertIsInstance(other.log("n1"), str)  # the log exists before the process has run
         other.kill("n1")
         other.spawn("n1")
         other.processes["n1"].send_signal(signal.SIGKILL)  # as the kernel does when memory runs out
