@@ -1,10 +1,11 @@
-"""The files of a node's replicas: their creation and opening, and their removal, which is spread over many reactor turns."""
+"""The files of a node's replicas: their creation and opening, and their removal in the background."""
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from itertools import islice
 
 from nebula.broker.disk.space import retry_if_disk_full
@@ -13,19 +14,21 @@ from nebula.broker.replicas.replica import Replica
 from nebula.model import START, DecodeError, GroupID, Position, TopicPartition, Voter
 from nebula.records.entries import StartRecord
 from nebula.storage import BallotJournal, NebulaLog, SyncMarks
+from nebula.storage.background import BackgroundJob, ErrorCallback, FinishedJob
 from nebula.storage.creation import is_half_made, log_exists, remove_log
+from nebula.storage.disk import Disk
 from nebula.storage.journal import NodeJournal
 from nebula.storage.layout import NodeLayout, is_cut, name_file
 
 REMOVALS_PER_TURN = 50
-"""Directories removed per reactor turn. Each takes about a millisecond, or ten on a busy disk."""
+"""Directories that one background job removes. Each takes a millisecond, ten on a busy disk, and longer with large segments."""
 FREE_AFTER_S, MAX_FREED_AT_ONCE = 30.0, 100
 """Seconds after which nothing that a closed replica had begun is in progress any more, and how many are freed in one tick."""
 
 
 class FileRemoval:
-    """Deletes the files of closed replicas, some at a time. A topic may have thousands of partitions, and to remove all their
-    directories at once would take longer than an election timeout.
+    """Deletes the files of closed replicas in the background, because that can take longer than an election timeout. It deletes some
+    at a time, so that checkpoints get their turn on that thread.
 
     A process that ends meanwhile leaves the others. The next start finds them, and that they are not to be here.
     """
@@ -39,6 +42,9 @@ class FileRemoval:
         """Groups whose files are still here, oldest first, and their replicas until these are closed."""
         self._forgotten: set[GroupID] = set()
         """Groups whose ballots go when no files wait: a replica without its ballot must not be found at a start."""
+        self._deleting: list[GroupID] = []
+        """The groups whose files `_job` deletes; empty if no job is in progress."""
+        self._job: BackgroundJob = FinishedJob()
 
     def __contains__(self, group: GroupID) -> bool:
         return group in self._waiting
@@ -58,6 +64,7 @@ class FileRemoval:
             self._closed.append((self._clock() + FREE_AFTER_S, replica))
 
     def close_all(self) -> None:
+        self._job.withdraw()
         for group in list(self._waiting):
             self.close(group)
 
@@ -74,8 +81,19 @@ class FileRemoval:
         self._forget()
 
     def tick(self) -> None:
-        """Delete the next files. To be called until there are none."""
-        self._remove(list(islice(self._waiting, REMOVALS_PER_TURN)))
+        """Begin to delete the next files. To be called until there are none."""
+        if self._waiting and not self._deleting:
+            self._deleting = list(islice(self._waiting, REMOVALS_PER_TURN))
+            for group in self._deleting:
+                self.close(group)
+            self._job = self._files.remove_soon(self._deleting, self._deleted)
+
+    def _deleted(self, error: BaseException | None) -> None:
+        groups, self._deleting = self._deleting, []
+        if error is not None:
+            raise error
+        for group in groups:
+            del self._waiting[group]
         self._forget()
 
     def _forget(self) -> None:
@@ -85,16 +103,19 @@ class FileRemoval:
 
     def finish(self, group: GroupID) -> None:
         """The replica comes back. Delete the old files at once, if they are still here."""
+        if group in self._deleting:
+            self._job.withdraw()
+            self._deleting = []
         if group in self._waiting:
-            self._remove([group])
-
-    def _remove(self, groups: list[GroupID]) -> None:
-        for group in groups:
             self.close(group)
-        if groups:
-            self._files.remove(groups)
-        for group in groups:
+            self._files.remove([group])
             del self._waiting[group]
+            self._forget()
+
+
+def _remove_logs(disk: Disk, paths: Iterable[str]) -> None:
+    for path in paths:
+        remove_log(disk, path)
 
 
 class IncompleteLog(Exception):
@@ -169,8 +190,12 @@ class ReplicaFiles:
 
     def remove(self, groups: Collection[GroupID]) -> None:
         """Delete all files of these groups, also what a crash left of an earlier deletion."""
-        for path in self._layout.logs(self._disk, groups):
-            remove_log(self._disk, path)
+        _remove_logs(self._disk, self._layout.logs(self._disk, groups))
+
+    def remove_soon(self, groups: Collection[GroupID], done: ErrorCallback) -> BackgroundJob:
+        """Like `remove`, in the background."""
+        paths = self._layout.logs(self._disk, groups)
+        return self._environment.background.submit(partial(_remove_logs, self._disk, paths), done)
 
     def to_repair(self, group: GroupID, name: str) -> tuple[str, tuple[int, Position] | None]:
         """The path of a corrupt replica's log, and its mark (see `storage.durability`)."""

@@ -15,6 +15,7 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.simulator.disk import SimulatedDisk
 from tests.simulator.host import ManualHost
+from tests.storage.world import ByHand
 
 MANY = 2 * REMOVALS_PER_TURN + 10
 
@@ -112,6 +113,32 @@ class FileRemovalTests(SynchronousTestCase):
         for _ in range(3):
             self.node.tick()
         self.assertEqual(self.left(), 1)
+
+    def test_the_event_loop_deletes_no_files(self) -> None:
+        """Broken: a node stood still for seconds while it deleted the files of a large topic, and lost its leaderships."""
+        background = ByHand()
+        node = ManualHost(self.disk, background=background)
+        list(node.replicas.reopen())
+        node.replicas.delete(*self.groups)
+        node.replicas.forget(self.groups)
+        for left in (MANY, MANY - REMOVALS_PER_TURN, 10):
+            node.tick()
+            node.tick()
+            self.assertEqual((self.left(), len(node.ballots.ballots)), (left, MANY))
+            self.assertEqual(background.run(), 1)
+        self.assertEqual((self.left(), len(node.ballots.ballots), node.replicas.is_changing), (0, 0, False))
+
+    def test_one_comes_back_during_the_deletion(self) -> None:
+        """If this failed, the background job would delete the new log of a replica that is moved back here."""
+        background = ByHand()
+        node = ManualHost(self.disk, background=background)
+        list(node.replicas.reopen())
+        node.replicas.delete(*self.groups)
+        again = node.replicas.open(1, "t-0", (), TopicPartition("t", 0), 1 << 20)
+        for _ in range(4):
+            background.run()
+            node.tick()
+        self.assertEqual((again.end.offset, self.disk.listdir("/d/partitions")), (0, ["00000001-t-0"]))
 
     def test_a_start_in_between(self) -> None:
         """Broken: what a process has not removed before its end stays for ever, or is made again as an empty first voter."""
