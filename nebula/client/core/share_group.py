@@ -209,9 +209,8 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
             each.done = each.handed
         failed = await self._shares.answer()
         if failed:
-            raise CommitFailed(
-                f"records may be redelivered to other members: {failed[0].text or failed[0].what}"
-            ) from failed[0]
+            why = ": ".join(filter(None, (failed[0].text, failed[0].what)))
+            raise CommitFailed(f"records may be redelivered to other members: {why}") from failed[0]
         if self._shares.lost or any(each.has_unacknowledged for each in self._shares.positions.values()):
             why = "their leader has changed or did not respond, or the group has removed this member"
             raise CommitFailed(f"records may be redelivered to other members: {why}")
