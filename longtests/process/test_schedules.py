@@ -69,7 +69,7 @@ class CopyTests(CopyCase):
         client.create_topic("jobs", 1)
         client.publish("jobs", "k", "v", at=HOUR)
         writer = old.client(transactional_id="t")
-        with writer.transaction(), mock.patch.multiple(schedule_cut, TRIES=2, POLLS=1):
+        with writer.transaction(), mock.patch.multiple(schedule_cut, TRIES=2, STABLE_S=0.1):
             writer.publish("jobs", "k", "open")
             catalog = back_up(client, place).catalog
         self.assertRegex(catalog.incomplete[0][1], "may lose or repeat.*a transaction stays open in jobs-0")

@@ -15,6 +15,7 @@ partitions' end offsets, and none is restored beyond those.
 - `cluster_access`: the requests that backups make through the client.
 - `tier_references`: uses the objects of tiered storage in place of chunks.
 - `tier_recovery`: finds the tiered topics that a bucket has and a backup does not.
+- `transaction_cut`: end offsets that include the transactions that were committed before the backup.
 - `schedule_cut`: end offsets that divide no delivery of scheduled records. `schedule_reconciliation`: corrects a copy that does.
 - `making`, `restoring`: create a backup, and restore one.
 - `state_writer`: writes configs, positions of groups, users, ACLs and quotas into a cluster.

@@ -32,7 +32,11 @@ FETCHED = 8 << 20
 """The size of a fetch response, unless its first batch is larger."""
 LAST_TRY_S = 3.0
 """Seconds for one more request to a partition or node that seems unavailable: a little longer than an election."""
+POLL_S = 0.1
+"""Seconds between two requests for the last stable offsets."""
 LIST_CONFIG_RESOURCES = 74
+UNCOMMITTED = 0
+PartitionSpans = dict[TopicPartition, tuple[Offset, Offset]]
 
 
 class ShareProgress(NamedTuple):
@@ -123,6 +127,15 @@ class ClusterAccess:
         )
         return {tp: row[0] for tp, row in found.items()}
 
+    def offsets_when_stable(self, written: Mapping[TopicPartition, Offset], seconds: float) -> PartitionSpans:
+        """Like `offsets`, once no transaction is open before the offsets in `written`, or after about so many seconds."""
+        for _ in range(round(seconds / POLL_S)):
+            spans = self.offsets(written)
+            if all(spans[tp][1] >= end for tp, end in written.items()):
+                return spans
+            self.pause(POLL_S)
+        return self.offsets(written)
+
     def offsets_at(self, topic: str, time_ms: int) -> dict[int, Offset]:
         """The first offset whose record is not older than a time, for each partition of a topic that has one."""
         count = len(self.client.describe_topic(topic, offsets=False).partitions)
@@ -156,6 +169,12 @@ class ClusterAccess:
         :raises nebula.errors.OffsetOutOfRange: the partition begins behind it. :raises BackupFailed: an old message is corrupt.
         """
         return self._fetch(tp, offset, FETCHED)
+
+    def fetch_uncommitted(self, tp: TopicPartition, offset: Offset) -> memoryview:
+        """Whole batches from the one with `offset` on, also beyond the last stable offset."""
+        cluster = self._core.cluster
+        data = self._run(lambda deadline: fetch_batches(cluster, tp, offset, FETCHED, deadline, UNCOMMITTED)).data
+        return data[: whole(data)[0]]
 
     def _fetch(self, tp: TopicPartition, offset: Offset, size: int, timeout: float | None = None) -> Fetched:
         found = self._run(lambda deadline: fetch_batches(self._core.cluster, tp, offset, size, deadline), timeout)

@@ -13,10 +13,18 @@ from itertools import islice
 from typing import TypeVar
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
-from nebula.backup.cluster_access import LAST_TRY_S, ClusterAccess, TierPartition, is_transient, side_by_side
+from nebula.backup.cluster_access import (
+    LAST_TRY_S,
+    ClusterAccess,
+    PartitionSpans,
+    TierPartition,
+    is_transient,
+    side_by_side,
+)
 from nebula.backup.places import BackupBucket, Place
-from nebula.backup.schedule_cut import PartitionSpans, consistent_offsets
+from nebula.backup.schedule_cut import consistent_offsets
 from nebula.backup.tier_references import OffsetSpan, TierListing, clusters_in
+from nebula.backup.transaction_cut import after_committed
 from nebula.client import GroupRow, Node
 from nebula.client.core.acls import Acl
 from nebula.client.core.admin import Config
@@ -188,8 +196,9 @@ class BackupWriter:
             for name, (topic, _configs) in found.items()
         }
         tiered = self._list_tier(found)
-        self._ends_read_at = time.monotonic()
         offsets = self._cluster.available_offsets([each for row in partitions.values() for each in row])
+        offsets |= self._cut_transactions(offsets)
+        self._ends_read_at = time.monotonic()
         for spans in side_by_side(
             lambda name: self._cut_schedules(name, partitions, offsets), filter(target_of, found)
         ):
@@ -202,6 +211,21 @@ class BackupWriter:
             self.catalog.topics[name] = topic = replace(topic, id=self._folder(name, topic, configs))
             read = (tp for tp in partitions[name] if tp not in self._unread)
             self.left += sum(end - first for tp in read for first, end in self._uncopied(topic, tp))
+
+    def _cut_transactions(self, available: PartitionSpans) -> PartitionSpans:
+        """The offsets that include all transactions whose group offsets the backup has."""
+        try:
+            spans, held = after_committed(self._cluster, available) if available else ({}, [])
+        except ClientError as failed:
+            what = "a check that it has all records of committed transactions"
+            self.catalog.incomplete.append(["", f"{what} ({failed.text or failed.what})"])
+            return {}
+        for tp in held:
+            why = "an earlier transaction stays open there; see `nebula txn list`"
+            self.catalog.incomplete.append(
+                [tp.topic, f"committed transactions in {tp} from offset {spans[tp][1]} on ({why})"]
+            )
+        return spans
 
     def _cut_schedules(
         self, name: str, partitions: Mapping[str, list[TopicPartition]], available: PartitionSpans

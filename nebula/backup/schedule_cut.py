@@ -16,14 +16,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from nebula.backup.catalog import BackupFailed
-from nebula.backup.cluster_access import ClusterAccess, is_transient
+from nebula.backup.cluster_access import ClusterAccess, PartitionSpans, is_transient
 from nebula.errors.client import ClientError
 from nebula.model import Offset, TopicPartition
 from nebula.records.schedules import schedule_topic
 
-PartitionSpans = dict[TopicPartition, tuple[Offset, Offset]]
-TRIES, POLLS, PAUSE_S = 5, 20, 0.1
-"""Attempts, each of which reads the last stable offsets up to `POLLS` times, and the pause after a failure of either."""
+TRIES, STABLE_S = 5, 2.0
+"""Attempts, and the seconds for which each waits for the last stable offsets."""
 NO_DELIVERIES = 10**18
 """A serial number that no delivery follows."""
 
@@ -37,7 +36,7 @@ def consistent_offsets(cluster: ClusterAccess, target: str, partitions: Sequence
         try:
             return _attempt(cluster, target, partitions)
         except BackupFailed:
-            cluster.pause(POLLS * PAUSE_S / TRIES)
+            cluster.pause(STABLE_S / TRIES)
     return _attempt(cluster, target, partitions)
 
 
@@ -72,13 +71,10 @@ def _deliveries(cluster: ClusterAccess, target: str, after: int) -> dict[str, An
 
 def _stable_beyond(cluster: ClusterAccess, written: Mapping[TopicPartition, Offset]) -> PartitionSpans:
     """The offsets of the partitions, once no transaction is open before `written`. :raises BackupFailed: one stays open."""
-    for _ in range(POLLS):
-        spans = cluster.offsets(written)
-        held = [tp for tp, end in written.items() if spans[tp][1] < end]
-        if not held:
-            return spans
-        cluster.pause(PAUSE_S)
-    raise BackupFailed(f"a transaction stays open in {held[0]}")
+    spans = cluster.offsets_when_stable(written, STABLE_S)
+    if held := [tp for tp, end in written.items() if spans[tp][1] < end]:
+        raise BackupFailed(f"a transaction stays open in {held[0]}")
+    return spans
 
 
 def lowered(

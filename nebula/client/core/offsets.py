@@ -270,12 +270,14 @@ class Fetched(NamedTuple):
     aborted: Sequence[dict[str, int]]
 
 
-async def fetch_batches(cluster: Cluster, tp: TopicPartition, offset: Offset, size: int, deadline: float) -> Fetched:
+async def fetch_batches(
+    cluster: Cluster, tp: TopicPartition, offset: Offset, size: int, deadline: float, isolation: int = COMMITTED
+) -> Fetched:
     """Batches from the one with `offset` on, which lies before the partition's end: `size` bytes, unless the first is larger.
 
     :raises OffsetOutOfRange: the partition does not hold the offset. :raises ClientError: no batch came before the deadline.
     """
-    body = fetch_body({tp: offset}, size, size, COMMITTED) | {"max_wait_ms": 500}
+    body = fetch_body({tp: offset}, size, size, isolation) | {"max_wait_ms": 500}
     while not (found := await _fetched(cluster, tp, body, deadline)).data:  # a new leader, or a quota
         if cluster.loop.now >= deadline:
             raise TimedOut(f"{tp} returned no records from offset {offset}")

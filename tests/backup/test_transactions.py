@@ -1,0 +1,70 @@
+"""Backups of a broker that has open transactions."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+from nebula.backup import transaction_cut
+from nebula.backup.cluster_access import ClusterAccess
+from nebula.errors.client import TimedOut
+from tests.backup.test_backup import BackupCase, back_up, put_back, records
+
+
+class OpenTransactionTests(BackupCase):
+    """A transaction is open at the start of partition 0."""
+
+    def setUp(self):
+        super().setUp()
+        self.patch(transaction_cut, "MARKERS_S", 0.2)
+        self.client.create_topic("out", 2, 1)
+        self.open = self.enterContext(ExitStack())
+        first, self.second = (self.old.client(transactional_id=name) for name in "ab")
+        self.open.enter_context(first.transaction())
+        first.publish("out", None, "open", partition=0)
+
+    def commit_behind_it(self):
+        with self.second.transaction():
+            for partition in (0, 1):
+                self.second.publish("out", None, "committed", partition=partition)
+        next(self.client.consume("out"))
+
+    def test_the_backup_waits_for_it(self):
+        """Broken: a backup had only some records of a committed transaction, and its group offsets, so a restore lost output."""
+        self.commit_behind_it()
+        wait = ClusterAccess.offsets_when_stable
+
+        def commit_during_the_long_wait(cluster, written, seconds):
+            if seconds == transaction_cut.OPEN_S:
+                self.open.close()
+            return wait(cluster, written, seconds)
+
+        self.patch(ClusterAccess, "offsets_when_stable", commit_during_the_long_wait)
+        self.assertEqual(back_up(self.client, self.place).catalog.incomplete, [])
+        put_back(self.other, self.place)
+        self.assertEqual(sorted(records(self.other, "out")), [(0, 0), (0, 1), (1, 0)])
+
+    def test_it_stays_open(self):
+        """Broken: such a backup was reported as complete."""
+        self.commit_behind_it()
+        self.patch(transaction_cut, "OPEN_S", 0.2)
+        [[topic, what]] = back_up(self.client, self.place).catalog.incomplete
+        self.assertEqual(topic, "out")
+        self.assertIn("committed transactions in out-0 from offset 0 on", what)
+
+    def test_no_committed_transaction_is_behind_it(self):
+        """If this failed, every long transaction would delay a backup and make it fail."""
+        with self.assertRaises(KeyError), self.second.transaction():
+            self.second.publish("out", None, "aborted", partition=0)
+            raise KeyError
+        catalog = back_up(self.client, self.place).catalog
+        self.assertEqual((catalog.incomplete, catalog.records), ([], 0))
+
+    def test_the_check_fails(self):
+        """If this failed, an outage would end the whole backup, or one that was not checked would be reported as complete."""
+
+        def fail(*_arguments):
+            raise TimedOut("no response")
+
+        self.patch(ClusterAccess, "fetch_uncommitted", fail)
+        [[_topic, what]] = back_up(self.client, self.place).catalog.incomplete
+        self.assertEqual(what, "a check that it has all records of committed transactions (no response)")
