@@ -24,9 +24,9 @@ from twisted.logger import globalLogBeginner
 from tests.fuzzing.inputs import EXTREMES, Parser, mutated, stretched
 from tests.fuzzing.parsers import PARSERS
 
-SLOW_S, TRIES = 0.25, 4
-"""Processor time for one input that counts as a fault, if each try takes as long: work has to have a bound as well as memory. A single try
-may meet a collection of garbage, or a neighbour on the same core."""
+TRIES = 4
+"""An input is a fault if each try takes longer than `Parser.slow_s`: work has to have a bound as well as memory. A single try may meet a
+collection of garbage, or a neighbour on the same core."""
 MEMORY = 256 << 20
 """Bytes that an input may add to the process. One that wants more meets a MemoryError."""
 LONGEST = 2048
@@ -107,10 +107,10 @@ def fuzz(name: str, folder: Path, inputs: int, seed: int, guided: bool) -> None:
     def one(data: bytes) -> None:
         took = seconds(data)
         for _ in range(1, TRIES):
-            if took <= SLOW_S:
+            if took <= parser.slow_s:
                 return
             took = seconds(data)
-        if took > SLOW_S:
+        if took > parser.slow_s:
             faults.note(data, f"{took:.2f} s", "slow")
 
     globalLogBeginner.beginLoggingTo([], redirectStandardIO=False, discardBuffer=True)

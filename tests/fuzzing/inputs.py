@@ -27,6 +27,8 @@ class Parser(NamedTuple):
     """Valid inputs."""
     refusals: tuple[type[Exception], ...] = (NebulaError,)
     """How it refuses others."""
+    slow_s: float = 0.25
+    """Processor time for one input that counts as a fault. It should be five times that of the slowest valid input."""
 
     def attempt(self, data: bytes) -> None:
         """Parse an input. :raises Exception: the parser fails in a way that nobody expects."""

@@ -70,7 +70,8 @@ SCHEMAS = {
     "_schemas": Parser(stored, [key + b"\n" + (said or b"") for key, said in FOREIGN]),
     "avro": schemas("AVRO", [json.dumps(row[1]) for row in CHANGES["AVRO"]]),
     "json-schema": schemas("JSON", [json.dumps(each) for each in (TREE, *(row[1] for row in CHANGES["JSON"]))]),
-    "values": Parser(value, [b" " * 20 + b"\0\0\0\0\1\0\x08\x01\x12\x02\x08\x02", b"\1" * 17 + b"   \0"]),
+    # A long valid input holds 15,000 Protobuf messages, and each takes 10 µs.
+    "values": Parser(value, [b" " * 20 + b"\0\0\0\0\1\0\x08\x01\x12\x02\x08\x02", b"\1" * 17 + b"   \0"], slow_s=1.0),
     "records-by-http": Parser(
         lines, [b'{"key": "base64:/w==", "value": {"a": 1}, "headers": [["h", null]], "partition": 1, "timestamp": 5}']
     ),
