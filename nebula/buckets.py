@@ -35,6 +35,8 @@ TRANSFER_TIMEOUTS = 10
 LARGE_UPLOAD_BYTES = 128 << 10
 NODE_RETRIES = 5
 """How often a node repeats a request, which takes about a second. Stores respond with 500 and 503 in normal operation."""
+MAX_RETRY_PAUSE = timedelta(seconds=1)
+"""The pauses between retries are random. With a low maximum, their sum varies little."""
 RETRY_S = 60.0
 """A failed request is not repeated later than this after its first attempt."""
 PART_BYTES = 16 << 20
@@ -380,7 +382,7 @@ class S3Bucket:
         retry: Any = {
             "max_retries": self._retries,
             "retry_timeout": min(timeout, timedelta(seconds=RETRY_S)),
-            "backoff": {"init_backoff": timedelta(seconds=0.05), "max_backoff": timedelta(seconds=4), "base": 3},
+            "backoff": {"init_backoff": timedelta(seconds=0.05), "max_backoff": MAX_RETRY_PAUSE, "base": 3},
         }
         try:
             return S3Store(

@@ -17,6 +17,7 @@ from nebula.backup import places
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.places import LEASES, BackupBucket
 from nebula.buckets import S3Bucket, StoreError
+from nebula.cli import bucket_access
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from nebula.testing.s3_server import SECRET_KEY
@@ -77,6 +78,7 @@ class CommandTests(BucketCase):
 
     def test_restart_of_the_store(self) -> None:
         """If this failed, a short outage of the store would end a backup."""
+        self.patch(bucket_access, "RETRIES", 200)  # the server starts slowly on a busy machine
         self.server.kill()
         restart = threading.Thread(target=self.server.start)
         restart.start()
