@@ -63,6 +63,30 @@ class ConsumerTests(SynchronousTestCase):
         reader.seek(STARS, 9)
         self.assertEqual(drain(world, reader, 21), list(range(9, 30)))
 
+    def test_nothing_passes_a_corrupt_response(self) -> None:
+        """If this failed, a program would get the records behind a corrupt batch, and commit an offset past it."""
+        world = filled(3)
+        log, reader = world.logs["stars", 0], consumer(world)
+        for flipped in (1, 0):
+            world.run(1.0)
+            log.append(build_batch([(b"k", b"v", (), 2000)]))
+            log.batches[-1][-2] ^= flipped
+        world.run(1.0)
+        self.assertEqual(drain(world, reader, 3), [0, 1, 2])
+        for _ in range(3):
+            self.assertRaises(CorruptRecords, reader.poll)
+        self.assertEqual(reader.positions[STARS].done, 3)
+
+    def test_a_poll_takes_all_responses(self) -> None:
+        """If this failed, a program that polls less often than responses arrive would fall further and further behind."""
+        world = filled(3)
+        reader = consumer(world)
+        for _ in range(5):
+            world.run(1.0)
+            world.logs["stars", 0].append(build_batch([(b"k", b"v", (), 2000)]))
+        world.run(1.0)
+        self.assertEqual([[each.offset for each in reader.poll(6)] for _ in range(2)], [[0, 1, 2, 3, 4, 5], [6, 7]])
+
     def test_content(self) -> None:
         """If this failed, a record would not say where it is and what was published."""
         world = filled()

@@ -172,8 +172,11 @@ class Consumer:
         return error
 
     def _take(self, each: ReadPosition, records: list[Message], max_records: int, mark: bool) -> None:
+        """Add a partition's records. An iterator gets those of one response, which is as far as `take_back` reaches."""
         try:
             records += each.take(max_records - len(records), mark)
+            while mark and each.has_records and len(records) < max_records:
+                records += each.take(max_records - len(records), mark)
         except CorruptRecords as corrupt:
             each.error = corrupt
 

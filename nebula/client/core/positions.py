@@ -164,10 +164,11 @@ class ReadPosition:
     def take(self, max_records: int, mark: bool) -> list[Message]:
         """Return up to `max_records` records; they are decoded one response at a time. `mark` counts them as delivered to the program.
 
-        :raises CorruptRecords: the fetched batches are corrupt.
+        :raises CorruptRecords: the next response is corrupt. It stays the next one until a seek, so no position passes its records.
         """
         while self._at >= len(self._records) and self._chunks:
-            self._decode(self._chunks.popleft())
+            self._decode(self._chunks[0])
+            self.held -= len(self._chunks.popleft().data)
         taken = self._records[self._at : self._at + max_records]
         self._at += len(taken)
         if taken:
@@ -193,7 +194,6 @@ class ReadPosition:
             self.handed = self.taken = reached
 
     def _decode(self, chunk: Chunk) -> None:
-        self.held -= len(chunk.data)
         try:
             self._records = read(chunk.data, self.taken, self.tp, chunk.aborted)
         except InvalidBatch as bad:
