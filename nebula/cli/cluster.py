@@ -254,11 +254,41 @@ def fetch_report(
 
 
 def cluster_report(client: NebulaClient) -> Any:
-    """Return the report "cluster" of a registered node. A node with a new disk knows nothing of the cluster until it is registered."""
+    """Return the report "cluster", if possible of a node that reaches a majority.
+
+    An isolated node would blame the others, and a node with a new disk knows nothing of the cluster until it is registered.
+    """
     report = client.report("cluster")
-    if report is None or reporter_id(report):
+    if report is None:
         return report
-    return first_result(lambda node: fetch_report(client, "cluster", node.id, timeout=None), client.nodes()) or report
+    if not reporter_id(report):
+        return (
+            first_result(lambda node: fetch_report(client, "cluster", node.id, timeout=None), client.nodes()) or report
+        )
+    if _reaches_majority(report):
+        return report
+
+    def of_majority(node: Any) -> Any:
+        other = fetch_report(client, "cluster", node.id) if _is_listening((node.host, node.port)) else None
+        return other if other and _reaches_majority(other) else None
+
+    missing = {row["id"] for row in report["nodes"] if row["state"] != "up"}
+    return first_result(of_majority, [node for node in client.nodes() if node.id in missing]) or report
+
+
+def _is_listening(address: tuple[str, int]) -> bool:
+    """Whether a port accepts a connection. The client would retry a stopped node until its timeout."""
+    import socket
+
+    try:
+        socket.create_connection(address, REPORT_TIMEOUT_S / 2).close()
+    except OSError:
+        return False
+    return True
+
+
+def _reaches_majority(report: Any) -> bool:
+    return 2 * sum(row["state"] == "up" for row in report["nodes"]) > len(report["nodes"])
 
 
 def reporter_id(report: Any) -> int:

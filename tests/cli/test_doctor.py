@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.cli import cluster
 from nebula.cli.doctor import _fast_path, _unreached, consistent, lasting, settled_report, summary
 from nebula.cli.findings import Finding
 from nebula.client import NebulaClient
@@ -19,6 +21,31 @@ from tests.cli.live import Live
 def told(status: str, *states: str) -> dict[str, Any]:
     """A look at the cluster."""
     return {"verdict": {"status": status}, "nodes": [{"id": n, "state": state} for n, state in enumerate(states)]}
+
+
+class ReporterTests(SynchronousTestCase):
+    """Whose view of the cluster is shown."""
+
+    def reporter(self, views, listening=(1, 2, 3)):
+        """The node whose report is used if n1 responds first. `views` has the nodes that each one reaches."""
+
+        def report(_path, node=1, timeout=None):
+            rows = [{"id": n, "node": f"n{n}", "state": "up" if n in views[node] else "away"} for n in (1, 2, 3)]
+            return {"seen_from": f"n{node}", "nodes": rows}
+
+        self.patch(cluster, "_is_listening", lambda address: address[1] in listening)
+        nodes = [SimpleNamespace(id=n, host="", port=n) for n in (1, 2, 3)]
+        return cluster.cluster_report(SimpleNamespace(report=report, nodes=lambda: nodes))["seen_from"]
+
+    def test_an_isolated_node_does_not_speak_for_the_cluster(self) -> None:
+        """If this failed, `doctor` would blame the two nodes that work, and report an outage."""
+        self.assertIn(self.reporter({1: [1], 2: [2, 3], 3: [2, 3]}), ("n2", "n3"))
+
+    def test_the_first_report_stays_without_a_better_one(self) -> None:
+        """If this failed, `doctor` would wait for stopped nodes, or have no report when no majority exists."""
+        self.assertEqual(self.reporter({1: [1]}, listening=[1]), "n1")
+        self.assertEqual(self.reporter({1: [1], 2: [2], 3: [3]}), "n1")
+        self.assertEqual(self.reporter({1: [1, 2]}), "n1")
 
 
 class SteadyTests(SynchronousTestCase):
