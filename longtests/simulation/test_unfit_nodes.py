@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.fitness.checks import DEAD_DISK_S
-from tests.simulation.test_fitness import RowCase, cut, others
+from tests.simulation.test_fitness import RowCase, cut, failed, others
 from tests.simulator.cluster.member import NEVER
 from tests.simulator.cluster.partial import PartialFailureWorld, Prober
 from tests.simulator.cluster.scene import Scene
@@ -33,6 +33,48 @@ class RowTests(RowCase):
             self.assertEqual(leader.node.health.alive(), "")
             scene.wait("the node is not live", leader.node.health.alive, DEAD_DISK_S, every=100)
             scene.wait("the leadership returns", lambda: scene.leads(topic) == leader.name, 40.0, every=100)
+
+    def test_a_node_with_a_slow_disk_hands_over_and_does_not_count(self) -> None:
+        """If this failed, `doctor` would call a node safe to stop, although each write would then take seconds."""
+        with PartialFailureWorld(1) as scene:
+            topic = scene.create("t")
+            leader = scene.leader_of(topic)
+            scene.run_for(1.0)
+            leader.machine.files.latency_s = 3.0
+            self.taken_over(scene, topic, leader, "slow_syncs", 15.0)
+            scene.run_for(2.0)
+            report = scene.ask(scene.leader_of(topic), "cluster")
+            self.assertEqual(
+                report["verdict"]["text"], f"The disk of {leader.name} is slow: each fsync takes about 3 seconds."
+            )
+            self.assertEqual([row["node"] for row in report["nodes"] if row["may_stop"]], [leader.name])
+            leader.machine.files.latency_s = 0.0
+            scene.wait("the leadership returns", lambda: scene.leads(topic) == leader.name, 40.0, every=100)
+
+    def test_nodes_whose_disks_are_all_slow_stay_fit(self) -> None:
+        """If this failed, too much load would take all nodes out of their load balancer."""
+        with PartialFailureWorld(1) as scene:
+            scene.create("t")
+            scene.run_for(3.0)
+            for member in scene.members.values():
+                member.machine.files.latency_s = 1.5
+                member.node.data.log_syncs.synced_in_place([(1.5, 1)], None)
+            scene.run_for(10.0)
+            self.assertEqual([failed(each) for each in scene.members.values()], [[], [], []])
+            self.assertIn("is slow", scene.ask(scene.members["n1"], "cluster")["verdict"]["text"])
+            for member in scene.members.values():
+                member.machine.files.latency_s = 0.0
+
+    def test_one_long_sync_is_no_slow_disk(self) -> None:
+        """If this failed, a single pause of a busy disk would move all leaderships."""
+        with Scene() as scene:
+            topic = scene.create("t")
+            leader = scene.leader_of(topic)
+            hang_syncs(scene, leader, 4.5)
+            scene.writer.publish(topic)
+            for _ in range(10):
+                scene.run_for(1.0)
+                self.assertEqual(failed(leader), [])
 
 
 class CutLinkTests(SynchronousTestCase):

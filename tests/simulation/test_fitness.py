@@ -291,6 +291,17 @@ class DiagnosisTests(SynchronousTestCase):
         """If this failed, `doctor` would miss a cut link, or call the only node safe to stop that reaches both ends."""
         PartialFailureWorld(0, "cut_link").run()
 
+    def test_a_hung_peer_leaves_the_others_ready(self) -> None:
+        """If this failed, one hung node would make all nodes fail their readiness probes for ten seconds."""
+        with PartialFailureWorld(1) as scene:
+            scene.create("t", 3)
+            scene.run_for(3.0)
+            hung = controller_of(scene)
+            hung.machine.process.stand_still()
+            began = scene.clock.now
+            self.assertEqual(scene.ask(others(scene, hung)[0], "ready")["missing"], [])
+            self.assertLess(scene.clock.now - began, 2.5)
+
     def test_an_acknowledgement_in_flight_is_no_alarm(self) -> None:
         """If this failed, `doctor` would report a replica as catching up because it is a few milliseconds further away."""
         with PartialFailureWorld(1) as scene:

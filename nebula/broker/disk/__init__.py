@@ -8,5 +8,6 @@ acknowledged after it.
 - `system`: the interface to the operating system, real or simulated.
 - `commit`: one round of syncs for many requests, and the thread for files that no request waits for.
 - `descriptors`: which files are open. `space`: what happens on a full disk. `probe`: checks an idle disk.
+  `slow_syncs`: finds a slow disk.
 - `offline`: reads the files of a partition without a node, and changes nothing.
 """

@@ -22,6 +22,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from twisted.logger import Logger
 
+from nebula.broker.disk.slow_syncs import SlowSyncs
 from nebula.broker.disk.system import SYNCFS_FROM_FILES, SYSTEM, FileSystemSync, SyncFileSystem, System
 from nebula.broker.process.counters import Histogram
 from nebula.broker.process.jobs import ThreadedReactor
@@ -155,6 +156,7 @@ class GroupCommit:
         duplicates: int = 10_000,
         system: System = SYSTEM,
         is_disk_stalled: Callable[[], bool] = lambda: False,
+        slow_syncs: SlowSyncs | None = None,
     ) -> None:
         """`sync_system` makes durable all that was written to the file system of a descriptor; None: file by file.
 
@@ -162,6 +164,7 @@ class GroupCommit:
         """
         self._system = system
         self._is_disk_stalled = is_disk_stalled
+        self._slow_syncs = slow_syncs or SlowSyncs(system.monotonic)
         self._given_at: float | None = None
         """When the thread got the round that it has now."""
         self._sync = sync or system.files.fdatasync
@@ -241,6 +244,7 @@ class GroupCommit:
         for seconds, count in rounds:
             self.rounds += count
             self.timing.observe(seconds, count)
+            self._slow_syncs.observe(seconds, nbytes=mean_bytes)
             for _ in range(min(count, LATEST)):
                 self._expect(seconds, mean_bytes)
 
@@ -350,6 +354,7 @@ class GroupCommit:
         self.rounds += 1
         if current.files:
             self.timing.observe(current.seconds)
+            self._slow_syncs.observe(current.seconds, len(current.files), current.nbytes)
             if len(current.files) <= INLINE_FILES and current.nbytes < self._inline_bytes:
                 self._expect(current.seconds, current.nbytes)
         if self._failed is None and current.error is not None:

@@ -11,6 +11,7 @@ from nebula.broker.disk.commit import FileWorker, GroupCommit
 from nebula.broker.disk.descriptors import Descriptors, chosen, duplicates
 from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.probe import DiskProbe
+from nebula.broker.disk.slow_syncs import SlowSyncs
 from nebula.broker.disk.space import Space
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.counters import Sample
@@ -90,19 +91,23 @@ class DataDirectory:
         except StartRefused:
             self.release()
             raise
+        self.slow_syncs = SlowSyncs(system.monotonic)
         self.log_syncs = GroupCommit(
             reactor,
             sync_system=system.syncfs_from_now(path),
             duplicates=duplicates(system.allowed()),
             system=system,
             is_disk_stalled=self._is_stalled,
+            slow_syncs=self.slow_syncs,
         )
         """Sync rounds of the replicas' logs, and of the node's journal."""
-        self.ballot_syncs = GroupCommit(reactor, system=system, is_disk_stalled=self._is_stalled)
+        self.ballot_syncs = GroupCommit(
+            reactor, system=system, is_disk_stalled=self._is_stalled, slow_syncs=self.slow_syncs
+        )
         """Sync rounds of the journal of terms and votes."""
         self.background = FileWorker(reactor, failed, system)
         """Writes the files that no request waits for."""
-        self._probe = DiskProbe(reactor, self._lock.rewrite, failed, system)
+        self._probe = DiskProbe(reactor, self._lock.rewrite, failed, system, self.slow_syncs)
 
     @property
     def sync_age_s(self) -> float:

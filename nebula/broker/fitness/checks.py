@@ -15,6 +15,8 @@ from nebula.model import NodeName
 
 MAX_SYNC_AGE_S = 5.0
 """A loaded disk may take a second or two for a sync. Clients do not wait meanwhile, because the other replicas commit."""
+MAX_SLOW_SYNCS_S = 3.0
+"""For how long every sync may be slow (`disk/slow_syncs.py`)."""
 DEAD_DISK_S = 60.0
 """The age of a sync from which the node fails /healthz too, so that its supervisor restarts it."""
 MAX_REPAIRS = 2
@@ -32,6 +34,10 @@ class Observations(NamedTuple):
     is_disk_full: bool = False
     sync_age_s: float = 0.0
     """The age of the oldest unfinished sync."""
+    slow_sync_s: float = 0.0
+    """The duration of the latest sync, if all have been slow for `MAX_SLOW_SYNCS_S`; otherwise 0."""
+    has_faster_peer: bool = True
+    """Whether the latest sync of some peer was not slow."""
     repairs: int = 0
     """The replicas that were stopped by corruption or read errors, and wait for their repair."""
     metadata_lag_s: float = 0.0
@@ -74,6 +80,15 @@ def _syncs(seen: Observations) -> str:
     if seen.sync_age_s <= MAX_SYNC_AGE_S:
         return ""
     return f"The disk of {seen.node} hangs: an fsync has not returned within {span(seen.sync_age_s)}."
+
+
+def describe_slow(node: NodeName, seconds: float) -> str:
+    return f"The disk of {node} is slow: each fsync takes about {span(seconds)}."
+
+
+def _slow_syncs(seen: Observations) -> str:
+    # Too much load slows down all disks. If all nodes failed /readyz for it, a load balancer would cause an outage.
+    return describe_slow(seen.node, seen.slow_sync_s) if seen.slow_sync_s and seen.has_faster_peer else ""
 
 
 def _reads(seen: Observations) -> str:
@@ -123,6 +138,13 @@ SYNCS = FitnessCheck(
     is_persisting=False,
     hold_s=10.0,
 )
+SLOW_SYNCS = FitnessCheck(
+    name="slow_syncs",
+    finds=_slow_syncs,
+    advice="Check the disk of {node}: its load, its I/O limits and the output of `dmesg` there.",
+    is_persisting=False,
+    hold_s=10.0,
+)
 READS = FitnessCheck(
     name="reads",
     finds=_reads,
@@ -152,5 +174,5 @@ CLIENT_PORTS = FitnessCheck(
     advice="Check the firewall rules for {node}: let clients and the other nodes connect to its client ports.",
     hold_s=5.0,
 )
-CHECKS = {check.name: check for check in (DISK_SPACE, SYNCS, READS, LINKS, CLIENT_PORTS, METADATA, COMMITS)}
+CHECKS = {check.name: check for check in (DISK_SPACE, SYNCS, SLOW_SYNCS, READS, LINKS, CLIENT_PORTS, METADATA, COMMITS)}
 """All rows. A cause comes before its possible effects, which is also the order in which they are reported."""

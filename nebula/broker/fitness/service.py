@@ -15,9 +15,12 @@ from nebula.broker.fitness.checks import (
     DEAD_DISK_S,
     LINKS,
     MAX_COMMIT_WAIT_S,
+    MAX_SLOW_SYNCS_S,
+    SLOW_SYNCS,
     FitnessCheck,
     Observations,
     describe_blocked,
+    describe_slow,
 )
 from nebula.broker.fitness.client_ports import ClientPorts
 from nebula.broker.fitness.handover import ClusterFitness, Handover
@@ -100,11 +103,13 @@ class NodeFitness:
         return [(text, check.advice.format(node=self._me)) for check, text in self.failed.items() if check.advice]
 
     def problems(self) -> Iterator[tuple[NodeName, str, str]]:
-        """The node, finding and advice of this node's failed checks and blocked ports, and of the peers with faulty links to it."""
+        """The node, finding and advice of the faults of this node, even if all have them, and of peers with faulty links to it."""
         for text, advice in self.findings():
             yield self._me, text, advice
         if CLIENT_PORTS not in self.failed and (blocked := self.client_ports.blocked):
             yield self._me, describe_blocked(self._me, blocked), CLIENT_PORTS.advice.format(node=self._me)
+        if SLOW_SYNCS not in self.failed and (seconds := self._slow_sync_s()):
+            yield self._me, describe_slow(self._me, seconds), SLOW_SYNCS.advice.format(node=self._me)
         cuts = self._cuts()
         for name, status in self.links.statuses.items():
             if status.link_fault and self._me in cuts.get(name, ()):
@@ -133,7 +138,12 @@ class NodeFitness:
             self.links.unanswered,
             self.links.cut,
             self.failed.get(LINKS, ""),
+            bool(self._data.slow_syncs.latest_s),
         )
+
+    def _slow_sync_s(self) -> float:
+        slow = self._data.slow_syncs
+        return slow.latest_s if slow.lasting_s >= MAX_SLOW_SYNCS_S else 0.0
 
     # ── one round ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -172,6 +182,8 @@ class NodeFitness:
             self._me,
             is_disk_full=self._data.space.full,
             sync_age_s=self._sync_age_s,
+            slow_sync_s=self._slow_sync_s(),
+            has_faster_peer=not all(each.was_sync_slow for each in self.links.statuses.values()),
             repairs=len(self._repairs),
             metadata_lag_s=self._metadata_lag_s(elapsed),
             stalled=[replica.name for replica in stalled],

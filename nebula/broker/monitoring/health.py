@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from typing import Any
 
 from attrs import define
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -25,10 +26,13 @@ from nebula.model import GroupID, NebulaError, NodeName, Offset, Voter
 
 GRACE_S = 1.0
 """Seconds for a replica to reach its leader's earlier position. Under load some records are always in flight, which is not lag."""
+ELECTION_S = 2.0
+"""Seconds for the election of a hung leader's successor."""
 STEP_S = 0.05
 UNITS = 1
 """The work units of checking one replica. It really takes longer, but a starting node has few reactor turns to spare."""
 LOST_DISK = "its disk is new, and the vote belongs to the old disk"
+REPLACED = "it no longer leads them"
 FIRST_WARNING_S = 5.0
 WARN_EVERY_S = 60.0
 SHOWN = 5
@@ -222,17 +226,19 @@ class Health:
     async def _goals(self) -> tuple[dict[GroupID, Offset], list[str]]:
         """How far the leaders of the local replicas are, and what is known to be wrong.
 
-        While another node is restarted, its partitions have no leader for a moment, or one that has just gone. That is not this node's
-        fault, and counts only if it lasts.
+        While another node is restarted or hangs, its partitions have no leader for a moment, or one that has just gone. That is not
+        this node's fault, and counts only if it lasts.
         """
         goals: dict[GroupID, Offset] = {}
-        deadline = self._clock.seconds() + GRACE_S
+        deadline, may_extend = self._clock.seconds() + GRACE_S, True
         left = sorted(self._replicas.groups)  # the controller, group 0, is named first
         while True:
             await self._led(left, deadline)
             asks, leaderless = await self._leaders(left)
             silent = await self._ask(asks, goals)
             left = sorted([*leaderless, *(group for leader in silent for group in asks[leader])])
+            if may_extend and REPLACED in silent.values():
+                deadline, may_extend = self._clock.seconds() + ELECTION_S, False
             if not left or self._clock.seconds() >= deadline:
                 break
             await pause(self._clock, STEP_S)
@@ -279,19 +285,41 @@ class Health:
                 asks.setdefault(leader, []).append(group)
         return asks, leaderless
 
-    async def _ask(
-        self, asks: dict[NodeName, list[GroupID]], goals: dict[GroupID, Offset]
-    ) -> dict[NodeName, NebulaError]:
-        """Add the leaders' responses to `goals`. Return the leaders that did not respond, with the errors."""
-        silent: dict[NodeName, NebulaError] = {}
+    async def _ask(self, asks: dict[NodeName, list[GroupID]], goals: dict[GroupID, Offset]) -> dict[NodeName, str]:
+        """Add the leaders' responses to `goals`. Return the leaders that did not respond, with the reasons."""
+        silent: dict[NodeName, str] = {}
         for leader, groups in asks.items():
             try:
-                response = await self._links.call(leader, "ends", groups)
+                response = await self._while_leading(leader, groups, self._links.call(leader, "ends", groups))
             except NebulaError as gone:
-                silent[leader] = gone
+                silent[leader] = str(gone)
+            except CancelledError:
+                silent[leader] = REPLACED
             else:
                 goals.update({int(group): int(end) for group, end in response})
         return silent
+
+    async def _while_leading(self, leader: NodeName, groups: list[GroupID], call: Deferred[Any]) -> Any:
+        """Wait for a call's result, and cancel that when `leader` leads none of the groups. A call to a hung node takes ten seconds."""
+        led, result = list(groups), WaitList[Any]()
+        waiting = result.add()
+        call.addBoth(result.fire)
+
+        def check() -> None:
+            nonlocal timer
+            while led and self._cluster.live_leader(led[-1])[0] != leader:
+                led.pop()
+            if led:
+                timer = self._clock.callLater(STEP_S, check)
+            else:
+                waiting.cancel()
+
+        timer = self._clock.callLater(STEP_S, check)
+        try:
+            return await waiting
+        finally:
+            if timer.active():
+                timer.cancel()
 
     def _absent(self, replica: Replica) -> dict[str, str]:
         """The missing voters and the reason for each: the node must be started, or its old disk put back."""

@@ -226,7 +226,11 @@ def remedy(missing: Sequence[NodeSeen]) -> str:
             parts.append(f"Or remove {node.name}, which has no replicas: nebula members remove {node.name}.")
     parts += [f"Repair the network between {node.cut_from} and {node.name}, which is running." for node in cut]
     return " ".join(
-        [*rejected, *parts, *([f"Check the process and the network of {' and '.join(silent)}."] if silent else [])]
+        [
+            *rejected,
+            *parts,
+            *([f"Check the process, the disk and the network of {' and '.join(silent)}."] if silent else []),
+        ]
     )
 
 

@@ -53,9 +53,11 @@ class NodeStatus(NamedTuple):
     """The peers to which its links are cut."""
     link_fault: str
     """Its finding about its own links, if any. Its health report may be too large to cross them."""
+    was_sync_slow: bool
+    """Whether its latest sync was slow."""
 
 
-STATUS_FORM = (str, [str], int, bool, [str], [str], str)
+STATUS_FORM = (str, [str], int, bool, [str], [str], str, bool)
 _is_status = checker(STATUS_FORM)
 
 

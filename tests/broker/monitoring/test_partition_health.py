@@ -214,7 +214,7 @@ class VerdictTests(SynchronousTestCase):
         """Broken: a cluster that takes no records is said to work."""
         nodes = [NodeSeen("n1", "away", ended=True), NodeSeen("n2", "silent"), UP[2]]
         status, text, todo = self.said(nodes, health(n1=None, n2=None))
-        self.assertEqual((status, todo), ("bad", "Start n1. Check the process and the network of n2."))
+        self.assertEqual((status, todo), ("bad", "Start n1. Check the process, the disk and the network of n2."))
         self.assertEqual(
             text, "orders-3 has no leader, and cannot accept writes. n1 is unreachable, n2 is not responding."
         )

@@ -199,6 +199,10 @@ class PartialFailureWorld(Scene):
     def _hang(self, victim: Member) -> None:
         victim.machine.hang_syncs(FAULT_S)
 
+    def slow_disk(self, victim: Member, _other: Member) -> Fault:
+        victim.machine.files.latency_s = self.rng.uniform(1.1, 4.0)
+        return Fault((victim.name,))
+
     def delay(self, victim: Member, _other: Member) -> Fault:
         self.network.extra_delay[victim.machine.address] = 0.05
         return Fault()
@@ -226,4 +230,5 @@ FAULTS: tuple[Callable[..., Fault], ...] = (
     PartialFailureWorld.delay,
     PartialFailureWorld.slow_syncs,
     PartialFailureWorld.late_requests,
+    PartialFailureWorld.slow_disk,
 )
