@@ -7,10 +7,10 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from longtests.interop.java_tools import POMS, QUICK, classpath, jars
+from longtests.interop.java_tools import POMS, QUICK, VERSION, classpath, jars
 from longtests.tools import run
 
-STREAMS = "org.apache.kafka:kafka-streams:4.3.1"
+STREAMS = f"org.apache.kafka:kafka-streams:{VERSION}"
 
 
 def with_program(name: str, library: str = "") -> str:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import atexit
 import fcntl
 import os
+import re
+import shutil
 import struct
 import subprocess
 import tempfile
@@ -18,6 +20,8 @@ from typing import Any
 from longtests.tools import judged, need, run
 
 POMS = Path(__file__).parent / "java"
+(VERSION,) = re.findall(r"kafka-clients</artifactId><version>([^<]+)", (POMS / "pom.xml").read_text())
+"""The release of Apache Kafka that is the reference."""
 MARK = "complete"
 """Written last: a folder without it holds what an interrupted download left."""
 SERVER = "CommandServer"
@@ -28,18 +32,26 @@ QUICK = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 def jars() -> str:
     """The folder of the jars of Kafka's tools, clients and broker: $NEBULA_JARS, or in the temporary directory; filled on first use."""
     need("java")
-    folder = Path(os.environ.get("NEBULA_JARS") or Path(tempfile.gettempdir()) / "nebula-kafka")
+    folder = Path(os.environ.get("NEBULA_JARS") or Path(tempfile.gettempdir()) / f"nebula-kafka-{VERSION}")
     folder.mkdir(parents=True, exist_ok=True)
     wanted = (POMS / "pom.xml").read_text() + (POMS / f"{SERVER}.java").read_text()
     with open(folder / "lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         mark = folder / MARK
         if not mark.exists() or mark.read_text() != wanted:
+            _clear(folder)
             goal = ["dependency:copy-dependencies", f"-DoutputDirectory={folder}"]
             run(["mvn", "-q", "-B", "-f", str(POMS / "pom.xml"), *goal], seconds=300)
             _compile(folder)
             mark.write_text(wanted)
     return str(folder)
+
+
+def _clear(folder: Path) -> None:
+    """Remove the jars of another release, which would be on the class path too, and all that was built with them."""
+    for path in (folder / MARK, *folder.glob("*.jar"), *folder.glob("*.jsa")):
+        path.unlink(missing_ok=True)
+    shutil.rmtree(folder / "programs", ignore_errors=True)
 
 
 def _compile(folder: Path) -> None:

@@ -92,7 +92,7 @@ class DifferentialTests(SynchronousTestCase):
         accepted: dict[str, str] = {}
         for table in tables():
             accepted |= table.ACCEPTED
-            left_out = DIFFERS - getattr(table, "COMPARED", set())
+            left_out = (DIFFERS - getattr(table, "COMPARED", set())) | getattr(table, "IGNORED", set())
             for case in table.cases():
                 right = self.ask(self.judge.address, case, left_out)
                 ours = self.ask(self.nebula.client_address("n1"), case, left_out)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from kafka.protocol.broker_version_data import BROKER_API_VERSIONS
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.interop.group_stories import SUBSCRIPTION, TOPIC, Teller, assigned
@@ -13,6 +12,7 @@ from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
 from tests.interop.shared import fresh, shared
+from tests.wire.releases import KAFKA_4_4
 
 
 class GroupGotchaTests(SynchronousTestCase):
@@ -106,12 +106,11 @@ class GroupGotchaTests(SynchronousTestCase):
         self.assertTrue(row["configs"][0]["synonyms"])
 
     def test_37_no_version_that_kafka_has_not(self) -> None:
-        """Broken: clients that are told "this is Kafka 4.3" send versions that are not served."""
-        known = BROKER_API_VERSIONS[(4, 3)]
+        """Broken: clients that are told "this is Kafka 4.4" send versions that are not served."""
         for row in self.teller.client("").call(18, 3, {"client_software_name": "t", "client_software_version": "1"})[
             "api_keys"
         ]:
-            low, high = known[row["api_key"]]
+            low, high = KAFKA_4_4[row["api_key"]]
             self.assertLessEqual(row["max_version"], high, row)
             self.assertGreaterEqual(row["min_version"], low, row)
 

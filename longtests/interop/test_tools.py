@@ -29,7 +29,7 @@ class Base(SynchronousTestCase):
 
 
 class JavaTests(Base):
-    """Java 4.3.1. Each tool is a process of its own, as when a person runs it."""
+    """Java 4.4.0. Each tool is a process of its own, as when a person runs it."""
 
     def test_topics(self) -> None:
         """Broken: kafka-topics --describe fails, or shows leaders and replicas that are not there."""
@@ -52,17 +52,17 @@ class JavaTests(Base):
         """Broken: a tool that reads the cluster's age finds none, or a client takes it for one with transactions."""
         out = self.said("FeatureCommand", *self.at, "describe")
         levels = dict(re.findall(r"Feature: (\S+)\s.*FinalizedVersionLevel: (\S+)", out))
-        first = {f"{name}.version": "1" for name in ("group", "share", "streams", "kraft", "eligible.leader.replicas")}
-        kafka = {"metadata.version": "4.3-IV0", "transaction.version": "2", **first}
+        first = {f"{name}.version": "1" for name in ("group", "streams", "kraft", "eligible.leader.replicas")}
+        kafka = {"metadata.version": "4.4-IV0", "transaction.version": "2", "share.version": "2", **first}
         self.assertEqual(levels, {"nebula.level": str(NEWEST), **kafka})
 
     def test_updates_of_features(self) -> None:
         """If this failed, the last step of Kafka's upgrades would fail, or a protocol would be said to be off that goes on."""
-        self.assertIn(
-            "share.version was upgraded", self.said("FeatureCommand", *self.at, "upgrade", "--release-version", "4.3")
-        )
+        for release in ("4.3", "4.4-IV0"):
+            said = self.said("FeatureCommand", *self.at, "upgrade", "--release-version", release)
+            self.assertIn("share.version was upgraded", said)
         told = tool("FeatureCommand", *self.at, "disable", "--feature", "share.version", expect=1, alone=True)
-        self.assertIn("only supports versions 1-1", "".join(map(str, told)))
+        self.assertIn("only supports versions 2-2", "".join(map(str, told)))
 
     def test_hanging_transactions(self) -> None:
         """If this failed, an operator could not look for them at a node that follows in some partitions, or list ids by a pattern."""

@@ -272,9 +272,10 @@ def _feature_stays(f: Finding) -> bool:
     name, level = f.step.get("name"), f.step.get("level")
     if name == "kraft.version" and level <= 1 and "error" not in f.whole[1]:
         return True
-    return (
-        f.kafka is None and f.nebula == "INVALID_UPDATE_VERSION" and level < (2 if name == "transaction.version" else 1)
-    )
+    if (name, level) == ("share.version", 1) and not f.step.get("down") and "error" not in f.whole[1]:
+        return True  # an upgrade to the level of Kafka 4.3 changes nothing
+    current = 2 if name in ("transaction.version", "share.version") else 1
+    return f.kafka is None and f.nebula == "INVALID_UPDATE_VERSION" and level < current
 
 
 def _other_portion(f: Finding) -> bool:

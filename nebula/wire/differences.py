@@ -94,6 +94,8 @@ DIFFERENCES = (
             "This is rejected.", "Groups would lose their offsets."),
         Row("Feature levels can be lowered.",
             "This is rejected.", "Upgrades are controlled only by `nebula.level`."),
+        Row("An upgrade to a level below the current one is rejected.",
+            "An upgrade to the levels of Kafka 4.3 succeeds, and changes nothing.", "Scripts that name that release keep working."),
     )),
     Difference("mistakes", "Invalid requests", "", (
         Row("An invalid request often gets UNKNOWN_SERVER_ERROR, or no response.",
@@ -120,6 +122,12 @@ DIFFERENCES = (
             "They start at the beginning.", "No record is skipped."),
         Row("A dead letter that cannot be written is dropped.",
             "The letter [waits](queues.md), and its record stays unsettled.", "No record is lost."),
+    )),
+    Difference("streams", "Streams groups", "StreamsGroupHeartbeat StreamsGroupDescribe", (
+        Row("A member can be static.",
+            "A heartbeat with an instance ID is rejected.", "Static membership exists only in classic and consumer groups."),
+        Row("A group's description has the task offsets that its members report.",
+            "Task offsets are accepted and not kept.", "The assignor does not use them."),
     )),
     Difference("offsets out of range", "Offsets out of range", "Fetch", (
         Row("The error response has -1 for the log's start and end.",

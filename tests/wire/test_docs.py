@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from kafka.protocol.broker_version_data import BROKER_API_VERSIONS
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.kafka.reference import with_calls
+from tests.wire.releases import KAFKA_4_4
 
 DOCS = Path(__file__).parents[2] / "docs" / "protocol.md"
 ROW = re.compile(r"^\| (\d+) \| (\w+) \| (\d+)-(\d+) \|", re.M)
@@ -33,8 +33,8 @@ class DocsTests(SynchronousTestCase):
         self.assertEqual(DOCS.read_text(), with_calls(DOCS.read_text()))
 
     def test_a_real_release(self) -> None:
-        """If this failed, a client pinned to Kafka 4.3 would send a version that is not served (gotcha 37)."""
-        kafka = BROKER_API_VERSIONS[4, 3]
+        """If this failed, a client pinned to Kafka 4.4 would send a version that is not served (gotcha 37)."""
+        kafka = KAFKA_4_4
         self.assertEqual({key: served for key, served in wire.SERVED.items() if served != kafka.get(key, served)}, {})
 
     def test_what_is_missing(self) -> None:
@@ -42,4 +42,4 @@ class DocsTests(SynchronousTestCase):
         (said,) = re.findall(r"The unsupported API keys (.*?)\.$", DOCS.read_text(), re.M | re.S)
         numbers = re.findall(r"\b(\d+)(?:-(\d+))?(?=[,)])", re.sub(r"KIP-\d+", "", said))
         missing = {key for first, last in numbers for key in range(int(first), int(last or first) + 1)}
-        self.assertEqual(missing, {*BROKER_API_VERSIONS[4, 3], *TELEMETRY} - set(wire.SERVED))
+        self.assertEqual(missing, {*KAFKA_4_4, *TELEMETRY} - set(wire.SERVED))

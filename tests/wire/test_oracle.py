@@ -1,7 +1,7 @@
 """The codec against two others: kio, which knows every API of Kafka 4.3, and kafka-python, which knows 52 of them.
 
 They read what we encode, find the names and values that we wrote, and encode the same bytes again. And we read these bytes back as
-what we wrote.
+what we wrote. Neither has the versions that Kafka 4.4 added: `longtests.interop.test_message_definitions` covers those.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from tests.wire.bodies import ROUNDS, Message, decoded, encoded, random_body, served
+from tests.wire.releases import is_new_in_4_4
 
 KAFKA_PYTHON = {(kind.type, kind.API_KEY): kind for kind in ApiMessage.__subclasses__()}
 ONLY_KIO = {38, 39, 40, 41, 64, 68, 69, 76, 77, 78, 79, 88, 89, 90, 91, 92}
@@ -77,7 +78,8 @@ class OracleTests(SynchronousTestCase):
             for _ in range(ROUNDS):
                 body = random_body(rng, message)
                 raw = encoded(message, body)
-                self.assertEqual(kio_again(message, raw), raw, message)
+                if not is_new_in_4_4(*message[1:]):
+                    self.assertEqual(kio_again(message, raw), raw, message)
                 self.assertEqual(decoded(message, raw), (body, len(raw)), message)
 
     def test_against_kafka_python(self) -> None:
@@ -85,7 +87,7 @@ class OracleTests(SynchronousTestCase):
         rng = random.Random(8)
         for message in served():
             kind = KAFKA_PYTHON.get(message[:2])
-            if kind is None:
+            if kind is None or is_new_in_4_4(*message[1:]):
                 continue
             for _ in range(ROUNDS):
                 body = random_body(rng, message)

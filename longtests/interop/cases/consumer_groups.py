@@ -78,7 +78,8 @@ def cases() -> Iterator[Case]:
     yield "consumer: list", 16, 5, {"states_filter": [], "types_filter": ["consumer"]}
     body = {"group_ids": ["newer", "nobody", "g"], "include_authorized_operations": False}
     yield "consumer: describe", 69, 1, body
-    yield "consumer: delete", 42, 2, {"groups_names": ["newer"]}
+    for version in (2, 3):
+        yield f"consumer: delete v{version}", 42, version, {"groups_names": ["newer"]}
     yield beat("leave", member_epoch=-1)
     yield beat("leave again", member_epoch=-1)
     yield "consumer: describe the empty one", 69, 1, body

@@ -7,8 +7,11 @@ from typing import Any
 
 from longtests.interop.cases.base import Answers, Body, Case, batch, produce, topic
 
+FORMER = (("metadata.version", 30), ("share.version", 1))
+"""The levels of Kafka 4.3 that Kafka 4.4 has raised."""
 ACCEPTED: dict[str, str] = {
     "describe no name": "mistakes",
+    **{f"update {name!r} to {level} (1) v{version}": "guards" for name, level in FORMER for version in (0, 1, 2)},
 }
 COMPARED = {"topic_authorized_operations"}
 
@@ -75,7 +78,7 @@ def features() -> Iterator[Case]:
     for version in (0, 1, 2):
         for name, level, kind in (
             ("nobody", 1, 1), ("metadata.version", 99, 1), ("metadata.version", 0, 1), ("metadata.version", 30, 1),
-            ("metadata.version", 7, 3), ("", 1, 1),
+            ("metadata.version", 7, 3), ("", 1, 1), ("share.version", 1, 1), ("share.version", 2, 1), ("share.version", 3, 1),
         ):  # fmt: skip
             update = {"feature": name, "max_version_level": level, "upgrade_type": kind}
             body = {"timeout_ms": 1000, "feature_updates": [update], "validate_only": True}

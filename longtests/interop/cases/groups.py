@@ -53,7 +53,8 @@ def cases() -> Iterator[Case]:
     yield "fetch offsets v8", 9, 8, {"groups": groups}
     for version in (4, 5, 6):
         yield f"describe groups v{version}", 15, version, {"groups": ["simple", "nobody"]}
-    yield "delete groups", 42, 2, {"groups_names": ["nobody", "null", ""]}
+    for version in (2, 3):
+        yield f"delete groups v{version}", 42, version, {"groups_names": ["nobody", "null", ""]}
     gone = {"group_id": "nobody", "topics": [{"name": "judged", "partitions": [{"partition_index": 0}]}]}
     yield "delete offsets of nobody", 47, 0, gone
     yield "delete offsets", 47, 0, {**gone, "group_id": "simple"}

@@ -10,6 +10,8 @@ from longtests.interop.cases.consumer_groups import committed
 
 ACCEPTED = {
     "streams: describe the empty one": "waiting",
+    "streams: static": "streams",
+    "streams: v1: describe the task offsets": "streams",
 }
 BRIEF: dict[str, Any] = {
     "group_id": "streamed", "member_id": "m", "member_epoch": 0, "endpoint_information_epoch": 0, "instance_id": None, "rack_id": None,
@@ -90,8 +92,7 @@ def refused() -> Iterator[Case]:
     whole = joining(*COUNTS)
     for name, more in (
         ("no group", {"group_id": ""}), ("no member", {"member_id": ""}), ("no rack", {"rack_id": ""}),
-        ("no timeout", {"rebalance_timeout_ms": -1}), ("no topology", {"topology": None}), ("static", {"instance_id": "i"}),
-        ("task offsets", {"task_offsets": []}),
+        ("no timeout", {"rebalance_timeout_ms": -1}), ("no topology", {"topology": None}), ("no instance", {"instance_id": ""}),
         ("tasks", {"active_tasks": [{"subtopology_id": "0", "partitions": [0]}]}), ("some roles", {"standby_tasks": None}),
         ("warm-up", {"warmup_tasks": [{"subtopology_id": "0", "partitions": [0]}]}),
     ):  # fmt: skip
@@ -115,7 +116,7 @@ def cases() -> Iterator[Case]:
     yield "streams: make another", 19, 5, topic("streamed-3", num_partitions=3)
     for name in ("counts-repartition", "counts-changelog"):
         yield f"streams: make {name}", 19, 5, topic(name, num_partitions=2)
-    for group in ("streamed", "lacking", "unequal", "making"):
+    for group in ("streamed", "lacking", "unequal", "making", "static", "reporting"):
         yield f"streams: coordinator of {group}", 10, 3, {"key": group, "key_type": 0}
         yield tuned(group, initial_rebalance_delay_ms=0, assignment_interval_ms=0)
     yield from refused()
@@ -143,6 +144,27 @@ def cases() -> Iterator[Case]:
     yield "streams: describe the empty one", 89, 0, describe
     yield "streams: delete the empty one", 42, 2, {"groups_names": ["streamed"]}
     yield "streams: describe the deleted one", 89, 0, describe
+    yield beat("static", **joining(*COUNTS, group_id="static", instance_id="i"))
+    yield from version_1()
+
+
+def version_1() -> Iterator[Case]:
+    """What Kafka Streams 4.4 sends: task offsets, and requests for the topology's description (KIP-1331)."""
+    group = {"group_id": "reporting"}
+    yield "streams: v1: join", 88, 1, joining(*COUNTS, **group, task_offsets=[], task_end_offsets=[])
+    describe = {"group_ids": ["reporting", "nobody"], "include_authorized_operations": False}
+    for wanted in (False, True):
+        yield f"streams: v1: describe, {wanted}", 89, 1, {**describe, "include_topology_description": wanted}
+    offsets = [{"subtopology_id": "1", "partition": 0, "offset": 7}]
+    for version in (0, 1):
+        reported = at_epoch("v1: join", **group, task_offsets=offsets, task_end_offsets=offsets)
+        yield f"streams: v{version}: task offsets", 88, version, reported
+    yield "streams: v1: describe the task offsets", 89, 1, describe
+    warming = {**owning("0", 0), "warmup_tasks": [{"subtopology_id": "1", "partitions": [0]}]}
+    yield "streams: v1: a warm-up task", 88, 1, at_epoch("v1: join", **group, **warming)
+    yield "streams: v1: an epoch too high", 88, 1, at_epoch("v1: join", 1, **group)
+    yield "streams: v1: leave", 88, 1, {**BRIEF, **group, "member_epoch": -1}
+    yield "streams: v3: delete", 42, 3, {"groups_names": ["reporting"]}
 
 
 def spoken_of() -> Iterator[Case]:

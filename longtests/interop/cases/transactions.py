@@ -65,6 +65,7 @@ def cases() -> Iterator[Case]:
     yield from _refusals()
     yield from _older()
     yield from _newer()
+    yield from _by_topic_id()
 
 
 def _refusals() -> Iterator[Case]:
@@ -136,3 +137,40 @@ def _newer() -> Iterator[Case]:
     yield "v5: abort", 26, 5, by(me, 2, committed=False)
     yield "v5: go on after an error", 22, 5, lambda answers: begun(**_named(by(me, 3)(answers)))
     yield "v5: go on again", 22, 5, lambda answers: begun(**_named(by(me, 3)(answers)))
+
+
+def _by_topic_id() -> Iterator[Case]:
+    """TxnOffsetCommit 6 (KIP-1319), and version 5 for the error codes that differ."""
+    me, group = "by id", "transacted by id"
+    part = {"partition_index": 0, "committed_offset": 4, "committed_leader_epoch": -1, "committed_metadata": ""}
+
+    def commit(member: str = "", later: int = 0, *, known: bool = True, **more: Any) -> Callable[[Answers], Body]:
+        def body(answers: Answers) -> Body:
+            topic_id = answers["v6: the topic's id"]["topics"][0]["topic_id"]
+            topics = [{"name": "never-made", "topic_id": b"\1" * 16, "partitions": [part]}]
+            if known:
+                topics.append(
+                    {"name": TOPIC, "topic_id": topic_id, "partitions": [part, {**part, "partition_index": 9}]}
+                )
+            epoch = answers["v6: a member joins"]["member_epoch"] + later if member else -1
+            who = {"group_id": group, "generation_id": epoch, "member_id": member, "group_instance_id": None}
+            return by(me, **{**who, **more}, topics=topics)(answers)
+
+        return body
+
+    joining = {
+        "group_id": group, "member_id": "m", "member_epoch": 0, "instance_id": None, "rack_id": None, "rebalance_timeout_ms": 60_000,
+        "subscribed_topic_names": [], "subscribed_topic_regex": None, "server_assignor": None, "topic_partitions": [],
+    }  # fmt: skip
+    yield "v6: the topic's id", 3, 12, {"topics": [{"name": TOPIC}], "allow_auto_topic_creation": False}
+    yield "v6: a member joins", 68, 1, joining
+    yield f"{me} begins", 22, 5, begun(me)
+    yield "v6: only an unknown id", 28, 6, commit(known=False)
+    for version in (5, 6):
+        yield f"v{version}: offsets without a member", 28, version, commit()
+        yield f"v{version}: offsets of a member", 28, version, commit("m")
+        yield f"v{version}: offsets with a later member epoch", 28, version, commit("m", 1)
+        yield f"v{version}: offsets with an earlier member epoch", 28, version, commit("m", -1)
+        yield f"v{version}: offsets of an unknown member", 28, version, commit("x")
+        yield f"v{version}: offsets of an unknown group", 28, version, commit("m", group_id="never joined")
+    yield "v6: commit", 26, 5, by(me, committed=True)

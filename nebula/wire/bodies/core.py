@@ -10,6 +10,8 @@ from nebula.model import Buffer
 class ApiVersionsRequest(TypedDict, total=False):
     client_software_name: str  # v3+
     client_software_version: str  # v3+
+    cluster_id: str | None  # v5+
+    node_id: int  # v5+
 
 
 class ApiVersionsResponseApiKeys(TypedDict, total=False):

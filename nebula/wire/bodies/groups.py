@@ -264,6 +264,7 @@ class DeleteGroupsRequest(TypedDict, total=False):
 class DeleteGroupsResponseResults(TypedDict, total=False):
     group_id: str
     error_code: int
+    error_message: str | None  # v3+
 
 
 class DeleteGroupsResponse(TypedDict, total=False):

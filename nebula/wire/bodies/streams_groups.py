@@ -155,12 +155,14 @@ class StreamsGroupHeartbeatResponse(TypedDict, total=False):
     member_id: str
     member_epoch: int
     heartbeat_interval_ms: int
-    acceptable_recovery_lag: int
+    acceptable_recovery_lag_legacy: int  # v0-0
     task_offset_interval_ms: int
+    acceptable_recovery_lag: int  # v1+
     status: list[StreamsGroupHeartbeatResponseStatus] | None
     active_tasks: list[StreamsGroupHeartbeatResponseActiveTasks] | None
     standby_tasks: list[StreamsGroupHeartbeatResponseStandbyTasks] | None
     warmup_tasks: list[StreamsGroupHeartbeatResponseWarmupTasks] | None
+    topology_description_required: bool  # v1+
     endpoint_information_epoch: int
     partitions_by_user_endpoint: list[StreamsGroupHeartbeatResponsePartitionsByUserEndpoint] | None
 
@@ -168,6 +170,7 @@ class StreamsGroupHeartbeatResponse(TypedDict, total=False):
 class StreamsGroupDescribeRequest(TypedDict, total=False):
     group_ids: list[str]
     include_authorized_operations: bool
+    include_topology_description: bool  # v1+
 
 
 class StreamsGroupDescribeResponseTopicConfigs(TypedDict, total=False):
@@ -289,6 +292,48 @@ class StreamsGroupDescribeResponseMembers(TypedDict, total=False):
     is_classic: bool
 
 
+class StreamsGroupDescribeResponseNodes(TypedDict, total=False):
+    name: str
+    node_type: int
+    source_topics: list[str]
+    sink_topic: str | None
+    stores: list[str]
+    successors: list[str]
+
+
+class StreamsGroupDescribeResponseTopologyDescriptionSubtopologies(TypedDict, total=False):
+    subtopology_id: str
+    nodes: list[StreamsGroupDescribeResponseNodes]
+
+
+class StreamsGroupDescribeResponseSource(TypedDict, total=False):
+    name: str
+    node_type: int
+    source_topics: list[str]
+    sink_topic: str | None
+    stores: list[str]
+    successors: list[str]
+
+
+class StreamsGroupDescribeResponseProcessor(TypedDict, total=False):
+    name: str
+    node_type: int
+    source_topics: list[str]
+    sink_topic: str | None
+    stores: list[str]
+    successors: list[str]
+
+
+class StreamsGroupDescribeResponseGlobalStores(TypedDict, total=False):
+    source: StreamsGroupDescribeResponseSource
+    processor: StreamsGroupDescribeResponseProcessor
+
+
+class StreamsGroupDescribeResponseTopologyDescription(TypedDict, total=False):
+    subtopologies: list[StreamsGroupDescribeResponseTopologyDescriptionSubtopologies]
+    global_stores: list[StreamsGroupDescribeResponseGlobalStores]
+
+
 class StreamsGroupDescribeResponseGroups(TypedDict, total=False):
     error_code: int
     error_message: str | None
@@ -299,6 +344,9 @@ class StreamsGroupDescribeResponseGroups(TypedDict, total=False):
     topology: StreamsGroupDescribeResponseTopology | None
     members: list[StreamsGroupDescribeResponseMembers]
     authorized_operations: int
+    topology_description: StreamsGroupDescribeResponseTopologyDescription | None  # v1+
+    topology_description_status: int  # v1+
+    assignor_name: str | None  # v1+
 
 
 class StreamsGroupDescribeResponse(TypedDict, total=False):

@@ -97,7 +97,8 @@ class TxnOffsetCommitRequestPartitions(TypedDict, total=False):
 
 
 class TxnOffsetCommitRequestTopics(TypedDict, total=False):
-    name: str
+    name: str  # v0-5
+    topic_id: bytes  # v6+
     partitions: list[TxnOffsetCommitRequestPartitions]
 
 
@@ -118,7 +119,8 @@ class TxnOffsetCommitResponsePartitions(TypedDict, total=False):
 
 
 class TxnOffsetCommitResponseTopics(TypedDict, total=False):
-    name: str
+    name: str  # v0-5
+    topic_id: bytes  # v6+
     partitions: list[TxnOffsetCommitResponsePartitions]
 
 

@@ -1,9 +1,11 @@
 """Messages of the calls that nearly every client makes: versions, metadata, publishing, fetching, offsets."""
 
 TEXT = """
-request 18 ApiVersions 3 served 0-4
+request 18 ApiVersions 3 served 0-5
   client_software_name string 3+
   client_software_version string 3+
+  cluster_id string 5+ null 5+
+  node_id int32 5+ = -1
 response 18 ApiVersions 3
   error_code int16
   api_keys []

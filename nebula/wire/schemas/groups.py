@@ -159,13 +159,14 @@ response 16 ListGroups 3
     protocol_type string
     group_state string 4+
     group_type string 5+
-request 42 DeleteGroups 2 served 0-2
+request 42 DeleteGroups 2 served 0-3
   groups_names string[]
 response 42 DeleteGroups 2
   throttle_time_ms int32
   results []
     group_id string
     error_code int16
+    error_message string 3+ null 3+
 request 47 OffsetDelete 99 served 0
   group_id string
   topics []

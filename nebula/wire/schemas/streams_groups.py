@@ -1,7 +1,7 @@
 """Messages of the streams protocol of groups (KIP-1071)."""
 
 TEXT = """
-request 88 StreamsGroupHeartbeat 0 served 0
+request 88 StreamsGroupHeartbeat 0 served 0-1
   group_id string
   member_id string
   member_epoch int32
@@ -66,8 +66,9 @@ response 88 StreamsGroupHeartbeat 0
   member_id string
   member_epoch int32
   heartbeat_interval_ms int32
-  acceptable_recovery_lag int32
+  acceptable_recovery_lag_legacy int32 0
   task_offset_interval_ms int32
+  acceptable_recovery_lag int64 1+ = -1
   status [] null 0+
     status_code int8
     status_detail string
@@ -80,6 +81,7 @@ response 88 StreamsGroupHeartbeat 0
   warmup_tasks [] null 0+
     subtopology_id string
     partitions int32[]
+  topology_description_required bool 1+
   endpoint_information_epoch int32
   partitions_by_user_endpoint [] null 0+
     user_endpoint {}
@@ -91,9 +93,10 @@ response 88 StreamsGroupHeartbeat 0
     standby_partitions []
       topic string
       partitions int32[]
-request 89 StreamsGroupDescribe 0 served 0
+request 89 StreamsGroupDescribe 0 served 0-1
   group_ids string[]
   include_authorized_operations bool
+  include_topology_description bool 1+
 response 89 StreamsGroupDescribe 0
   throttle_time_ms int32
   groups []
@@ -168,4 +171,31 @@ response 89 StreamsGroupDescribe 0
           partitions int32[]
       is_classic bool
     authorized_operations int32 0+ = -2147483648
+    topology_description {} 1+ null 1+
+      subtopologies []
+        subtopology_id string
+        nodes []
+          name string
+          node_type int8
+          source_topics string[]
+          sink_topic string null 0+
+          stores string[]
+          successors string[]
+      global_stores []
+        source {}
+          name string
+          node_type int8
+          source_topics string[]
+          sink_topic string null 0+
+          stores string[]
+          successors string[]
+        processor {}
+          name string
+          node_type int8
+          source_topics string[]
+          sink_topic string null 0+
+          stores string[]
+          successors string[]
+    topology_description_status int8 1+
+    assignor_name string 1+ null 1+
 """

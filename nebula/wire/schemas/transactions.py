@@ -49,7 +49,7 @@ response 26 EndTxn 3
   error_code int16
   producer_id int64 5+ = -1
   producer_epoch int16 5+ = -1
-request 28 TxnOffsetCommit 3 served 0-5
+request 28 TxnOffsetCommit 3 served 0-6
   transactional_id string
   group_id string
   producer_id int64
@@ -58,7 +58,8 @@ request 28 TxnOffsetCommit 3 served 0-5
   member_id string 3+
   group_instance_id string 3+ null 3+
   topics []
-    name string
+    name string 0-5
+    topic_id uuid 6+
     partitions []
       partition_index int32
       committed_offset int64
@@ -67,7 +68,8 @@ request 28 TxnOffsetCommit 3 served 0-5
 response 28 TxnOffsetCommit 3
   throttle_time_ms int32
   topics []
-    name string
+    name string 0-5
+    topic_id uuid 6+
     partitions []
       partition_index int32
       error_code int16

@@ -81,6 +81,46 @@ class AnswerTests(SynchronousTestCase):
         self.node.cluster.state.level = SECOND
         self.assertEqual(self.update({"group.version": 1}), errors.INVALID_UPDATE_VERSION)
 
+    def api_versions(self, **ids: Any) -> Any:
+        return self.ask("ApiVersions", 5, {"client_software_name": "t", "client_software_version": "1", **ids})
+
+    def test_levels_of_kafka_4_4(self) -> None:
+        """If this failed, a tool would conclude that there are no dead letters, or that ACLs may name address ranges."""
+        levels = {row["name"]: row["max_version_level"] for row in self.api_versions()["finalized_features"]}
+        self.assertEqual((levels["share.version"], levels["metadata.version"]), (2, 31))
+        self.assertEqual(self.update({"share.version": 2, "metadata.version": 31}), 0)
+        for beyond in ({"share.version": 3}, {"metadata.version": 32}):
+            self.assertEqual(self.update(beyond), errors.INVALID_UPDATE_VERSION)
+        self.node.cluster.state.level = SECOND
+        self.assertNotIn("share.version", [row["name"] for row in self.api_versions()["finalized_features"]])
+
+    def test_levels_of_kafka_4_3(self) -> None:
+        """If this failed, a script that upgrades to Kafka 4.3 would fail, or dead letters would be said to be off."""
+        self.assertEqual(self.update({"share.version": 1, "metadata.version": 30}), 0)
+        for version, down in ((0, {"allow_downgrade": True}), (2, {"upgrade_type": 2}), (2, {"upgrade_type": 3})):
+            rows = [{"feature": "share.version", "max_version_level": 1, **down}]
+            answer = self.ask("UpdateFeatures", version, {"feature_updates": rows})
+            self.assertEqual(answer["error_code"], errors.INVALID_UPDATE_VERSION)
+
+    def test_a_misrouted_client(self) -> None:
+        """If this failed, a client would go on with another cluster or node that has taken over an address (KIP-1242)."""
+        described = self.ask("DescribeCluster", 1, {"include_cluster_authorized_operations": False})
+        cluster, node = described["cluster_id"], self.node.cluster.my_id
+        for cluster_id, node_id, code in (
+            (cluster, node, 0), (None, -1, 0),
+            (cluster, node + 1, errors.REBOOTSTRAP_REQUIRED), ("other", node, errors.REBOOTSTRAP_REQUIRED),
+            (cluster, -1, errors.INVALID_REQUEST), (None, node, errors.INVALID_REQUEST),
+        ):  # fmt: skip
+            answer = self.api_versions(cluster_id=cluster_id, node_id=node_id)
+            self.assertEqual((answer["error_code"], bool(answer["api_keys"])), (code, not code), (cluster_id, node_id))
+
+    def test_a_node_that_does_not_know_its_id(self) -> None:
+        """If this failed, a node that is still reading the controller's log would make clients drop all their connections."""
+        cluster = self.ask("DescribeCluster", 1, {"include_cluster_authorized_operations": False})["cluster_id"]
+        self.patch(self.node.cluster, "node_id", lambda _name: -1)
+        self.assertEqual(self.api_versions(cluster_id=cluster, node_id=7)["error_code"], 0)
+        self.assertEqual(self.api_versions(cluster_id="other", node_id=7)["error_code"], errors.REBOOTSTRAP_REQUIRED)
+
     def test_an_empty_list_of_configs(self) -> None:
         """If this failed, a client that has no null for its list would see a topic without configs."""
         asked = {"resources": [{"resource_type": 2, "resource_name": "t", "configuration_keys": []}]}

@@ -7,6 +7,7 @@ from typing import Any
 from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula import wire
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups.records import TOPIC
 from nebula.levels import SECOND
@@ -89,6 +90,37 @@ class StreamsCallsTests(SynchronousTestCase):
         self.assertEqual(
             self.ask("StreamsGroupDescribe", 0, DESCRIBE)["groups"][0]["error_code"], errors.GROUP_ID_NOT_FOUND
         )
+
+    def test_task_offsets(self) -> None:
+        """Broken: Kafka Streams 4.4 cannot join, because version 1 of its heartbeat always has task offsets."""
+        offsets = [{"subtopology_id": "0", "partition": 0, "offset": 7}]
+        joined = self.ask("StreamsGroupHeartbeat", 1, beat("a", 0, task_offsets=offsets, task_end_offsets=[]))
+        self.assertEqual(
+            (joined["error_code"], joined["task_offset_interval_ms"], joined["acceptable_recovery_lag"]),
+            (0, 60_000, 10_000),
+        )
+        self.assertFalse(joined.get("topology_description_required"))  # the client would call an API that is not served
+
+    def test_the_description_of_the_topology(self) -> None:
+        """Broken: a tool that asks for the description is told that it did not ask (KIP-1331)."""
+        self.beat("a", 0)
+        for wanted, status in ((False, 0), (True, 1)):
+            (group,) = self.ask("StreamsGroupDescribe", 1, {**DESCRIBE, "include_topology_description": wanted})[
+                "groups"
+            ]
+            self.assertEqual((group["topology_description_status"], group["assignor_name"]), (status, "sticky"))
+
+    def test_why_a_group_is_not_deleted(self) -> None:
+        """Broken: version 3 of DeleteGroups cannot be encoded, or has a message for a group that was deleted."""
+        self.beat("a", 0)
+        self.beat("a", 0, group_id="empty")
+        self.beat("a", -1, group_id="empty")
+        frame = b"".join(wire.encode_response(42, 3, 1, self.ask("DeleteGroups", 3, {"groups_names": ["g", "empty"]})))
+        kept, deleted = wire.decode_response(42, 3, memoryview(frame)[4:])[1]["results"]
+        self.assertEqual(
+            (kept["error_code"], deleted["error_code"], deleted["error_message"]), (errors.NON_EMPTY_GROUP, 0, None)
+        )
+        self.assertTrue(kept["error_message"])
 
     def test_a_topic_that_cannot_be_created(self) -> None:
         """Broken: an application waits for ever for its topics, and nobody says why."""

@@ -104,7 +104,8 @@ class TransactionTestCase(SynchronousTestCase):
             self.assertEqual(self.ask("AddOffsetsToTxn", 3, {**self.producer, "group_id": GROUP})["error_code"], 0)
         part = {"partition_index": 0, "committed_offset": offset, "committed_metadata": ""}
         body = {**self.producer, "group_id": GROUP, "generation_id": -1, "member_id": "", **more}
-        body["topics"] = [{"name": "t", "partitions": [part]}]
+        topic = {"topic_id": bytes.fromhex(self.node.cluster.topic("t").topic_id)} if version == 6 else {"name": "t"}
+        body["topics"] = [{**topic, "partitions": [part]}]
         answer = self.ask("TxnOffsetCommit", version or (5 if self.newer else 3), body)
         return answer["topics"][0]["partitions"][0]["error_code"]
 
@@ -403,6 +404,32 @@ class OffsetTests(TransactionTestCase):
         """If this failed, a member that slept through a rebalance would commit for partitions that another one reads (KIP-447)."""
         self.assertEqual(self.commit_offset(5, generation_id=3, member_id="m"), errors.ILLEGAL_GENERATION)
         self.assertEqual(self.commit_offset(5, producer_epoch=9), errors.INVALID_PRODUCER_EPOCH)
+
+    def test_by_topic_id(self) -> None:
+        """If this failed, an offset of a deleted topic would count for a new topic of its name (KIP-1319)."""
+        ids = [bytes.fromhex(self.node.cluster.topic("t").topic_id), b"\1" * 16]
+        part = {"partition_index": 0, "committed_offset": 5, "committed_metadata": ""}
+        topics = [{"topic_id": topic_id, "partitions": [part]} for topic_id in ids]
+        rows = self.ask("TxnOffsetCommit", 6, {**self.producer, "group_id": GROUP, "topics": topics})["topics"]
+        codes = {row["topic_id"]: row["partitions"][0]["error_code"] for row in rows}
+        self.assertEqual(codes, {ids[0]: 0, ids[1]: errors.UNKNOWN_TOPIC_ID})
+        self.assertEqual(self.offset(stable=True), (-1, errors.UNSTABLE_OFFSET_COMMIT))
+        self.end(version=5)
+        self.assertEqual(self.offset(stable=True), (5, 0))
+
+    def test_fencing_by_version(self) -> None:
+        """If this failed, a producer would get a code that it does not know, or could not tell a stale member from a missing group."""
+        for version, code in ((5, errors.ILLEGAL_GENERATION), (6, errors.GROUP_ID_NOT_FOUND)):
+            self.assertEqual(self.commit_offset(5, version=version, generation_id=3, member_id="m"), code)
+        epoch = self.ask("ConsumerGroupHeartbeat", 1, {
+            "group_id": GROUP, "member_id": "m", "member_epoch": 0, "instance_id": None, "rack_id": None, "rebalance_timeout_ms": 60_000,
+            "subscribed_topic_names": [], "subscribed_topic_regex": None, "server_assignor": None, "topic_partitions": [],
+        })["member_epoch"]  # fmt: skip
+        for version, code in ((5, errors.ILLEGAL_GENERATION), (6, errors.STALE_MEMBER_EPOCH)):
+            codes = [
+                self.commit_offset(5, version=version, generation_id=epoch + by, member_id="m") for by in (-1, 0, 1)
+            ]
+            self.assertEqual(codes, [code, 0, code])
 
     def test_the_group_stays(self) -> None:
         """If this failed, a tool would not find a group whose only commit was aborted, as it does with Kafka."""

@@ -57,6 +57,12 @@ from nebula.levels import CONSUMER_PROTOCOL, SHARE_GROUPS
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
 
+TASK_OFFSET_INTERVAL_MS, ACCEPTABLE_RECOVERY_LAG = 60_000, 10_000
+"""Kafka's values for how often a Streams instance reports its task offsets, and the lag at which a warm-up task has caught up."""
+TASK_ASSIGNOR = "sticky"
+"""Kafka's name for the only assignor of streams groups."""
+NOT_REQUESTED, NOT_STORED = 0, 1
+"""Statuses of a topology description (KIP-1331). Nebula stores none, like a Kafka broker without a plug-in for them."""
 NOT_YET = "Not all nodes of this cluster support the {} group protocol yet. Finish the upgrade, or set group.protocol=classic."
 GroupOfKind = TypeVar("GroupOfKind", bound=AssignedGroup[Any, Any, Any])
 
@@ -213,15 +219,13 @@ class AssignedGroupApi:
         return self._streams_response(response, group, body["endpoint_information_epoch"], caller)
 
     def _streams_asks(self, body: bodies.StreamsGroupHeartbeatRequest, caller: Caller) -> StreamsHeartbeat:
-        """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
+        """Convert the request to the group's heartbeat type, without its task offsets, which the assignor does not use.
+
+        :raises GroupError: it cannot be served.
+        """
         if not self.cluster.finalized(CONSUMER_PROTOCOL):
             raise GroupError(unsupported_code(self.cluster.caught_up), NOT_YET.format("streams"))
         topology = self._topology(body, caller)
-        for field, said in (("task_offsets", "TaskOffsets"), ("task_end_offsets", "TaskEndOffsets")):
-            if body.get(field) is not None:  # no release of Kafka accepts them yet
-                raise GroupError(errors.INVALID_REQUEST, f"{said} are not supported yet.")
-        if body["warmup_tasks"]:
-            raise GroupError(errors.INVALID_REQUEST, "WarmupTasks are not supported yet.")
         endpoint, tags = body["user_endpoint"], body["client_tags"]
         ask = StreamsHeartbeat(
             body["member_id"], body["member_epoch"], instance_id=body["instance_id"], rack=body["rack_id"],
@@ -268,6 +272,8 @@ class AssignedGroupApi:
             return body
         heartbeat_s = group.settings.heartbeat_s
         body["heartbeat_interval_ms"] = round(heartbeat_s * 1000)
+        body["task_offset_interval_ms"] = TASK_OFFSET_INTERVAL_MS
+        body["acceptable_recovery_lag"] = ACCEPTABLE_RECOVERY_LAG
         body["endpoint_information_epoch"] = group.endpoint_epoch
         if response.assigned is not None:
             body["active_tasks"] = task_rows(response.assigned, TaskRole.ACTIVE)
@@ -297,6 +303,10 @@ class AssignedGroupApi:
             return {
                 "topology": _described_topology(group),
                 "members": [_streams_member(group, member) for member in group.roster],
+                "topology_description_status": NOT_STORED
+                if body.get("include_topology_description")
+                else NOT_REQUESTED,
+                "assignor_name": TASK_ASSIGNOR,
             }
 
         return self._describe(body, caller, StreamsGroup, "streams", details)

@@ -1,7 +1,7 @@
 """The cluster APIs: versions, features, nodes, Raft quorums and coordinator lookup.
 
-Of the features (KIP-584), only Nebula's own, `nebula.level`, has several levels. Kafka's are fixed at their levels in
-Kafka 4.3.
+Of the features (KIP-584), only Nebula's own, `nebula.level`, has several levels. Each of Kafka's is fixed at the highest
+level of Kafka 4.4 whose promises Nebula keeps.
 """
 
 from __future__ import annotations
@@ -42,10 +42,12 @@ BROKERS, CONTROLLERS = 1, 2
 LEVEL = LEVEL_FEATURE
 """Which releases of Nebula work together in this cluster (`nebula.levels`)."""
 KAFKA_FEATURES = {
-    "metadata.version": (30, FIRST),  # clients and tools infer the broker's version from it
+    # Clients and tools infer the broker's version from it. This is 4.4-IV0: 4.4-IV1 promises ACLs for address ranges, and 4.4-IV2
+    # UnregisterController.
+    "metadata.version": (31, FIRST),
     "transaction.version": (2, TRANSACTIONS),  # Java's producer gets a new epoch with each transaction (KIP-890)
     "group.version": (1, CONSUMER_PROTOCOL),  # KIP-848
-    "share.version": (1, SHARE_GROUPS),  # KIP-932
+    "share.version": (2, SHARE_GROUPS),  # 1 is share groups (KIP-932), and 2 adds dead letters (KIP-1191)
     "streams.version": (1, CONSUMER_PROTOCOL),  # KIP-1071
     # These two mean nothing here, but `kafka-features upgrade --release-version` names them.
     "kraft.version": (1, FIRST),
@@ -54,6 +56,12 @@ KAFKA_FEATURES = {
 """By feature name: its only level, and the cluster level at which all nodes support it."""
 SUPPORTED = {LEVEL: (FIRST, NEWEST)} | {name: (level, level) for name, (level, _since) in KAFKA_FEATURES.items()}
 """Name -> lowest and highest level."""
+FORMER_LEVELS = {("metadata.version", 30), ("share.version", 1)}
+"""The levels that earlier releases reported. An upgrade to one succeeds and changes nothing, so that scripts which run
+`kafka-features upgrade --release-version 4.3` keep working.
+"""
+UPGRADE = 1
+"""The upgrade type of UpdateFeatures that allows no downgrade."""
 CONTROLLER_NAME = "__cluster_metadata"
 """Kafka's name for Raft group 0."""
 GROUP_KEY, TRANSACTION_KEY, SHARE_KEY = 0, 1, 2
@@ -81,6 +89,8 @@ class ClusterApi:
             names = (body["client_software_name"], body["client_software_version"])
             code = 0 if all(SOFTWARE.fullmatch(n) for n in names) else errors.INVALID_REQUEST
             caller.connection.software = names[0]
+        if version >= 5:
+            code = code or self._misrouted(body.get("cluster_id"), body.get("node_id", -1))
         if code:
             return {"error_code": code, "api_keys": []}
         return {
@@ -90,6 +100,18 @@ class ClusterApi:
             ],
             **self._features(version),
         }
+
+    def _misrouted(self, cluster_id: str | None, node_id: int) -> int:
+        """The error code for a client that meant to reach another cluster or node (KIP-1242), or 0.
+
+        An ID that this node does not know yet is not compared, because the client may be right.
+        """
+        if (cluster_id is None) != (node_id == -1):
+            return errors.INVALID_REQUEST
+        if cluster_id is None:
+            return 0
+        matches = self.identity.cluster in ("", cluster_id) and self.cluster.my_id in (-1, node_id)
+        return 0 if matches else errors.REBOOTSTRAP_REQUIRED
 
     def describe_cluster(
         self, body: bodies.DescribeClusterRequest, version: int, caller: Caller
@@ -167,7 +189,7 @@ class ClusterApi:
         self, body: bodies.UpdateFeaturesRequest, version: int, caller: Caller
     ) -> bodies.UpdateFeaturesResponse:
         """Handle UpdateFeatures atomically. Only Nebula's own feature has several levels."""
-        wanted = {update["feature"]: update["max_version_level"] for update in body["feature_updates"]}
+        wanted = {update["feature"]: _wanted_level(update) for update in body["feature_updates"]}
         refusal = next(filter(None, (self._refusal(name, level) for name, level in wanted.items())), None)
         if refusal is None and LEVEL in wanted and not body.get("validate_only"):
             try:
@@ -192,6 +214,13 @@ class ClusterApi:
         return (
             None if name in self._finalized() else f"{text} It requires the cluster's next level. Run: nebula upgrade"
         )
+
+
+def _wanted_level(update: bodies.UpdateFeaturesRequestFeatureUpdates) -> int:
+    """The level that an update asks for. An upgrade to a former level counts as one to the current level."""
+    name, level = update["feature"], update["max_version_level"]
+    is_upgrade = update.get("upgrade_type", UPGRADE) == UPGRADE and not update.get("allow_downgrade")
+    return SUPPORTED[name][0] if is_upgrade and (name, level) in FORMER_LEVELS else level
 
 
 @dataclass(eq=False, repr=False)

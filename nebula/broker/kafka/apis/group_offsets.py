@@ -1,7 +1,7 @@
 """The offset APIs of groups: OffsetCommit, OffsetFetch, OffsetDelete and TxnOffsetCommit.
 
-From version 10, the first two identify topics by ID. IDs are translated on the way in and out, so groups see only
-names. The partitions of an unknown ID get UNKNOWN_TOPIC_ID, and the rest of the request is served.
+From version 10, the first two identify topics by ID, and TxnOffsetCommit does from version 6. IDs are translated on the way in and
+out, so groups see only names. The partitions of an unknown ID get UNKNOWN_TOPIC_ID, and the rest of the request is served.
 
 Nebula's own tags `source_offset` and `writer` take the origin of a mirrored topic's offsets into a backup, and back.
 """
@@ -50,8 +50,10 @@ BY_ID = 10
 """The first version of OffsetCommit and OffsetFetch with topic IDs."""
 ADDS_SINCE = 5
 """First version whose clients leave it to the coordinator to add the offsets to the transaction (KIP-890)."""
+TXN_BY_ID = 6
+"""The first version of TxnOffsetCommit with topic IDs. It has the error codes of OffsetCommit version `BY_ID` (KIP-1319)."""
 BEFORE_IDS = 8
-"""The OffsetCommit version whose error codes apply."""
+"""The OffsetCommit version whose error codes apply to earlier versions of TxnOffsetCommit."""
 OFFSET_UNITS = 5
 """The cost of validating and encoding one offset, in `Pace` units."""
 
@@ -155,7 +157,7 @@ class OffsetApi:
                 for part in row["partitions"]
             )
             if not all(may_commit(member, tp, body["generation_id_or_member_epoch"]) for tp in partitions):
-                return self._refused(body, _stale(in_transaction=producer is not None))
+                return self._refused(body, _stale(version, in_transaction=producer is not None))
         topics = checked.topics
         group.offsets.wanted |= checked.any_known
         if not checked.offsets:
@@ -346,15 +348,34 @@ class OffsetApi:
         self, body: bodies.TxnOffsetCommitRequest, version: int, caller: Caller
     ) -> bodies.OffsetCommitResponse:
         """Handle TxnOffsetCommit. The response waits until the offsets are stored; they become visible when the transaction commits."""
+        topics = cast("list[bodies.OffsetCommitRequestTopics]", body["topics"])
+        if version < TXN_BY_ID:
+            return {"topics": await self._commit_in_transaction(body, topics, version, caller)}
+        known, strange = self._named(topics)
+        rows = await self._commit_in_transaction(body, known, version, caller)
+        for row, topic in zip(
+            rows, known, strict=True
+        ):  # the producer waits for every row, even of a topic deleted meanwhile
+            row["topic_id"] = topic["topic_id"]
+        return {"topics": rows + [parts()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in strange]}
+
+    async def _commit_in_transaction(
+        self,
+        body: bodies.TxnOffsetCommitRequest,
+        topics: list[bodies.OffsetCommitRequestTopics],
+        version: int,
+        caller: Caller,
+    ) -> list[bodies.OffsetCommitResponseTopics]:
+        """Add the offsets of `topics`, which have names, to the request's transaction. Returns one row for each topic."""
         name, producer = body["group_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
         named: bodies.OffsetCommitRequest = {
             "group_id": name, "generation_id_or_member_epoch": body.get("generation_id", -1),
             "member_id": body.get("member_id", ""), "group_instance_id": body.get("group_instance_id"),
-            "topics": cast("list[bodies.OffsetCommitRequestTopics]", body["topics"]),
+            "topics": topics,
         }  # fmt: skip
         rows = self._refused(named, 0)
         if all(row["error_code"] for topic in rows for row in topic["partitions"]):
-            return {"topics": rows}  # nothing joins the transaction
+            return rows  # nothing joins the transaction
         # Nothing may yield between the coordinator's consent and the append.
         checked = await self._checked(named, caller)
         try:
@@ -367,8 +388,8 @@ class OffsetApi:
             code = code_of(refused)
             if code == errors.PRODUCER_FENCED:  # clients do not expect this code from this API
                 code = errors.INVALID_PRODUCER_EPOCH
-            return {"topics": self._refused(named, known_code("TxnOffsetCommit", version, code))}
-        return {"topics": await self._commit(named, BEFORE_IDS, checked, producer)}
+            return self._refused(named, known_code("TxnOffsetCommit", version, code))
+        return await self._commit(named, BY_ID if version >= TXN_BY_ID else BEFORE_IDS, checked, producer)
 
 
 def _committing(
@@ -394,12 +415,12 @@ def _committing(
         )
     except GroupError as refused:
         stale = refused.kafka_code == errors.STALE_MEMBER_EPOCH
-        raise GroupError(_stale(in_transaction=in_transaction), str(refused)) if stale else refused from None
+        raise GroupError(_stale(version, in_transaction=in_transaction), str(refused)) if stale else refused from None
 
 
-def _stale(*, in_transaction: bool) -> int:
-    """The error code for a stale member epoch. Producers do not know about member epochs."""
-    return errors.ILLEGAL_GENERATION if in_transaction else errors.STALE_MEMBER_EPOCH
+def _stale(version: int, *, in_transaction: bool) -> int:
+    """The error code for a stale member epoch. Producers that name their topics do not know about member epochs."""
+    return errors.ILLEGAL_GENERATION if in_transaction and version < BY_ID else errors.STALE_MEMBER_EPOCH
 
 
 def refused_rows(body: bodies.OffsetCommitRequest, code: int) -> list[bodies.OffsetCommitResponseTopics]:

@@ -101,7 +101,7 @@ class StreamsHeartbeat(MemberHeartbeat[StreamsMember, StreamsTask]):
 
 def check_streams_heartbeat(ask: StreamsHeartbeat) -> None:
     """Validate a heartbeat as far as possible without the group. :raises GroupError: the request is invalid."""
-    if ask.instance_id is not None:  # Kafka's coordinators do not have static members here either
+    if ask.instance_id is not None:
         raise GroupError(errors.INVALID_REQUEST, "Static membership is not yet supported.")
     check_names(ask)
     if ask.epoch != JOINS:
