@@ -21,7 +21,7 @@ Place = tuple[str, int]
 BEATS = {"consumer": "ConsumerGroupHeartbeat", "share": "ShareGroupHeartbeat", "streams": "StreamsGroupHeartbeat"}
 DESCRIPTIONS = {
     "classic": ("DescribeGroups", 6), "consumer": ("ConsumerGroupDescribe", 1), "share": ("ShareGroupDescribe", 1),
-    "streams": ("StreamsGroupDescribe", 0),
+    "streams": ("StreamsGroupDescribe", 1),
 }  # fmt: skip
 OWN_CHOICE = (
     "group_epoch", "assignment_epoch", "member_epoch", "assignment", "target_assignment", "member_assignment", "member_metadata",
@@ -170,7 +170,7 @@ async def _turn(stage: Stage, member: Member) -> bool:
         else:
             member.error = code
         return code == 0
-    answer = await stage.call(BEATS[member.kind], int(member.kind != "streams"), _heartbeat(stage, member))
+    answer = await stage.call(BEATS[member.kind], 1, _heartbeat(stage, member))
     before = member.epoch, member.owned
     member.error, member.told = answer["error_code"], True
     if not member.error:
@@ -309,7 +309,7 @@ async def leave(stage: Stage, who: str = "m1", group: str = "g", for_good: bool 
         answer = await stage.call("LeaveGroup", 5, {**body, "members": [body]})
     else:
         body["member_epoch"] = -2 if member.instance and not for_good else -1
-        answer = await stage.call(BEATS[member.kind], int(member.kind != "streams"), body)
+        answer = await stage.call(BEATS[member.kind], 1, body)
     member.error = errors.UNKNOWN_MEMBER_ID
     await _become_classic(stage, group)
     return [error_name(code) for code in codes(answer)]
@@ -339,7 +339,7 @@ def _speaker(stage: Stage, who: str, group: str, epoch: int) -> Body:
 @step
 async def beat(stage: Stage, who: str = "m1", group: str = "g", kind: str = "classic", epoch: int = 1000) -> Any:
     """One heartbeat that is wrong in some way, or that comes late."""
-    call = ("Heartbeat", 4) if kind == "classic" else (BEATS[kind], int(kind != "streams"))
+    call = ("Heartbeat", 4) if kind == "classic" else (BEATS[kind], 1)
     return error_name((await stage.call(*call, _speaker(stage, who, group, epoch)))["error_code"])
 
 
@@ -358,7 +358,7 @@ async def commit(
     by = await producer(stage, inside)
     body |= by.named()
     first = await stage.ask("AddOffsetsToTxn", 3, body) if by.old and added else None
-    return [first, await stage.ask("TxnOffsetCommit", 3 if by.old else 5, body)]
+    return [first, await stage.ask("TxnOffsetCommit", 3 if by.old else 6 if v >= 10 else 5, body)]
 
 
 @step
@@ -378,7 +378,7 @@ async def delete_offsets(stage: Stage, group: str = "g", topic: str = "a", parti
 
 @step
 async def delete_group(stage: Stage, group: str = "g") -> Any:
-    return await stage.ask("DeleteGroups", 2, {"groups_names": [stage.name(group)]})
+    return await stage.ask("DeleteGroups", 3, {"groups_names": [stage.name(group)]})
 
 
 @step

@@ -152,6 +152,7 @@ def version_1() -> Iterator[Case]:
     """What Kafka Streams 4.4 sends: task offsets, and requests for the topology's description (KIP-1331)."""
     group = {"group_id": "reporting"}
     yield "streams: v1: join", 88, 1, joining(*COUNTS, **group, task_offsets=[], task_end_offsets=[])
+    yield "streams: v1: nothing new", 88, 1, at_epoch("v1: join", **group)
     describe = {"group_ids": ["reporting", "nobody"], "include_authorized_operations": False}
     for wanted in (False, True):
         yield f"streams: v1: describe, {wanted}", 89, 1, {**describe, "include_topology_description": wanted}

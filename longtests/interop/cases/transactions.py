@@ -160,7 +160,7 @@ def _by_topic_id() -> Iterator[Case]:
 
     joining = {
         "group_id": group, "member_id": "m", "member_epoch": 0, "instance_id": None, "rack_id": None, "rebalance_timeout_ms": 60_000,
-        "subscribed_topic_names": [], "subscribed_topic_regex": None, "server_assignor": None, "topic_partitions": [],
+        "subscribed_topic_names": ["never-made"], "subscribed_topic_regex": None, "server_assignor": None, "topic_partitions": [],
     }  # fmt: skip
     yield "v6: the topic's id", 3, 12, {"topics": [{"name": TOPIC}], "allow_auto_topic_creation": False}
     yield "v6: a member joins", 68, 1, joining

@@ -86,6 +86,8 @@ class StreamsCallsTests(SynchronousTestCase):
             [("g", "streams", "streams")],
         )
         self.assertEqual(self.beat("a", -1)["member_epoch"], -1)
+        (group,) = self.ask("StreamsGroupDescribe", 0, DESCRIBE)["groups"]
+        self.assertEqual((group["group_state"], group["assignment_epoch"]), ("Empty", group["group_epoch"]))
         self.assertEqual(self.ask("DeleteGroups", 2, {"groups_names": ["g"]})["results"][0]["error_code"], 0)
         self.assertEqual(
             self.ask("StreamsGroupDescribe", 0, DESCRIBE)["groups"][0]["error_code"], errors.GROUP_ID_NOT_FOUND

@@ -345,7 +345,8 @@ class AssignedGroupApi:
                 return {**row, **unknown, "error_code": code_of(refused), "error_message": str(refused)}
             if body["include_authorized_operations"]:
                 row["authorized_operations"] = self.authorizer.allowed(caller, Resource.GROUP, name)
-            epochs = {"group_epoch": group.epoch, "assignment_epoch": group.goal_epoch}
+            # No assignment is computed for an empty group, and none is pending.
+            epochs = {"group_epoch": group.epoch, "assignment_epoch": group.goal_epoch if group.live else group.epoch}
             return {**row, "group_state": group.state, **epochs, **found}
 
         return {"groups": [described(name) for name in body["group_ids"]]}

@@ -357,7 +357,7 @@ class OffsetApi:
             rows, known, strict=True
         ):  # the producer waits for every row, even of a topic deleted meanwhile
             row["topic_id"] = topic["topic_id"]
-        return {"topics": rows + [parts()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in strange]}
+        return {"topics": [parts()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in strange] + rows}
 
     async def _commit_in_transaction(
         self,
