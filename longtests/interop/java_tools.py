@@ -85,7 +85,7 @@ def java(
 
 
 def command(name: str, *arguments: str, tokens: str = "") -> list[str]:
-    """The command that runs ``org.apache.kafka.tools.NAME``, or another of Kafka's tools by its full name.
+    """The command that runs ``org.apache.kafka.tools.NAME``.
 
     :param tokens: a file with a token, which Java reads only when it is named here too.
     """
@@ -94,7 +94,7 @@ def command(name: str, *arguments: str, tokens: str = "") -> list[str]:
 
 
 def _full(name: str) -> str:
-    return name if name.startswith("kafka.") else f"org.apache.kafka.tools.{name}"
+    return f"org.apache.kafka.tools.{name}"
 
 
 class CommandServer:

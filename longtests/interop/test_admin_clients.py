@@ -159,7 +159,7 @@ class JavaTests(Stories):
         return tool(name, "--bootstrap-server", self.cluster.bootstrap, *arguments)[0].decode()
 
     def configs(self, topic: str, *arguments: str) -> str:
-        return self.run_tool("kafka.admin.ConfigCommand", "--entity-type", "topics", "--entity-name", topic, *arguments)
+        return self.run_tool("ConfigCommand", "--entity-type", "topics", "--entity-name", topic, *arguments)
 
     def grow(self, topic: str, count: int) -> None:
         self.run_tool("TopicCommand", "--alter", "--topic", topic, "--partitions", str(count))

@@ -13,7 +13,7 @@ from longtests.interop.java_tools import tool
 from nebula.testing.processes import eventually
 from tests.interop.shared import fresh, shared, wait_for_topic
 
-CONFIGS = "kafka.admin.ConfigCommand"
+CONFIGS = "ConfigCommand"
 """kafka-configs is still among the broker's own classes."""
 
 

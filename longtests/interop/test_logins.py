@@ -18,7 +18,7 @@ from nebula.testing.processes import ProcessCluster
 from tests.interop.shared import fresh, shared
 from tests.interop.test_tls_logins import files, token
 
-CONFIGS = "kafka.admin.ConfigCommand"
+CONFIGS = "ConfigCommand"
 LOGIN = Path(__file__).parent / "node" / "login.js"
 
 

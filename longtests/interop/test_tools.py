@@ -76,7 +76,7 @@ class JavaTests(Base):
         self.assertIn("SecurityDisabledException", "".join(map(str, rules)))
         self.assertIn("TransactionalId", self.said("TransactionsCommand", *self.at, "list"))
         users = ("--describe", "--entity-type", "users", "--entity-name", "somebody")
-        out, said = tool("kafka.admin.ConfigCommand", *self.at, *users, alone=True)
+        out, said = tool("ConfigCommand", *self.at, *users, alone=True)
         self.assertNotIn("Exception", out.decode() + said)
 
     def test_endpoints(self) -> None:

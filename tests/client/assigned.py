@@ -1,4 +1,4 @@
-"""What Java's assignors make of a table of groups, as they answered once (kafka-clients 4.3.1).
+"""What Java's assignors make of a table of groups, as they answered once (kafka-clients 4.4.0).
 
 ``python -m tests.client.assigned`` asks them again and renews the table; it needs a JDK and the jars of the interop tests.
 """

@@ -9,7 +9,6 @@ from longtests.interop.cases.base import Answers, Case, topic
 from longtests.interop.cases.consumer_groups import committed
 
 ACCEPTED = {
-    "streams: describe the empty one": "waiting",
     "streams: static": "streams",
     "streams: v1: describe the task offsets": "streams",
 }
@@ -153,6 +152,8 @@ def version_1() -> Iterator[Case]:
     group = {"group_id": "reporting"}
     yield "streams: v1: join", 88, 1, joining(*COUNTS, **group, task_offsets=[], task_end_offsets=[])
     yield "streams: v1: nothing new", 88, 1, at_epoch("v1: join", **group)
+    # Kafka describes the sizes of internal topics only after its next write.
+    yield "streams: v1: commit", 8, 9, committed(2, "m", "reporting", "streamed-in")
     describe = {"group_ids": ["reporting", "nobody"], "include_authorized_operations": False}
     for wanted in (False, True):
         yield f"streams: v1: describe, {wanted}", 89, 1, {**describe, "include_topology_description": wanted}
