@@ -30,7 +30,10 @@ QUICK = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 
 
 def jars() -> str:
-    """The folder of the jars of Kafka's tools, clients and broker: $NEBULA_JARS, or in the temporary directory; filled on first use."""
+    """The folder of the jars of Kafka's tools, clients and broker: $NEBULA_JARS, or in the temporary directory.
+
+    The folder is filled on first use, and again when pom.xml changes. Any jars that it had before are deleted.
+    """
     need("java")
     folder = Path(os.environ.get("NEBULA_JARS") or Path(tempfile.gettempdir()) / f"nebula-kafka-{VERSION}")
     folder.mkdir(parents=True, exist_ok=True)
