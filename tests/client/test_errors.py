@@ -22,8 +22,9 @@ HANDLED = {
     "FETCH_SESSION_TOPIC_ID_ERROR",
     "INVALID_FETCH_SESSION_EPOCH",
     "MEMBER_ID_REQUIRED",
+    "REBOOTSTRAP_REQUIRED",
 }
-"""Kafka's codes that no caller ever sees: the client goes on by itself."""
+"""Kafka's codes that no caller ever sees: the client goes on by itself, or does not send the field that causes them."""
 JOINS_AGAIN = {
     numbers.ILLEGAL_GENERATION, numbers.UNKNOWN_MEMBER_ID, numbers.REBALANCE_IN_PROGRESS, numbers.FENCED_INSTANCE_ID,
     numbers.FENCED_MEMBER_EPOCH, numbers.STALE_MEMBER_EPOCH,
