@@ -79,7 +79,7 @@ class MonitoringTests(ThreeNodes):
 
         eventually("Prometheus reads all nodes", answers)
         missing = queries()
-        # This series exists only while the object store fails and the disk fills up, which `tests.simulation.test_tiers` plays.
+        # This series exists only while the object store fails and the disk fills up, which `longtests.simulation.test_tier_rules` plays.
         self.assertIn(
             "nebula_tier_disk_full_seconds{", missing.pop("Upload delay: until the disk is full: {{instance}}")
         )

@@ -2,7 +2,7 @@
 
 from statistics import median
 
-from tests.simulation.test_deferred_syncs import PARTITIONS, SYNC_S, DeferredSyncCase
+from longtests.simulation.test_deferred_syncs import PARTITIONS, SYNC_S, DeferredSyncCase
 
 
 class DeferredSyncTests(DeferredSyncCase):

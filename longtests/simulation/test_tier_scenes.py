@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.simulation.test_tier_rules import TierCase
 from nebula.broker.control import assigned_replicas
-from tests.simulation.test_tiers import TierCase
 from tests.simulator.cluster.tiers import TieredWorld
 
 

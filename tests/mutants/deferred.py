@@ -11,7 +11,7 @@ from tests.mutants.mutation import Mutant
 
 
 def _by(name: str) -> tuple[Test]:
-    return (Test(f"simulation.test_deferred_syncs.DeferredSyncTests.{name}"),)
+    return (Test(f"simulation.test_deferred_syncs.DeferredSyncTests.{name}", suite="longtests"),)
 
 
 def _by_long(name: str) -> tuple[Test]:

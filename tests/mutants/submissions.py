@@ -9,7 +9,7 @@ from tests.mutants.mutation import Mutant
 
 
 def _by(name: str) -> tuple[Test]:
-    return (Test(f"simulation.test_fast_path.FastPathTests.{name}"),)
+    return (Test(f"simulation.test_fast_path.FastPathTests.{name}", suite="longtests"),)
 
 
 # fmt: off

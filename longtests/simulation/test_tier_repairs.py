@@ -9,6 +9,7 @@ from functools import partial
 from types import SimpleNamespace
 from unittest import mock
 
+from longtests.simulation.test_tier_rules import NOW_MS, TierCase
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.tiers import service
 from nebula.broker.tiers.partition import TieredPartition
@@ -17,7 +18,6 @@ from nebula.cluster.state import ClusterState
 from nebula.records.tier_metadata import DESCRIBE_UPLOADS_S, PartitionDescription
 from nebula.records.tier_objects import ObjectName, ObjectWriter
 from nebula.storage import NotLocal
-from tests.simulation.test_tiers import NOW_MS, TierCase
 from tests.simulator.cluster.bucket import URL, SimulatedBucket
 
 

@@ -5,11 +5,11 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.simulation.test_fast_path import fast_path_of
 from nebula import native
 from nebula.broker.replicas import attached_replicas, fast_path
 from nebula.storage.journal import NodeJournal
 from tests.native.test_functions import compiled_extension
-from tests.simulation.test_fast_path import fast_path_of
 from tests.simulator.cluster import reactor
 from tests.simulator.cluster.scene import Scene
 
