@@ -45,7 +45,7 @@ class RowTests(RowCase):
             scene.run_for(2.0)
             report = scene.ask(scene.leader_of(topic), "cluster")
             self.assertEqual(
-                report["verdict"]["text"], f"The disk of {leader.name} is slow: each fsync takes about 3 seconds."
+                report["verdict"]["text"], f"The disk of {leader.name} is slow: its latest fsync took 3.0 s."
             )
             self.assertEqual([row["node"] for row in report["nodes"] if row["may_stop"]], [leader.name])
             leader.machine.files.latency_s = 0.0

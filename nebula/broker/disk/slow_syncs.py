@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-SLOW_SYNC_S = 1.0
-"""The default election timeout. A node that needs longer to store its vote cannot complete an election."""
+SLOW_SYNC_S = 0.5
+"""Half of the default election timeout. A slower disk takes too long to store a vote, so elections that need it keep failing."""
 BYTES_PER_S, S_PER_FILE = 20e6, 0.01
 """The allowance for the size of a sync round. A spinning disk is faster."""
 

@@ -15,7 +15,7 @@ from nebula.model import NodeName
 
 MAX_SYNC_AGE_S = 5.0
 """A loaded disk may take a second or two for a sync. Clients do not wait meanwhile, because the other replicas commit."""
-MAX_SLOW_SYNCS_S = 3.0
+MAX_SLOW_SYNCS_S = 4.0
 """For how long every sync may be slow (`disk/slow_syncs.py`)."""
 DEAD_DISK_S = 60.0
 """The age of a sync from which the node fails /healthz too, so that its supervisor restarts it."""
@@ -83,7 +83,7 @@ def _syncs(seen: Observations) -> str:
 
 
 def describe_slow(node: NodeName, seconds: float) -> str:
-    return f"The disk of {node} is slow: each fsync takes about {span(seconds)}."
+    return f"The disk of {node} is slow: its latest fsync took {seconds:.1f} s."
 
 
 def _slow_syncs(seen: Observations) -> str:

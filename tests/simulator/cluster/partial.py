@@ -200,7 +200,7 @@ class PartialFailureWorld(Scene):
         victim.machine.hang_syncs(FAULT_S)
 
     def slow_disk(self, victim: Member, _other: Member) -> Fault:
-        victim.machine.files.latency_s = self.rng.uniform(1.1, 4.0)
+        victim.machine.files.latency_s = self.rng.uniform(0.6, 3.0)
         return Fault((victim.name,))
 
     def delay(self, victim: Member, _other: Member) -> Fault:
