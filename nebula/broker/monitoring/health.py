@@ -17,6 +17,7 @@ from nebula.broker.disk.space import DiskSpace
 from nebula.broker.fitness.service import NodeFitness
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.process.counters import Sample
+from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
@@ -301,25 +302,21 @@ class Health:
 
     async def _while_leading(self, leader: NodeName, groups: list[GroupID], call: Deferred[Any]) -> Any:
         """Wait for a call's result, and cancel that when `leader` leads none of the groups. A call to a hung node takes ten seconds."""
-        led, result = list(groups), WaitList[Any]()
-        waiting = result.add()
-        call.addBoth(result.fire)
+        led, waiting = list(groups), Deferred[Any]()
+        call.chainDeferred(waiting)
 
-        def check() -> None:
-            nonlocal timer
+        def check(_late: float) -> None:
             while led and self._cluster.live_leader(led[-1])[0] != leader:
                 led.pop()
-            if led:
-                timer = self._clock.callLater(STEP_S, check)
-            else:
+            if not led:
                 waiting.cancel()
 
-        timer = self._clock.callLater(STEP_S, check)
+        timer = Repeated(self._clock, check, lambda: STEP_S)
+        timer.start()
         try:
             return await waiting
         finally:
-            if timer.active():
-                timer.cancel()
+            timer.stop()
 
     def _absent(self, replica: Replica) -> dict[str, str]:
         """The missing voters and the reason for each: the node must be started, or its old disk put back."""
