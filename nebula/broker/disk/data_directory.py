@@ -115,7 +115,7 @@ class DataDirectory:
         return max(self.log_syncs.age_s, self.ballot_syncs.age_s, self._probe.age_s)
 
     def _is_stalled(self) -> bool:
-        return self.sync_age_s >= STALLED_S
+        return self.sync_age_s >= STALLED_S or bool(self.slow_syncs.latest_s)
 
     def tick(self) -> None:
         """Probe the disk if it has been idle. Called about once a second."""

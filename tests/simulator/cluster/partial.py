@@ -200,8 +200,9 @@ class PartialFailureWorld(Scene):
         victim.machine.hang_syncs(FAULT_S)
 
     def slow_disk(self, victim: Member, _other: Member) -> Fault:
+        """The node may be reported as not responding, because its event loop waits for the syncs of a truncation."""
         victim.machine.files.latency_s = self.rng.uniform(0.6, 3.0)
-        return Fault((victim.name,))
+        return Fault((victim.name,), is_silent=True)
 
     def delay(self, victim: Member, _other: Member) -> Fault:
         self.network.extra_delay[victim.machine.address] = 0.05
