@@ -44,6 +44,8 @@ class CatalogTopic:
     """Each partition's start offset and end offset."""
     epochs: dict[str, int] = field(default_factory=dict)
     """The leader epoch of each partition's last batch, by partition number. It shows whether the cluster still has that batch."""
+    sealed_from: dict[str, Offset] = field(default_factory=dict)
+    """By partition number, the offset from which its chunks are sealed (see `chunk_files`). Releases before 0.4.0 ignore it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +133,7 @@ class Catalog:
                     row["configs"],
                     [(first, end) for first, end in row["partitions"]],
                     row.get("epochs", {}),
+                    row.get("sealed_from", {}),
                 )
                 for name, row in fields.pop("topics").items()
             }

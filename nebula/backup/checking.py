@@ -9,7 +9,8 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed
-from nebula.backup.making import ChunkName, chunks, moments, readable
+from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed
+from nebula.backup.making import moments, readable
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.tier_references import (
     ChunkRange,
@@ -97,6 +98,9 @@ def whole_batches(
             if not placed or not crc_ok(batch):
                 why = why or f"{chunk.name} is corrupt at byte {where}"
                 continue
+            if isinstance(chunk, ChunkName) and not header.count:  # it seals the chunk
+                behind = behind if why else header.end_offset
+                continue
             if why:
                 lost(Gap(behind, header.base_offset, why))
             behind, why = header.end_offset, ""
@@ -105,6 +109,8 @@ def whole_batches(
         why = why or f"{chunk.name} is corrupt: {corrupt}"
     except OSError as error:
         why = f"{chunk.name} cannot be read: {error.strerror or error}"
+    if isinstance(chunk, ChunkName) and chunk.is_sealed and behind < chunk.end:
+        why = why or f"{chunk.name} is truncated at byte {size}"
     if why:
         lost(Gap(behind, chunk.end, why))
 
@@ -194,6 +200,7 @@ def inventory(store: Place) -> Inventory:
     every = moments(store)
     for catalog in readable(store, every, faults):
         tier = tier or TierListing(store, catalog.cluster)
+        mark_sealed(copied, catalog)
         for name, topic in catalog.topics.items():
             objects = tier.usable(catalog, name)
             ranges |= {(topic.id[:ID_DIGITS], number): row for number, row in objects.items()}

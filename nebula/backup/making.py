@@ -13,6 +13,7 @@ from itertools import islice
 from typing import TypeVar
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
+from nebula.backup.chunk_files import ChunkName, after_unsealed, chunks, sealed
 from nebula.backup.cluster_access import (
     LAST_TRY_S,
     ClusterAccess,
@@ -61,33 +62,10 @@ RESTORING = "nebula.restoring"
 TIERED = "remote.storage.enable"
 TOPIC_SOURCE, NODE_SOURCE, CLUSTER_SOURCE, GROUP_SOURCE = 1, 2, 3, 8
 """Where a config's value comes from, as Kafka numbers it."""
-CHUNK_NAME = re.compile(r"topics/([0-9a-f]+)/(\d+)/(\d+)-(\d+)\.batches")
 CATALOG_NAME = re.compile(r"catalogs/(.+)\.json")
 MOMENT = "%Y-%m-%dT%H-%M-%SZ"
 LISTED = re.compile(r"\d{4}-\d\d(-\d\dT\d\d(-\d\d(-\d\dZ?)?|:\d\d:\d\dZ))?")
 """A moment as `nebula backup list` writes it, or its beginning. It is in UTC."""
-
-
-class ChunkName:
-    """One chunk's name, taken apart."""
-
-    __slots__ = ("end", "first", "name", "partition", "topic")
-
-    def __init__(self, topic: str, partition: int, first: Offset, end: Offset) -> None:
-        self.topic, self.partition, self.first, self.end = topic, partition, first, end
-        self.name = f"topics/{topic}/{partition}/{first:020}-{end:020}.batches"
-
-
-def chunks(names: Iterable[str]) -> dict[tuple[str, int], list[ChunkName]]:
-    """The chunks of each partition, in order; by topic id and number."""
-    found: dict[tuple[str, int], list[ChunkName]] = {}
-    for name in names:
-        if parts := CHUNK_NAME.fullmatch(name):
-            chunk = ChunkName(parts[1], int(parts[2]), int(parts[3]), int(parts[4]))
-            found.setdefault((chunk.topic, chunk.partition), []).append(chunk)
-    for row in found.values():
-        row.sort(key=lambda chunk: chunk.first)
-    return found
 
 
 def made_at(store: Place) -> list[str]:
@@ -540,6 +518,7 @@ class BackupWriter:
             try:
                 for number in range(len(topic.partitions)):
                     tp = TopicPartition(name, number)
+                    topic.sealed_from[str(number)] = self._sealed_from(topic, tp)
                     if tp in self._unread:
                         self._carry_over(topic, tp)
                     else:
@@ -551,6 +530,16 @@ class BackupWriter:
                 del self.catalog.topics[name]
                 self.catalog.tier_ends.pop(name, None)
         self._store.write(f"catalogs/{self._made}.json", self.catalog.encode())
+
+    def _sealed_from(self, topic: CatalogTopic, tp: TopicPartition) -> Offset:
+        """The offset from which a partition's chunks are sealed. Those of an interrupted backup are read to find that out."""
+        first = end = 0
+        previous = self._previous_copy(topic, tp)
+        if previous is not None and (previous.id == topic.id or tp in self._unread):
+            end = previous.partitions[tp.partition][1]
+            first = previous.sealed_from.get(str(tp.partition), end)
+        unknown = (chunk for chunk in self._chunks.get((topic.id, tp.partition), ()) if chunk.end > end)
+        return max(first, after_unsealed(self._store, unknown))
 
     def _check_uncompacted(self, name: str, topic: CatalogTopic) -> None:
         """Report a schedule topic whose records after the backup's end may have replaced earlier ones before these were copied."""
@@ -642,7 +631,7 @@ class BackupWriter:
 
     def _keep(self, chunk: ChunkName, data: bytearray) -> None:
         if chunk.end > chunk.first:
-            self._store.write(chunk.name, bytes(data))
+            self._store.write(chunk.name, sealed(bytes(data), chunk.end))
         data.clear()
 
 

@@ -17,8 +17,9 @@ from typing import Any, NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, Gap, batches_between, listed, merged
+from nebula.backup.chunk_files import chunks, mark_sealed
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
-from nebula.backup.making import RESTORING, TIERED, WAS_MIRRORED, chunks
+from nebula.backup.making import RESTORING, TIERED, WAS_MIRRORED
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.schedule_reconciliation import TargetCopy, reconcile
 from nebula.backup.state_writer import StateWriter
@@ -87,6 +88,7 @@ class Restorer:
         self._latest = latest
         self._configs = dict(configs or {})
         self._copied = chunks(store.names())
+        mark_sealed(self._copied, catalog)
         self._tier = TierListing(store, catalog.cluster)
         self._ranges: dict[tuple[str, int], list[ObjectRange]] = {}
         """The offsets that are in the tier, by topic id and partition."""

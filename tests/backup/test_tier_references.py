@@ -14,7 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup import restoring, tier_references
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, Gap, batches_between, checked, inventory, merged
-from nebula.backup.making import ChunkName, chunks, moments, thin_out
+from nebula.backup.chunk_files import ChunkName, chunks
+from nebula.backup.making import moments, thin_out
 from nebula.backup.places import BackupBucket
 from nebula.backup.restoring import PARTITIONS_AT_ONCE, Restorer, TopicToRestore
 from nebula.backup.tier_recovery import restore_plan

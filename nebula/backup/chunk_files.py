@@ -1,0 +1,73 @@
+"""The names of chunks, and how a truncated chunk is recognized.
+
+A chunk is *sealed* if its last batch reaches the end offset in its name. Where the last offsets have no record, such as those of
+transaction markers, an empty batch covers them. Releases before 0.4.0 read that batch, but do not write it. So a catalog says which chunks
+are sealed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+
+from nebula.backup.catalog import Catalog
+from nebula.backup.places import Place
+from nebula.model import InvalidBatch, Offset
+from nebula.records.batch import walk
+from nebula.records.compaction import filler
+
+CHUNK_NAME = re.compile(r"topics/([0-9a-f]+)/(\d+)/(\d+)-(\d+)\.batches")
+
+
+class ChunkName:
+    """One chunk's name, taken apart."""
+
+    __slots__ = ("end", "first", "is_sealed", "name", "partition", "topic")
+
+    def __init__(self, topic: str, partition: int, first: Offset, end: Offset) -> None:
+        self.topic, self.partition, self.first, self.end = topic, partition, first, end
+        self.name = f"topics/{topic}/{partition}/{first:020}-{end:020}.batches"
+        self.is_sealed = False
+        """Whether a catalog says that the chunk is sealed."""
+
+
+def chunks(names: Iterable[str]) -> dict[tuple[str, int], list[ChunkName]]:
+    """The chunks of each partition, in order; by topic id and number."""
+    found: dict[tuple[str, int], list[ChunkName]] = {}
+    for name in names:
+        if parts := CHUNK_NAME.fullmatch(name):
+            chunk = ChunkName(parts[1], int(parts[2]), int(parts[3]), int(parts[4]))
+            found.setdefault((chunk.topic, chunk.partition), []).append(chunk)
+    for row in found.values():
+        row.sort(key=lambda chunk: chunk.first)
+    return found
+
+
+def _reaches(data: bytes, end: Offset) -> bool:
+    return any(header.end_offset >= end for _at, header in walk(data))
+
+
+def sealed(data: bytes, end: Offset) -> bytes:
+    """The content of a sealed chunk with these batches."""
+    return data if _reaches(data, end) else data + filler(end - 1, end, 0)
+
+
+def after_unsealed(store: Place, row: Iterable[ChunkName]) -> Offset:
+    """Read chunks that any release may have written, and return the end of the last one that is not sealed, or 0."""
+
+    def is_sealed(chunk: ChunkName) -> bool:
+        try:
+            return _reaches(store.read(chunk.name), chunk.end)
+        except (InvalidBatch, OSError):  # `check` reports these in any case
+            return True
+
+    return max((chunk.end for chunk in row if not is_sealed(chunk)), default=0)
+
+
+def mark_sealed(copied: Mapping[tuple[str, int], Sequence[ChunkName]], catalog: Catalog) -> None:
+    """Set `is_sealed` of the chunks of a catalog's partitions."""
+    for topic in catalog.topics.values():
+        for number, (_first, end) in enumerate(topic.partitions):
+            first = topic.sealed_from.get(str(number), end)
+            for chunk in copied.get((topic.id, number), ()):
+                chunk.is_sealed = first <= chunk.first and chunk.end <= end
