@@ -187,11 +187,17 @@ class BackupFile:
             if not self._members:
                 raise BackupFailed(f"{self.path} is not a tar file: {wrong}") from wrong
 
+    def is_cut_off(self) -> bool:
+        """Whether the last complete member is not followed by the two zero blocks that end a tar file."""
+        return bool(self._members) and self._bytes_at(self._end, 2 * BLOCK) != bytes(2 * BLOCK)
+
     def names(self) -> list[str]:
         return sorted(self._members)
 
     def read(self, name: str) -> bytes:
-        at, size = self._members[name]
+        return self._bytes_at(*self._members[name])
+
+    def _bytes_at(self, at: int, size: int) -> bytes:
         with open(self.path, "rb") as file:
             file.seek(at)
             return file.read(size)

@@ -34,13 +34,17 @@ def backup() -> None:
 
 
 def _open(place: str, keys_file: str | None, use_role: bool) -> Place:
-    from nebula.backup.places import BackupBucket, place_at
+    from nebula.backup.places import BackupBucket, BackupFile, place_at
 
     if is_url(place):
         return BackupBucket(bucket_at(place, keys_file, use_role))
     if keys_file or use_role:
         raise click.UsageError(f"{place} is not a bucket. Write s3://BUCKET/PREFIX, or remove the --s3 options")
-    return place_at(place)
+    found = place_at(place)
+    if isinstance(found, BackupFile) and found.is_cut_off():
+        why = "either a `nebula backup create` has not finished, or the file has lost its end with the newest restore points"
+        click.echo(f"warning: {place} is truncated: {why}", err=True)
+    return found
 
 
 @click.command()

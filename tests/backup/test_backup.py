@@ -12,7 +12,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.backup.catalog import BackupFailed
+from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import checked
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.making import BackupWriter, catalogs, chosen, thin_out
@@ -345,6 +345,17 @@ class PlaceTests(SynchronousTestCase):
 
 
 class TarFileTests(SynchronousTestCase):
+    def test_a_lost_end_is_reported(self):
+        """If this failed, a truncated file would pass for a whole one, and an older restore point for the newest."""
+        path = os.path.join(mkdtemp(), "kept.tar")
+        self.addCleanup(shutil.rmtree, os.path.dirname(path))
+        for made in ("2026-01-01T00-00-00Z", "2026-01-02T00-00-00Z"):
+            place_at(path).write(f"catalogs/{made}.json", Catalog(made, "cluster").encode())
+        self.assertEqual(nebula("backup", "check", path).err, "0 batches verified\n")
+        for size in (1600, 1100, 1024):  # in the second member's data, in its header, and before it
+            os.truncate(path, size)
+            self.assertIn(f"warning: {path} is truncated", nebula("backup", "check", path).err)
+
     def test_cut_off(self):
         """Broken: after an interruption the file could not be added to, or a half member would count."""
         path = os.path.join(mkdtemp(), "kept.tar")
