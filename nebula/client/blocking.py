@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
 from nebula.client.base import BaseClient, BaseRecords
 from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, without_traceback
 from nebula.client.core.batches import Published
+from nebula.client.core.group import GroupConsumer
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
@@ -60,6 +61,9 @@ class Records(BaseRecords, ClosedByWith):
     """
 
     def __iter__(self) -> Iterator[Message]:
+        # `yield from` closes its iterator when the caller's loop fails, and does not pass the exception. That must not commit the record.
+        if isinstance(self._consumer, GroupConsumer) and self._consumer.commit_on_close:
+            return iter(self.__next__, None)
         return self
 
     def __next__(self) -> Message:

@@ -433,6 +433,19 @@ class ThreadTests(Contract, TestCase):
         self.assertRaises(NoSuchTopic, client.consume, "ordres")
         self.assertEqual(said, ["there is no topic 'ordres'; waiting up to 1 s for it (topic_wait)"])
 
+    def test_commit_on_close_in_a_generator(self: Any) -> None:
+        """If this failed, the record on which a generator's caller has failed would be committed, and so be lost."""
+        self.other.publish_many("out", [("k", "good"), ("k", "bad")])
+
+        def orders() -> Any:
+            with self.other.consume("out", group="g", commit_on_close=True) as records:
+                yield from records
+
+        generator = orders()
+        self.assertEqual([next(generator).text(), next(generator).text()], ["good", "bad"])
+        generator.close()  # as when an exception ends the caller's loop
+        self.assertEqual(sum(self.other.group_offsets("g").values()), 1)
+
 
 class AsyncioTests(Contract, TestCase):
     """`nebula.client.aio.Client`."""

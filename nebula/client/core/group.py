@@ -123,7 +123,7 @@ class GroupConsumer(Consumer):
         self._start = start
         self._reset = reset
         self._auto_commit = auto_commit
-        self._commit_on_close = commit_on_close
+        self.commit_on_close = commit_on_close
         self._listener = listener
         self._end_earlier = end_earlier
         """Ends the open transaction of this client's predecessor, which may hold the group's offsets back."""
@@ -488,10 +488,10 @@ class GroupConsumer(Consumer):
         if not last or not self._auto_commit or self.closed is not None:
             return
         # A loop that has let go of its consumer may have ended with an exception, which the program has caught since.
-        if self._commit_on_close and not self.dropped:
+        if self.commit_on_close and not self.dropped:
             for each in last:
                 each.done = each.handed
-        elif self._commit_on_close is not False:
+        elif self.commit_on_close is not False:
             self._cluster.environment.warn(
                 f"{self._name} will receive the last record or batch again, because it was not committed before closing. If it is "
                 "finished, call commit() first, or use `with client.consume(…, commit_on_close=True)`. False hides this warning"
