@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import is_dataclass
 from functools import partial
@@ -89,7 +90,9 @@ class Handler:
                     raise
                 raise WorkerFault from failed
             result = self._function(value, record) if self._with_record else self._function(value)
-        if result is not None and hasattr(result, "__await__"):
+        if self._host.blocks and isinstance(result, Future):
+            result.result()
+        elif result is not None and hasattr(result, "__await__"):
             if self._host.blocks:
                 getattr(result, "close", int)()
                 raise WorkerFault from refused("handler", self._function, ASYNC_HANDLER)
@@ -335,7 +338,7 @@ class WorkerMethods(SchemaMethods):
         rules of `dead_letters`. SIGTERM, Ctrl-C, cancelling and `close` stop the worker, and wait for the running handlers.
 
         :param handler: takes a record. With `into`, it takes the decoded value, or the value and the record. The blocking client calls
-            it in threads, and the other two await its result.
+            it in threads, and waits for a future that it returns. The other two await its result.
         :param concurrency: the maximum number of handlers that run at the same time.
         :param order: which records run one after the other: those with the same "key", those of a "partition", or None. "auto" is "key"
             in a consumer group, and None in a queue.

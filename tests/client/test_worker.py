@@ -279,6 +279,18 @@ class MistakeTests(WithBroker, SynchronousTestCase):
         (letter,) = self.other.consume("new", until_end=True)
         self.assertIn(b"CancelledError", dict(letter.headers)["dead.traceback"])
 
+    def test_a_future(self):
+        """If this failed, a record would count as finished although the `publish_later` that its handler returns has failed."""
+        self.other.publish("in", "k", "v")
+
+        def handle(_record):
+            self.stop.set()
+            return self.other.publish_later("in-dead", "k", "x" * 30_000)
+
+        with self.assertRaises(RecordTooLarge):
+            self.other.run(handle, "in", group="g", errors=(), stop=self.stop)
+        self.assertFalse(any(self.other.group_offsets("g").values()))
+
     def test_timeout(self):
         """If this failed, a worker with a timeout would not end, or would end before it has its records."""
         self.other.publish_many("in", [(None, "0"), (None, "1")])
