@@ -175,8 +175,7 @@ class Mirrors:
         if self._file is None:
             return f"{self._me} has no sources file. Start every node with --sources-file"
         if name not in self._file.sources:
-            known = ", ".join(self._file.sources) or "none"
-            return f"the sources file of {self._me} has no source {name!r}. It has: {known}"
+            return f"the sources file of {self._me} {self._file.why_absent(name)}"
         return f"the mirror has not started on {self._me} yet"
 
     # ── operators' commands ─────────────────────────────────────────────────────────────────────────────────────────

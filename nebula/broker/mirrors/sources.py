@@ -70,8 +70,23 @@ class SourcesFile:
         self._path = path
         self._named: list[str] = []
         self.sources: dict[str, MirrorSource] = {}
-        self._watched = WatchedFiles(path, lambda: [path, *self._named], self._read)
+        self._error = ""
+        self._watched = WatchedFiles(path, lambda: [path, *self._named], self._reload)
         self.tick = self._watched.tick
+
+    def why_absent(self, name: str) -> str:
+        """Why `sources` lacks a name, as the end of a sentence about the file."""
+        if self._error:
+            return f"was changed, but cannot be used: {self._error}"
+        return f"has no source {name!r}. It has: {', '.join(self.sources) or 'none'}"
+
+    def _reload(self) -> None:
+        self._error = ""
+        try:
+            self._read()
+        except StartRefused as refused:
+            self._error = str(refused).removeprefix("NEB-1206 sources_file: ")
+            raise
 
     def _read(self) -> None:
         try:

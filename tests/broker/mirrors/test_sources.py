@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -53,6 +54,16 @@ class SourcesFileTests(SynchronousTestCase):
         (self.folder / name).touch(0o600)
         (self.folder / name).write_bytes(data)
         return str(self.folder / name)
+
+    def test_a_mistake_in_a_changed_file(self) -> None:
+        """If this failed, `mirror create` would deny that the file has a source that was just added to it with a mistake."""
+        file = SourcesFile(self.write("sources.toml", BROKERS.encode()))
+        for added, expected in (("[new]", "brokers is missing"), ("", "has no source 'new'. It has: old")):
+            self.write("sources.toml", (BROKERS + added).encode())
+            with mock.patch("nebula.broker.trust.watched_files.CHECK_INTERVAL_S", 0):
+                file.tick()
+            self.assertEqual(list(file.sources), ["old"])
+            self.assertIn(expected, file.why_absent("new"))
 
     def test_mistakes(self) -> None:
         """If this failed, a node would start with a source that cannot work, send a password without TLS, or log a password."""
