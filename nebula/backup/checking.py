@@ -155,9 +155,11 @@ def batches_between(
             reached = chunk.end
 
 
-def listed(faults: list[str]) -> str:
-    """Some faults as one text."""
-    return "; ".join(faults[:NAMED]) + (f"; and {len(faults) - NAMED:,} more" if len(faults) > NAMED else "")
+def listed(faults: list[str], separator: str = "; ") -> str:
+    """Some faults or names as one text."""
+    return separator.join(faults[:NAMED]) + (
+        f"{separator}and {len(faults) - NAMED:,} more" if len(faults) > NAMED else ""
+    )
 
 
 class Inventory(NamedTuple):

@@ -145,7 +145,7 @@ class Restorer:
             raise BackupFailed("two topics cannot be restored under one name")
         for wish in wishes:
             if wish.name not in self._catalog.topics:
-                known = ", ".join(sorted(self._catalog.topics)[:5]) or "none"
+                known = listed(sorted(self._catalog.topics), ", ") or "none"
                 raise BackupFailed(f"the backup has no topic {wish.name!r}; it has: {known}")
         _check_schedule_targets(wishes)
         self._include_tier({wish.name for wish in wishes})

@@ -12,7 +12,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.backup.catalog import BackupFailed, Catalog
+from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import checked
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.making import BackupWriter, catalogs, chosen, thin_out
@@ -342,6 +342,17 @@ class PlaceTests(SynchronousTestCase):
                 (os.path.exists(left), os.path.exists(other)), (False, True), "the other is somebody else's"
             )
             self.assertEqual(place.names(), ["topics/a"])
+
+
+class TopicNameTests(SynchronousTestCase):
+    def test_an_unknown_topic(self):
+        """If this failed, the message would list some of the backup's topics as if they were all."""
+        for count, ending in ((6, "t04, t05"), (23, "t19, and 3 more")):
+            topics = {f"t{n:02}": CatalogTopic("00", 1, {}, [(0, 0)]) for n in range(count)}
+            cluster = mock.Mock(**{"client.topics.return_value": []})
+            restorer = Restorer(cluster, BackupDirectory(self.mktemp()), Catalog("", "cluster", topics))
+            failed = self.assertRaises(BackupFailed, restorer.check_topics, [TopicToRestore("t", "t")])
+            self.assertTrue(str(failed).endswith(ending), failed)
 
 
 class TarFileTests(SynchronousTestCase):
