@@ -150,6 +150,8 @@ class HandlerPool:
     """One call of `run`."""
 
     _feed: Feed
+    _topics: frozenset[str]
+    """The names and patterns that the program has subscribed to."""
 
     def __init__(
         self,
@@ -170,7 +172,7 @@ class HandlerPool:
 
     async def run(self, topics: Sequence[str], given: Consume, options: FeedOptions) -> None:
         """Handle records until the worker is stopped. Cancelling, or Ctrl-C, stops it in order too."""
-        host = self._host
+        host, self._topics = self._host, frozenset(topics)
         host.delay_exit()
         self._feed = feed = await host.run(
             lambda deadline: host.core.feed(topics, deadline, given, options), None, Feed.stop
@@ -227,8 +229,11 @@ class HandlerPool:
 
     async def _attempt(self, item: WorkItem) -> None:
         """Call the handler once, and settle or pause the record. An error that this raises stops the worker."""
+        record, group = item.record, self._feed.consumer.coordinator.group
         try:
-            await self._handler.call(item.record)
+            # A pattern can match the dead letter topic too. A letter would then fail, and be set aside again, without end.
+            if record.topic in self._topics or not self._rules.is_own_letter(record, group):
+                await self._handler.call(record)
         except WorkerFault:
             raise
         except Exception as error:

@@ -79,11 +79,17 @@ class Rules(NamedTuple):
 
     def notice(self, record: Message, error: Exception, pause: float | None) -> str:
         """The log line for a failed attempt."""
-        fate = f"is moved to {self._topic_of(record)}" if pause is None else f"will be retried in {pause:g} s"
+        fate = f"is moved to {self._topic_for(record.topic)}" if pause is None else f"will be retried in {pause:g} s"
         return f"{record.topic}-{record.partition}, offset {record.offset} {fate}: {_shown(error)}"
 
-    def _topic_of(self, record: Message) -> str:
-        return self.topic or f"{record.topic}-dead"
+    def is_own_letter(self, record: Message, group: str) -> bool:
+        """Whether the record is a dead letter that this group has set aside by these rules."""
+        facts = dict(record.headers)
+        origin = (facts.get(HEADER + "topic") or b"").decode(errors="replace")
+        return facts.get(HEADER + "group") == group.encode() and record.topic == self._topic_for(origin)
+
+    def _topic_for(self, source: str) -> str:
+        return self.topic or f"{source}-dead"
 
     def letter(self, record: Message, error: Exception, group: str | None) -> dict[str, Any]:
         """The arguments with which `publish` sets a record aside. The header "topic" is the first: it marks where the original ones end."""
@@ -97,7 +103,7 @@ class Rules(NamedTuple):
             if fact is not None
         )
         return {
-            "topic": self._topic_of(record),
+            "topic": self._topic_for(record.topic),
             "key": record.key,
             "value": record.value,
             "headers": (*record.headers, *added),

@@ -1,0 +1,30 @@
+"""A worker that subscribes by a pattern."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.client.test_contract import PATIENCE
+from tests.client.test_worker import WithBroker
+
+
+class PatternTests(WithBroker, SynchronousTestCase):
+    def test_a_pattern_that_matches_the_dead_letters(self):
+        """If this failed, a worker would handle its own dead letters, and create in-dead-dead, in-dead-dead-dead and so on."""
+        self.other.publish("in", "k", "bad")
+        seen = []
+
+        def handle(record):
+            seen.append(record.text())
+            if record.topic == "in":
+                raise ValueError
+            self.stop.set()
+
+        def publish(topic, **letter):
+            self.broker.client().publish_many(
+                topic, [(letter["key"], letter["value"], letter["headers"]), ("k", "other")]
+            )
+
+        self.patch(self.other, "publish", publish)
+        self.other.run(handle, "^in.*", group="g", protocol="consumer", stop=self.stop, timeout=PATIENCE)
+        self.assertEqual(seen, ["bad", "other"])
