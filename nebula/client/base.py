@@ -617,7 +617,7 @@ class BaseRecords:
         """
         self._records = iter(())
         start_ns = time.time_ns()
-        records = await self._read(max_records, timeout, mark=True)
+        records = await self._read(max_records, timeout if max_records > 0 else 0.0, mark=True)
         if records and self._tracer is not None:
             self._tracer.polled(records, start_ns)
         return records

@@ -446,6 +446,14 @@ class ThreadTests(Contract, TestCase):
         generator.close()  # as when an exception ends the caller's loop
         self.assertEqual(sum(self.other.group_offsets("g").values()), 1)
 
+    def test_a_poll_for_no_records(self: Any) -> None:
+        """If this failed, a program that has no space for another record would hang in `poll`, and stop its whole client."""
+        self.other.publish_many("out", [("k", "1"), ("k", "2")])
+        with self.other.consume("out") as records:
+            self.assertEqual(len(records.poll(timeout=PATIENCE, max_records=1)), 1)
+            self.assertEqual([records.poll(timeout=None, max_records=most) for most in (0, -1)], [[], []])
+            self.assertEqual([each.text() for each in records.poll(timeout=PATIENCE)], ["2"])
+
 
 class AsyncioTests(Contract, TestCase):
     """`nebula.client.aio.Client`."""
