@@ -40,6 +40,14 @@ class LetterTests(SynchronousTestCase):
                 seen.append(record.json())
         self.check(seen)
 
+    def test_an_error_without_a_text(self) -> None:
+        """Broken: an exception whose `__str__` fails would stop the program at the same record, at each of its starts."""
+        mute = type("Mute", (ValueError,), {"__str__": lambda _self: None})
+        with self.client.dead_letters(next(self.client.consume("orders")), tries=1):
+            raise mute
+        [dead] = self.client.consume("orders-dead", until_end=True)
+        self.assertEqual(dict(dead.headers)["dead.error"], b"Mute: <exception str() failed>")
+
     def test_an_outage_is_not_its_fault(self) -> None:
         """Broken: in an outage of something else, good records would be set aside."""
         record = next(self.client.consume("orders"))

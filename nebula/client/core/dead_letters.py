@@ -126,7 +126,11 @@ def _traceback(error: Exception) -> str:
 
 
 def _shown(error: Exception) -> str:
-    return f"{type(error).__name__}: {error}"[:MAX_ERROR_LENGTH]
+    try:
+        text = str(error)
+    except Exception:  # the program's own `__str__` can raise anything
+        text = "<exception str() failed>"
+    return f"{type(error).__name__}: {text}"[:MAX_ERROR_LENGTH]
 
 
 @fields_in_help
