@@ -5,7 +5,7 @@ Classes, their schemas and their values are generated together. `longtests.clien
 
 from __future__ import annotations
 
-from dataclasses import make_dataclass
+from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from functools import reduce
@@ -14,7 +14,7 @@ from ipaddress import IPv4Address
 from itertools import count
 from operator import or_
 from typing import Any, NamedTuple
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import fastavro
 from hypothesis import HealthCheck, given, settings
@@ -150,3 +150,22 @@ class DataclassTests(RoundTrips, SynchronousTestCase):
 
     def make_class(self, name, fields):
         return make_dataclass(name, list(fields.items()))
+
+
+@dataclass(frozen=True)
+class Event:
+    cents: int
+    id: UUID = field(init=False, default_factory=uuid4)
+
+
+class AnnotationTests(SynchronousTestCase):
+    """Kinds of fields that the generated classes lack, in plain JSON."""
+
+    def check(self, hint, value):
+        cls = make_dataclass("Holder", [("value", hint)])
+        self.assertEqual(record_of(encoded(cls(value), "value")).json(cls).value, value)
+
+    def test_a_field_outside_the_constructor(self):
+        """If this failed, an event would get a new ID each time it is read."""
+        self.check(Event, Event(1))
+        self.assertIsInstance(record_of(b'{"cents": 1}').json(Event).id, UUID)

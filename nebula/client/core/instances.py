@@ -200,14 +200,24 @@ def _field_hints(cls: Any) -> dict[str, Any]:
         return {key: field.annotation for name, field in cls.__fields__.items() for key in (name, field.alias)}
     if not is_dataclass(cls) and not _is_typed_dict(cls):
         return {}
+    hints = _annotations(cls) | _json_hints(cls)
+    return {each.name: hints[each.name] for each in fields(cls) if each.init} if is_dataclass(cls) else hints
+
+
+@lru_cache(maxsize=CACHED_CLASSES)
+def _annotations(cls: Any) -> dict[str, Any]:
     try:
-        hints = get_type_hints(cls)
+        return get_type_hints(cls)
     except NameError as error:
         raise TypeError(
-            f"the annotations of {cls.__name__} cannot be resolved ({error}): define its types at module level"  # type: ignore[union-attr]
+            f"the annotations of {cls.__name__} cannot be resolved ({error}): define its types at module level"
         ) from None
-    hints |= _json_hints(cls)
-    return {each.name: hints[each.name] for each in fields(cls) if each.init} if is_dataclass(cls) else hints
+
+
+@lru_cache(maxsize=CACHED_CLASSES)
+def _assigned_hints(cls: Any) -> dict[str, Any]:
+    """The annotations of a dataclass's fields that its constructor does not take."""
+    return {each.name: _annotations(cls)[each.name] for each in fields(cls) if not each.init}
 
 
 @lru_cache(maxsize=CACHED_CLASSES)
@@ -229,9 +239,15 @@ def _build_from_fields(cls: Any, plain: Mapping[str, Any], path: str) -> Any:
             raise ValueError(f"{path} does not match {cls.__name__}: it lacks {', '.join(sorted(missing))}")
         return _with_floats(plain) | given
     try:
-        return cls(**for_validation(cls, given))
+        instance = cls(**for_validation(cls, given))
     except TypeError as error:
         raise ValueError(f"{path} does not match {cls.__name__}: {error}") from None
+    for name, hint in _assigned_hints(cls).items():
+        if name in plain:
+            # The class has a value of its own for a field that cannot be read back, or that is a property.
+            with suppress(ValueError, AttributeError):
+                object.__setattr__(instance, name, instance_of(hint, plain[name]))
+    return instance
 
 
 def _build_key(hint: Any, key: Any, path: str) -> Any:
