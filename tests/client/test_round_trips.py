@@ -13,7 +13,7 @@ from io import BytesIO
 from ipaddress import IPv4Address
 from itertools import count
 from operator import or_
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 from uuid import UUID, uuid4
 
 import fastavro
@@ -158,6 +158,24 @@ class Event:
     id: UUID = field(init=False, default_factory=uuid4)
 
 
+T = TypeVar("T")
+
+
+@dataclass
+class Envelope(Generic[T]):
+    body: T
+
+
+@dataclass
+class Batch(Envelope[list[T]]):
+    first: T | None
+
+
+@dataclass
+class Days(Batch[date]):
+    pass
+
+
 class AnnotationTests(SynchronousTestCase):
     """Kinds of fields that the generated classes lack, in plain JSON."""
 
@@ -169,3 +187,12 @@ class AnnotationTests(SynchronousTestCase):
         """If this failed, an event would get a new ID each time it is read."""
         self.check(Event, Event(1))
         self.assertIsInstance(record_of(b'{"cents": 1}').json(Event).id, UUID)
+
+    def test_generic_classes(self):
+        """If this failed, the body of an `Envelope[Event]` would be a dict, and a date in it a string."""
+        day = date(2026, 3, 1)
+        self.check(Envelope[Event], Envelope(Event(1)))
+        self.check(Envelope[Envelope[date]], Envelope(Envelope(day)))
+        self.check(Batch[date], Batch([day], day))
+        self.check(Days, Days([day], None))
+        self.check(Envelope, Envelope({"a": 1}))

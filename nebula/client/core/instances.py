@@ -14,8 +14,9 @@ from datetime import timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
+from inspect import get_annotations
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from nebula.client.core.aliases import for_validation
@@ -88,7 +89,7 @@ def _build(cls: Any, arguments: tuple[Any, ...], plain: Any, path: str) -> Any:
     if is_pydantic_v1(cls):
         return cls.parse_obj(_prepared_fields(cls, plain, path))
     if (is_dataclass(cls) or _is_typed_dict(cls)) and isinstance(plain, Mapping):
-        return _build_from_fields(cls, plain, path)
+        return _build_from_fields(cls, arguments, plain, path)
     if issubclass(cls, Mapping) and isinstance(plain, Mapping):
         keys, values = arguments or (Any, Any)
         return {
@@ -227,11 +228,35 @@ def _json_hints(cls: Any) -> dict[str, Any]:
     return {name: hint for name, hint in hints.items() if mentions_json(hint)}
 
 
-def _build_from_fields(cls: Any, plain: Mapping[str, Any], path: str) -> Any:
+def _bound(hints: dict[str, Any], cls: Any, arguments: tuple[Any, ...]) -> dict[str, Any]:
+    """The annotations of a class's fields, with the type arguments of the class and of its generic bases in place of their variables."""
+    if not hasattr(cls, "__orig_bases__"):
+        return hints
+    variables = dict(zip(getattr(cls, "__parameters__", ()), arguments, strict=False))
+    own = get_annotations(cls)
+    bound = {name: _substituted(hint, variables) for name, hint in hints.items() if name in own}
+    for base in vars(cls).get("__orig_bases__", cls.__bases__):
+        parent = get_origin(base) or base
+        if hasattr(parent, "__dataclass_fields__"):
+            inherited = {name: hints[name] for name in hints.keys() & _annotations(parent).keys()}
+            bound = _bound(inherited, parent, get_args(_substituted(base, variables))) | bound
+    return hints | bound
+
+
+def _substituted(hint: Any, variables: dict[Any, Any]) -> Any:
+    if isinstance(hint, TypeVar):
+        return variables.get(hint, hint)
+    parameters = getattr(hint, "__parameters__", ()) if variables and get_origin(hint) else ()
+    if parameters and all(isinstance(each, TypeVar) for each in parameters):
+        return hint[tuple(variables.get(each, each) for each in parameters)]
+    return hint
+
+
+def _build_from_fields(cls: Any, arguments: tuple[Any, ...], plain: Mapping[str, Any], path: str) -> Any:
     json_hints = _json_hints(cls)
     given = {
         name: (_prepared if name in json_hints else instance_of)(hint, plain[name], f"{path}.{name}")
-        for name, hint in _field_hints(cls).items()
+        for name, hint in _bound(_field_hints(cls), cls, arguments).items()
         if name in plain
     }
     if _is_typed_dict(cls):
@@ -242,7 +267,7 @@ def _build_from_fields(cls: Any, plain: Mapping[str, Any], path: str) -> Any:
         instance = cls(**for_validation(cls, given))
     except TypeError as error:
         raise ValueError(f"{path} does not match {cls.__name__}: {error}") from None
-    for name, hint in _assigned_hints(cls).items():
+    for name, hint in _bound(_assigned_hints(cls), cls, arguments).items():
         if name in plain:
             # The class has a value of its own for a field that cannot be read back, or that is a property.
             with suppress(ValueError, AttributeError):
