@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from enum import Enum
 from functools import reduce
 from io import BytesIO
 from ipaddress import IPv4Address
@@ -196,3 +197,11 @@ class AnnotationTests(SynchronousTestCase):
         self.check(Batch[date], Batch([day], day))
         self.check(Days, Days([day], None))
         self.check(Envelope, Envelope({"a": 1}))
+
+    def test_other_annotations(self):
+        """If this failed, a published value could not be read, or a date would become a datetime."""
+        day, size = date(2026, 3, 1), Enum("Size", {"SMALL": 1, "OTHER": "2"})
+        stay = NamedTuple("Stay", [("nights", int), ("day", date)])  # noqa: UP014
+        self.check(stay, stay(2, day))
+        self.check(dict[size, int], {size.SMALL: 1, size.OTHER: 2})
+        self.check(list[datetime | date], [day, datetime(2026, 3, 1, tzinfo=UTC)])

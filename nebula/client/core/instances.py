@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
-from datetime import timedelta
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
@@ -95,6 +95,9 @@ def _build(cls: Any, arguments: tuple[Any, ...], plain: Any, path: str) -> Any:
         return {
             _build_key(keys, key, path): instance_of(values, each, f"{path}[{key!r}]") for key, each in plain.items()
         }
+    if isinstance(plain, list) and issubclass(cls, tuple) and len(plain) == len(getattr(cls, "_fields", "")) > 0:
+        members = zip(cls._fields, plain, strict=True)  # type: ignore[attr-defined]
+        return cls(*(instance_of(_annotations(cls).get(name, Any), each, f"{path}.{name}") for name, each in members))
     if isinstance(plain, list) and cls in (list, tuple, set, frozenset, Sequence):
         hints = _item_hints(cls, arguments, len(plain))
         if len(hints) != len(plain):
@@ -135,6 +138,8 @@ def _build_union(hints: Sequence[Any], plain: Any, path: str) -> Any:
     candidates = named or [each for each in hints if each is not NoneType]
     if len(candidates) > 1 and isinstance(plain, Mapping):
         candidates.sort(key=lambda hint: _misfit(hint, plain))
+    if date in candidates and datetime in candidates[: candidates.index(date)]:  # it would parse a date as midnight
+        candidates.insert(candidates.index(datetime), candidates.pop(candidates.index(date)))
     errors = []
     for at, hint in enumerate(candidates):
         try:
@@ -278,6 +283,8 @@ def _build_from_fields(cls: Any, arguments: tuple[Any, ...], plain: Mapping[str,
 def _build_key(hint: Any, key: Any, path: str) -> Any:
     """JSON and Avro write a key that is a number as text."""
     is_number = isinstance(hint, type) and issubclass(hint, int | float) and isinstance(key, str)
+    if isinstance(hint, type) and issubclass(hint, Enum) and isinstance(key, str) and key not in hint.__members__:
+        is_number = not any(each.value == key for each in hint)
     with suppress(ValueError):
         key = json.loads(key) if is_number else key
     return instance_of(hint, key, f"a key of {path}")
