@@ -6,10 +6,13 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from unittest import mock
 
+from longtests.process.test_storms import SCRIPT
+from longtests.upgrades.releases import RELEASES, run
 from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import checked
 from nebula.backup.chunk_files import ChunkName, chunks
 from nebula.backup.making import chosen
+from nebula.levels import THIRD
 from nebula.records.batch import walk
 from tests.backup.test_backup import BackupCase, Interrupted, back_up, put_back, records, unheard
 
@@ -73,3 +76,14 @@ class TruncatedChunkTests(BackupCase):
         self.assertEqual(checked(self.place, unheard), 8)
         self.assertEqual(put_back(self.other, self.place).missing, {})
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
+
+    def test_earlier_releases_read_sealed_chunks(self) -> None:
+        """If this failed, a backup of this release could not be restored after a rollback."""
+        for _ in range(2):
+            self.write()
+            self.back_up()
+        for release in (each for each in RELEASES if each.level >= THIRD):
+            name = f"orders-{release.commit}"
+            run(release, SCRIPT, "backup", "check", self.place.path)
+            run(release, SCRIPT, "backup", "restore", self.place.path, "-t", f"orders={name}", "-b", self.new.bootstrap)
+            self.assertEqual(records(self.other, name), records(self.client, "orders"))
