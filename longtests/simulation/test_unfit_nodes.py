@@ -97,6 +97,20 @@ class CutLinkTests(SynchronousTestCase):
             scene.wait("n1 knows the leader", lambda: outsider.node.view.leader(group)[0] == leader, 8.0, every=20)
             old.start()
 
+    def test_the_packet_size_is_blamed_if_only_the_peers_send_large_packets(self) -> None:
+        """If this failed, a node that only receives large packets would report a failed network, and never the MTU."""
+        with PartialFailureWorld(1) as scene:
+            scene.do(scene.admin.create_topic("probes", 3, 3))
+            scene.prober = Prober(scene)
+            scene._probe("before the fault")
+            victim = scene.members["n3"]
+            scene.network.small_packets |= {path[::-1] for path in scene._paths(victim)}
+            scene._probe("when the fault begins")
+            findings = victim.node.fitness.findings
+            scene.wait("the packet size is blamed", lambda: "large packets" in str(findings()), 30.0, every=20)
+            self.assertEqual(victim.node.fitness.links.cut, [])
+            scene.network.small_packets.clear()
+
     def test_a_transaction_does_not_wait_for_an_isolated_node(self) -> None:
         """If this failed, calls to the former coordinator or leader would stall transactions for ten seconds."""
         world = PartialFailureWorld(4)

@@ -137,6 +137,7 @@ class NodeFitness:
             controller is not None and controller.replica.members.has_live_leader,
             self.links.unanswered,
             self.links.cut,
+            list(filter(self.links.passes_small_packets, self.links.cut)),
             self.failed.get(LINKS, ""),
             bool(self._data.slow_syncs.latest_s),
         )
@@ -188,7 +189,7 @@ class NodeFitness:
             metadata_lag_s=self._metadata_lag_s(elapsed),
             stalled=[replica.name for replica in stalled],
             cut_from=cut_from,
-            loses_large_packets=any(map(self.links.passes_small_packets, cut_from)),
+            loses_large_packets=any(self.links.loses_large_packets(self._me, name) for name in cut_from),
             blocked_ports=self.client_ports.blocked,
             reaches_client_ports=self.client_ports.reaches_peers,
         )

@@ -51,13 +51,15 @@ class NodeStatus(NamedTuple):
     """The peers that have missed a probe."""
     cut: list[NodeName]
     """The peers to which its links are cut."""
+    passes_small: list[NodeName]
+    """Those of them whose links pass small packets. A node that sends no large ones cannot find that out by itself."""
     link_fault: str
     """Its finding about its own links, if any. Its health report may be too large to cross them."""
     was_sync_slow: bool
     """Whether its latest sync was slow."""
 
 
-STATUS_FORM = (str, [str], int, bool, [str], [str], str, bool)
+STATUS_FORM = (str, [str], int, bool, [str], [str], [str], str, bool)
 _is_status = checker(STATUS_FORM)
 
 
@@ -127,6 +129,11 @@ class LinkMonitor:
             return False
         peer = self._known[name]
         return peer.control_rounds >= SMALL_PACKET_PROOFS or peer.bulk_hellos >= SMALL_PACKET_HELLOS
+
+    def loses_large_packets(self, me: NodeName, name: NodeName) -> bool:
+        """Whether either end of a cut link has found that it passes small packets."""
+        status = self.statuses.get(name)
+        return self.passes_small_packets(name) or (status is not None and me in status.passes_small)
 
     def _has_control(self, name: NodeName) -> bool:
         links = self._peers.channels(name)
