@@ -12,7 +12,7 @@ from tests.simulator.cluster.scene import Scene
 
 
 def hang_syncs(scene, member, seconds):
-    member.node.data.log_syncs.synced_in_place([(0.6, 1)], None)  # the next syncs run on the thread
+    member.node.data.log_syncs.synced_in_place([(0.45, 1)], None)  # the next syncs run on the thread
     member.machine.hang_syncs(seconds)
 
 
