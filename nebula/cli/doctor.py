@@ -17,6 +17,7 @@ from nebula.addresses import text_of
 from nebula.broker.monitoring.types import ProblemKind
 from nebula.cli import replica_moves
 from nebula.cli.cluster import (
+    REPORT_TIMEOUT_S,
     brokers_option,
     cluster_report,
     connect,
@@ -330,7 +331,7 @@ def _security(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:
 
     def one(node: dict[str, Any]) -> Any:
         try:
-            return client.report("security", node=node["id"])
+            return client.report("security", node=node["id"], timeout=2 * REPORT_TIMEOUT_S)
         except ClientError:
             return None
 
@@ -422,5 +423,7 @@ def _ready(client: Any, node: dict[str, Any]) -> Finding:
     try:
         missing = client.report("ready", node=node["id"])["missing"]
     except ClientError as error:
-        return Finding("unknown", "ready", node["node"], error.text or error.what)
+        # A node that has failed since the verdict contradicts it, so the cluster is checked again.
+        status = "bad" if error.retriable else "unknown"
+        return Finding(status, "ready", node["node"], error.text or error.what)
     return Finding("bad" if missing else "ok", "ready", node["node"], "; ".join(missing) or "ready")

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import cluster
-from nebula.cli.doctor import _fast_path, _unreached, consistent, lasting, settled_report, summary
+from nebula.cli.doctor import _fast_path, _ready, _unreached, consistent, lasting, settled_report, summary
 from nebula.cli.findings import Finding
 from nebula.client import NebulaClient
 from nebula.errors import AuthenticationFailed, ServerError
-from nebula.errors.client import CertificateRefused, ConnectionRefused
+from nebula.errors.client import CertificateRefused, ConnectionRefused, NodeSilent
 from nebula.testing.processes import eventually
 from tests.cli.live import Live
 
@@ -40,6 +41,12 @@ class ReporterTests(SynchronousTestCase):
     def test_an_isolated_node_does_not_speak_for_the_cluster(self) -> None:
         """If this failed, `doctor` would blame the two nodes that work, and report an outage."""
         self.assertIn(self.reporter({1: [1], 2: [2, 3], 3: [2, 3]}), ("n2", "n3"))
+
+    def test_a_node_that_fails_after_the_verdict_contradicts_it(self) -> None:
+        """If this failed, `doctor` would wait ten seconds for a node that has just hung, and then say that everything works."""
+        for error, status in ((NodeSilent("no response"), "warn"), (ServerError("no report"), "ok")):
+            ready = _ready(Mock(report=Mock(side_effect=error)), {"id": 1, "node": "n1"})
+            self.assertEqual(consistent([Finding("ok", "cluster", None, "Everything works."), ready])[0].status, status)
 
     def test_the_first_report_stays_without_a_better_one(self) -> None:
         """If this failed, `doctor` would wait for stopped nodes, or have no report when no majority exists."""
