@@ -150,7 +150,8 @@ class BitRotTests(SynchronousTestCase):
         data, brokers = self.cluster.data_dir("n1"), self.cluster.bootstrap
         command = ["log", "rescue", data, "-t", "t", "--to", "rescued", "--yes", "-b", brokers]
         done = subprocess.run([sys.executable, "-c", SCRIPT, *command], capture_output=True, text=True, timeout=90)
-        warning, result = done.stderr.splitlines()
+        # The node runs, so its journal is empty only just after a checkpoint.
+        warning, result = (line for line in done.stderr.splitlines() if "journal is not empty" not in line)
         self.assertIn("t-0: this replica is corrupt or incomplete", warning)
         self.assertRegex(result, "^[0-9]+ records of 3 partitions published")
         found = self.read("rescued", int(result.split()[0]))
