@@ -148,7 +148,7 @@ def cases() -> Iterator[Case]:
 
 
 def version_1() -> Iterator[Case]:
-    """What Kafka Streams 4.4 sends: task offsets, and requests for the topology's description (KIP-1331)."""
+    """Requests of Kafka Streams 4.4: task offsets, and the topology's description (KIP-1331)."""
     group = {"group_id": "reporting"}
     yield "streams: v1: join", 88, 1, joining(*COUNTS, **group, task_offsets=[], task_end_offsets=[])
     yield "streams: v1: nothing new", 88, 1, at_epoch("v1: join", **group)

@@ -52,7 +52,7 @@ class NodeStatus(NamedTuple):
     cut: list[NodeName]
     """The peers to which its links are cut."""
     passes_small: list[NodeName]
-    """Those of them whose links pass small packets. A node that sends no large ones cannot find that out by itself."""
+    """The peers whose cut links pass small packets. A node that sends no large ones cannot find that out by itself."""
     link_fault: str
     """Its finding about its own links, if any. Its health report may be too large to cross them."""
     was_sync_slow: bool
