@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import asdict, dataclass, field
 from typing import Any
+
+from crc32c import crc32c
 
 from nebula.model import DecodeError, NebulaError, Offset
 
@@ -22,6 +25,11 @@ SINCE_FORM_2 = (
 """A catalog in which these fields are empty is written in form 1, which all releases read."""
 ID_DIGITS = 32
 """Hex digits of a topic's id."""
+CHECKSUM_LINE = re.compile(rb'\{\n "made": "crc32c ([^\n]*)\n')
+"""The beginning of a catalog from release 0.4.0 on, with the CRC-32C of all later bytes.
+
+Earlier releases reject a field that they do not know. So the line uses the name of a later field, whose value replaces it in their parser.
+"""
 
 
 class BackupFailed(NebulaError):
@@ -113,11 +121,14 @@ class Catalog:
                 del row["source_offset"], row["writer"]
             else:
                 form = 3
-        return json.dumps({"form": form, **fields}, indent=1, ensure_ascii=False).encode()
+        rest = json.dumps({"form": form, **fields}, indent=1, ensure_ascii=False).encode().removeprefix(b"{\n")
+        return b'{\n "made": "crc32c %08x",\n' % crc32c(rest) + rest
 
     @classmethod
     def decode(cls, data: bytes) -> Catalog:
         """Decode a catalog. :raises DecodeError: it is corrupt, or its format is unknown."""
+        if (line := CHECKSUM_LINE.match(data)) and line[1] != b'%08x",' % crc32c(data[line.end() :]):
+            raise DecodeError("its checksum is wrong")
         try:
             fields = json.loads(data)
             form = fields.pop("form")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import json
 import os
 import shutil
 from dataclasses import replace
@@ -12,7 +14,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
+from nebula.backup.catalog import BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.checking import checked
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.making import BackupWriter, catalogs, chosen, thin_out
@@ -289,9 +291,7 @@ class BackupTests(BackupCase):
         self.fill("old")
         back_up(self.client, self.place)
         first = self.place.names()[0]
-        self.place.write(
-            "catalogs/2000.json", self.place.read(first).replace(chosen(self.place, None).made.encode(), b"2000")
-        )
+        self.place.write("catalogs/2000.json", replace(chosen(self.place, None), made="2000").encode())
         self.client.delete_topic("old")
         self.place.remove([first])
         back_up(self.client, self.place)
@@ -342,6 +342,26 @@ class PlaceTests(SynchronousTestCase):
                 (os.path.exists(left), os.path.exists(other)), (False, True), "the other is somebody else's"
             )
             self.assertEqual(place.names(), ["topics/a"])
+
+
+class CatalogTests(SynchronousTestCase):
+    catalog = Catalog("2026-01-01T00-00-00Z", "cluster", groups={"billing": [CatalogOffset("orders", 0, 40, "é")]})
+
+    def test_bit_rot(self):
+        """If this failed, a changed digit in a catalog would pass `check`, and a restored group would skip records."""
+        data = self.catalog.encode()
+        for bit in range(8 * len(data)):
+            changed = bytearray(data)
+            changed[bit // 8] ^= 1 << bit % 8
+            with contextlib.suppress(DecodeError):
+                self.assertEqual(Catalog.decode(bytes(changed)), self.catalog)
+
+    def test_without_a_checksum(self):
+        """If this failed, catalogs of earlier releases would be rejected, and so would one whose checksum line was deleted on purpose."""
+        lines = self.catalog.encode().splitlines(keepends=True)
+        plain = b"".join([lines[0], *lines[2:]])
+        self.assertEqual(Catalog.decode(plain), self.catalog)
+        self.assertEqual(json.loads(plain), json.loads(self.catalog.encode()))
 
 
 class TopicNameTests(SynchronousTestCase):
