@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeVar
 from nebula.backup.catalog import ID_DIGITS, BackupFailed
 from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed
 from nebula.backup.making import moments, readable
-from nebula.backup.places import BackupBucket, Place
+from nebula.backup.places import BackupBucket, BackupFile, Place
 from nebula.backup.tier_references import (
     ChunkRange,
     ObjectRange,
@@ -196,7 +196,7 @@ def inventory(store: Place) -> Inventory:
     """List a backup and the tier that it refers to, and compare them with the catalogs."""
     copied = chunks(store.names())
     ranges: dict[tuple[str, int], list[ObjectRange]] = {}
-    faults: list[str] = []
+    faults = [store.corruption()] if isinstance(store, BackupFile) and store.corruption() else []
     unverified: list[str] = []
     tier = None
     every = moments(store)

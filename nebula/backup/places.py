@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from itertools import groupby, islice
-from typing import Protocol
+from typing import BinaryIO, Protocol
 
 from nebula.backup.catalog import BackupFailed
 from nebula.buckets import ObjectMissing, ObjectStore, StoreError
@@ -163,33 +163,68 @@ class BackupFile:
         """The position and length of each member's data."""
         self._end = 0
         """The end of the last complete member. Anything that an interruption left after it is overwritten."""
+        self._corrupt_at: list[int] = []
+        """The positions of corrupt headers. Their members are lost, and later ones are read."""
         self._look()
 
     @contextmanager
     def alone(self) -> Iterator[None]:
         with _locked(self.path, self.path):
             self._look()  # another command may have written since
+            if corruption := self.corruption():
+                raise BackupFailed(f"{corruption}. Keep this backup, and create the next one in a new location")
             yield
 
     def _look(self) -> None:
-        self._members, self._end = {}, 0
-        size = os.path.getsize(self.path) if os.path.exists(self.path) else 0
-        if not size:
+        self._members, self._end, self._corrupt_at = {}, 0, []
+        if not os.path.exists(self.path) or not (size := os.path.getsize(self.path)):
             return
-        try:
-            with tarfile.open(self.path, "r:") as archive:
-                for member in archive:
-                    end = member.offset_data + _padded(member.size)
-                    if end > size:
-                        break
-                    self._members[member.name], self._end = (member.offset_data, member.size), end
-        except tarfile.ReadError as wrong:
-            if not self._members:
-                raise BackupFailed(f"{self.path} is not a tar file: {wrong}") from wrong
+        refusal = None
+        with open(self.path, "rb") as file:
+            at: int | None = 0
+            while at is not None:
+                file.seek(at)
+                try:
+                    with tarfile.open(fileobj=file, mode="r:") as archive:
+                        for member in archive:
+                            at = member.offset_data + _padded(member.size)
+                            if at > size:
+                                return
+                            self._members[member.name], self._end = (member.offset_data, member.size), at
+                except tarfile.ReadError as wrong:
+                    refusal = refusal or wrong
+                at = self._after_corruption(file, at)
+        if refusal is not None and not self._members:
+            raise BackupFailed(f"{self.path} is not a tar file: {refusal}") from refusal
+
+    def _after_corruption(self, file: BinaryIO, at: int) -> int | None:
+        """The position of the next header after `at`, where no member could be read; None if there is none.
+
+        Corruption is recorded. An interrupted write is none: it leaves less than a block, or an intact header and no later one.
+        """
+        file.seek(at)
+        first = file.read(BLOCK)
+        has_data = len(first) == BLOCK and any(first)
+        while block := file.read(BLOCK):
+            if block.strip(b"\0"):
+                has_data = True
+                if _is_header(block):
+                    self._corrupt_at.append(at)
+                    return file.tell() - BLOCK
+        if has_data and not _is_header(first):
+            self._corrupt_at.append(at)
+        return None
+
+    def corruption(self, after: str | None = None) -> str:
+        """A sentence about the first corrupt header, or the first after the member `after`; empty if there is none."""
+        begin = self._members[after][0] if after in self._members else 0
+        return next((f"{self.path} has a corrupt header at byte {at}" for at in self._corrupt_at if at >= begin), "")
 
     def is_cut_off(self) -> bool:
-        """Whether the last complete member is not followed by the two zero blocks that end a tar file."""
-        return bool(self._members) and self._bytes_at(self._end, 2 * BLOCK) != bytes(2 * BLOCK)
+        """Whether the last complete member is followed neither by the two zero blocks that end a tar file, nor by corruption."""
+        if not self._members or self._end in self._corrupt_at:
+            return False
+        return self._bytes_at(self._end, 2 * BLOCK) != bytes(2 * BLOCK)
 
     def names(self) -> list[str]:
         return sorted(self._members)
@@ -217,6 +252,14 @@ class BackupFile:
 
     def remove(self, names: Iterable[str]) -> int:
         return 0
+
+
+def _is_header(block: bytes) -> bool:
+    try:
+        tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
+    except tarfile.HeaderError:
+        return False
+    return True
 
 
 def _padded(size: int) -> int:

@@ -20,7 +20,7 @@ from nebula.backup.checking import DOWNLOADS, Gap, batches_between, listed, merg
 from nebula.backup.chunk_files import chunks, mark_sealed
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.making import RESTORING, TIERED, WAS_MIRRORED
-from nebula.backup.places import BackupBucket, Place
+from nebula.backup.places import BackupBucket, BackupFile, Place
 from nebula.backup.schedule_reconciliation import TargetCopy, reconcile
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.tier_references import ObjectRange, TierListing, current_topic, lost_ends
@@ -109,6 +109,8 @@ class Restorer:
         self.notes = self._writer.notes
         self.missing = self._writer.missing
         """Sentences about what the backup should have brought back, and has not."""
+        if latest and isinstance(store, BackupFile) and (why := store.corruption(f"catalogs/{catalog.made}.json")):
+            self.missing[f"any newer restore point ({why})"] = None
 
     def without_defaults(self) -> None:
         """The cluster's configs will not be restored, so topics get the values that they have inherited from them as their own."""

@@ -44,6 +44,8 @@ def _open(place: str, keys_file: str | None, use_role: bool) -> Place:
     if isinstance(found, BackupFile) and found.is_cut_off():
         why = "either a `nebula backup create` has not finished, or the file has lost its end with the newest restore points"
         click.echo(f"warning: {place} is truncated: {why}", err=True)
+    if isinstance(found, BackupFile) and found.corruption():
+        click.echo(f"warning: {found.corruption()}, so it lacks records or a restore point", err=True)
     return found
 
 

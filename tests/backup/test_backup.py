@@ -7,8 +7,10 @@ import errno
 import json
 import os
 import shutil
+import tarfile
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from tempfile import mkdtemp
 from unittest import mock
 
@@ -219,6 +221,29 @@ class BackupTests(BackupCase):
         self.place.write(self.place.names()[0], b"{}")
         self.assertRaises(DecodeError, catalogs, self.place)
 
+    def test_corrupt_tar_headers(self):
+        """If this failed, one corrupt header would hide all later restore points: `check` would pass, and `create` overwrite them."""
+        path = Path(self.directory, "kept.tar")
+        for day in (1, 2):
+            self.fill("orders", 100, **{"retention.ms": -1})
+            back_up(self.client, place_at(str(path)), now=datetime(2026, 1, day, tzinfo=UTC))
+        intact = path.read_bytes()
+        with tarfile.open(path) as archive:
+            starts = [member.offset for member in archive]
+        for at, fill in ((at, fill) for at in starts for fill in (b"?", bytes(512))):
+            path.write_bytes(corrupt := intact[:at] + fill + intact[at + len(fill) :])
+            place = place_at(str(path))
+            self.assertEqual(len(place.names()), len(starts) - 1)
+            for refused in (lambda place=place: checked(place, unheard), place.alone().__enter__):
+                self.assertRegex(str(self.assertRaises(BackupFailed, refused)), f"corrupt header at byte {at}[.;]")
+            self.assertEqual(path.read_bytes(), corrupt)
+        ran = nebula("backup", "restore", str(path), "-t", "orders=older", "-b", self.new.bootstrap)
+        self.assertEqual((ran.code, "except for any newer restore point" in ran.err), (1, True))
+        at = starts[2]  # the older catalog
+        path.write_bytes(intact[:at] + b"?" + intact[at + 1 :])
+        self.assertEqual(nebula("backup", "restore", str(path), "-b", self.new.bootstrap).code, 0)
+        self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
+
     def test_compacted_topics_are_copied_anew(self):
         """Broken: a key comes back whose deletion was compacted away between two backups; or each backup copies all."""
         self.fill("users", 100, **{"cleanup.policy": "compact"})
@@ -386,6 +411,16 @@ class TarFileTests(SynchronousTestCase):
         for size in (1600, 1100, 1024):  # in the second member's data, in its header, and before it
             os.truncate(path, size)
             self.assertIn(f"warning: {path} is truncated", nebula("backup", "check", path).err)
+
+    def test_an_interruption_is_no_corruption(self):
+        """If this failed, `create` would refuse to continue a file after it was killed. A long name has two headers."""
+        path = os.path.join(mkdtemp(), "kept.tar")
+        self.addCleanup(shutil.rmtree, os.path.dirname(path))
+        for name in ("a", "b" * 120):
+            place_at(path).write(name, b"1" * 700)
+        for size in range(5632, 1535, -64):
+            os.truncate(path, size)
+            self.assertEqual(BackupFile(path).corruption(), "", size)
 
     def test_cut_off(self):
         """Broken: after an interruption the file could not be added to, or a half member would count."""
