@@ -8,7 +8,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from itertools import islice
 from typing import TypeVar
 
@@ -107,6 +107,16 @@ def moments(store: Place) -> list[str]:
     return every
 
 
+def _next_moment(names: Iterable[str], now: datetime) -> str:
+    """The moment of a new catalog beside these files. It is the newest one even if a clock is or was wrong."""
+    made = now.strftime(MOMENT)
+    for other in sorted((parts[1] for name in names if (parts := CATALOG_NAME.fullmatch(name))), reverse=True):
+        if other > made:
+            with suppress(ValueError):
+                return (datetime.strptime(other, MOMENT).replace(tzinfo=UTC) + timedelta(seconds=1)).strftime(MOMENT)
+    return made
+
+
 def _without(span: OffsetSpan, others: Iterable[OffsetSpan]) -> list[OffsetSpan]:
     """The parts of a range that none of the others has."""
     (at, end), parts = span, []
@@ -129,14 +139,19 @@ class BackupWriter:
         self._client = cluster.client
         self._store = store
         now = now or datetime.now(UTC)
-        self._made, self._now_ms = now.strftime(MOMENT), int(now.timestamp() * 1000)
-        self._chunks = chunks(store.names())
+        names = store.names()
+        self._made, self._now_ms = _next_moment(names, now), int(now.timestamp() * 1000)
+        self._chunks = chunks(names)
         self._copies = {folder[:ID_DIGITS]: folder for folder, _number in sorted(self._chunks)}
         """The folder of each topic's newest chunks, by topic ID."""
         self._were_compacted: set[str] = set()
         self._unread: set[TopicPartition] = set()
         """Partitions that stay as the previous backup has them."""
         self.notes: list[str] = []
+        if self._made != now.strftime(MOMENT):
+            self.notes.append(
+                f"the previous restore point is dated in the future, so this one is dated {self._made}. Check the clock"
+            )
         self.catalog = Catalog(self._made, self._client.cluster_id() or "")
         """The catalog of everything examined so far."""
         self._previous = Catalog("", self.catalog.cluster)

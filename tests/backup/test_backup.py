@@ -274,6 +274,15 @@ class BackupTests(BackupCase):
         self.assertEqual((ran.code, made[0] in ran.out, made[2] in ran.err), (1, True, True))
         self.assertIn(made[2], back_up(self.client, self.place).notes[0])
 
+    def test_after_a_wrong_clock(self):
+        """If this failed, one backup with a future date would be restored in place of all later ones, which `--keep` would delete."""
+        self.fill("orders", 100)
+        back_up(self.client, self.place, now=datetime(2999, 1, 1, tzinfo=UTC))
+        self.fill("orders", 100)
+        self.assertIn("this one is dated 2999-01-01T00-00-01Z", back_up(self.client, self.place).notes[0])
+        thin_out(self.place, 1)
+        self.assertEqual(chosen(self.place, None).records, 200)
+
     def test_into_a_smaller_open_cluster(self):
         """Broken: rights, or more replicas than there are nodes, leave the topics closed for good."""
         self.fill("orders", 100)
