@@ -7,6 +7,7 @@ from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.making import chosen
 from nebula.backup.places import BackupDirectory
 from nebula.client import NebulaClient
+from nebula.client.core.commits import CommittedOffset
 from nebula.errors import ClientError
 from nebula.model import TopicPartition
 from tests.backup.test_backup import BackupCase, Interrupted, back_up, interrupted, put_back, records
@@ -28,6 +29,31 @@ class BackupTests(BackupCase):
         )
         put_back(self.other, self.place)
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
+
+    def test_a_topic_that_someone_else_has_created(self):
+        """If this failed, such a topic would pass for restored beside a closed one: its records and all groups would be lost."""
+        self.fill("orders", 100)
+        self.client.create_topic("audit", 1, 1)
+        self.client.publish("audit", "k", "old")
+        self.client.create_topic("idle", 1, 1, {"retention.ms": -1})
+        self.client.reset_group("billing", "orders", 20)
+        starts = {TopicPartition("orders", 0): 30}
+        ClusterAccess(self.client).begin_share("packing", starts)
+        back_up(self.client, self.place)
+        restore = ("backup", "restore", self.place.path, "-b", self.new.bootstrap)
+        self.assertEqual(nebula(*restore, "-t", "orders", "--keep-closed").code, 0)
+        for topic in ("audit", "idle"):
+            self.other.create_topic(topic, 1, 1)
+        self.other.publish("audit", "k", "new")
+        self.assertIn("already has a topic 'audit'", nebula(*restore).err)
+        self.other.delete_topic("audit")
+        self.assertEqual(nebula(*restore, "-t", "audit").code, 0)
+        moved = {TopicPartition("orders", 1): 25}
+        ClusterAccess(self.other).commit("billing", {tp: CommittedOffset(at) for tp, at in moved.items()})
+        ran = nebula(*restore)
+        self.assertEqual((ran.code, "except for retention.ms=-1 of topic idle" in ran.err), (1, True))
+        self.assertEqual(self.other.group_offsets("billing"), self.client.group_offsets("billing") | moved)
+        self.assertEqual(ClusterAccess(self.other).share_starts("packing"), starts)
 
     def test_what_is_whole_comes_back(self):
         """Broken: one damaged file keeps all else from being restored, or a missing one is passed over without a word."""

@@ -151,12 +151,14 @@ class Restorer:
                 raise BackupFailed(f"the backup has no topic {wish.name!r}; it has: {known}")
         _check_schedule_targets(wishes)
         self._include_tier({wish.name for wish in wishes})
-        if taken and not (opening and self._are_full(wishes)):
+        is_resumed = bool(taken) and opening and self._are_full(wishes)
+        if other := next((wish for wish in taken if not (is_resumed and self._has_same_records(wish))), None):
             raise BackupFailed(
-                f"the cluster already has a topic {taken[0].into!r}. Restore it under another name or, if the existing "
+                f"the cluster already has a topic {other.into!r}. Restore it under another name or, if the existing "
                 "topic's records are not needed, delete that topic"
             )
         self._opened = {wish.into for wish in taken}
+        side_by_side(self._compare_configs, taken)
         self._hold_schedules(wishes)
         for wish in wishes:
             if self._own(wish).get(TIERED) == self._own(wish).get("remote.log.copy.disable") == "true":
@@ -220,6 +222,26 @@ class Restorer:
             if any(have[tp][1] < end for tp, (_first, end) in zip(partitions, wanted, strict=True)):
                 return False
         return True
+
+    def _has_same_records(self, wish: TopicToRestore) -> bool:
+        """Whether an open topic has the backup's last records, as far as retention and compaction have left them."""
+        topic = self._catalog.topics[wish.name]
+        partitions = [TopicPartition(wish.into, number) for number in range(len(topic.partitions))]
+        have = self._cluster.offsets(partitions)
+        for tp, (first, end) in zip(partitions, topic.partitions, strict=True):
+            begin = max(first, have[tp][0], end - COMPARED)
+            wanted = _contents((batch for batch, _base, _end in self._batches(topic.id, tp, begin, end)), begin, end)
+            found = _contents(self._stored(tp, begin, end), begin, end)
+            if any(wanted.get(offset, content) != content for offset, content in found.items()):
+                return False
+        return True
+
+    def _compare_configs(self, wish: TopicToRestore) -> None:
+        """Report the configs that an open topic lacks. They are not set, because someone else may have created the topic."""
+        have = self._client.topic_configs(wish.into)
+        for name, value in self._own(wish).items():
+            if name not in self._configs and (name not in have or have[name].value != value):
+                self.missing[f"{name}={value} of topic {wish.into} (it was open already, with another value)"] = None
 
     def _is_filled(self, topic: str) -> bool:
         """Whether the topic's restore was interrupted."""
@@ -410,7 +432,7 @@ class Restorer:
     def groups(self) -> None:
         """Set the configs of the cluster, its nodes and its groups, and then the groups' positions.
 
-        If topics are open already, positions were set before and may have moved on, so they stay.
+        If topics are open already, positions may have been set before and have moved on. Only the missing ones are set then.
         """
         self._writer.configs(self._catalog)
         if self._catalog.is_before_0_3 and self._catalog.share_groups:
@@ -420,20 +442,24 @@ class Restorer:
             )
         elif self._catalog.is_before_0_3 and self._catalog.groups:
             self.notes.append("this backup is from a release before 0.3.0, and does not have the configs of groups")
-        if not self._opened:
-            side_by_side(self._group, self._catalog.groups)
-            side_by_side(self._share_group, self._catalog.share_groups)
+        side_by_side(self._group, self._catalog.groups)
+        side_by_side(self._share_group, self._catalog.share_groups)
 
     def _group(self, group: str) -> None:
         rows = self._within(map(astuple, self._catalog.groups[group]))
-        self._writer.commit(group, {tp: StoredOffset(min(offset, end), *rest) for tp, end, (offset, *rest) in rows})
+        offsets = {tp: StoredOffset(min(offset, end), *rest) for tp, end, (offset, *rest) in rows}
+        with self._writer.unless_refused(f"group {group}"):
+            known = self._cluster.commits(group) if self._opened else {}
+            self._writer.commit(group, {tp: at for tp, at in offsets.items() if tp not in known})
 
     def _share_group(self, group: str) -> None:
         positions = {
             tp: ShareProgress(min(start, end), spans_before((StoredSpan(*span) for span in spans), end))
             for tp, end, (start, *spans) in self._within(self._catalog.share_groups[group])
         }
-        self._writer.position(group, positions)
+        with self._writer.unless_refused(f"share group {group}"):
+            known = self._cluster.share_positions(group) if self._opened else {}
+            self._writer.position(group, {tp: at for tp, at in positions.items() if tp not in known})
 
     def access(self) -> None:
         """Put back users, ACLs and quotas. What the cluster has beside them stays."""
