@@ -12,12 +12,13 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress
-from nebula.backup.rescue import Translation
+from nebula.backup.rescue import Rescue, Survivor, Translation
 from nebula.client import NebulaClient
 from nebula.client.core.commits import CommittedOffset
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.model import TopicPartition
 from nebula.testing import Broker
+from tests.backup.test_backup import Interrupted, interrupted
 from tests.cli.running import Ran, nebula
 
 FIRST, SECOND = TopicPartition("orders", 0), TopicPartition("orders", 1)
@@ -56,6 +57,16 @@ class RescueTests(SynchronousTestCase):
         found = {group.name: self.client.group_offsets(group.name) for group in self.client.groups()}
         wanted = {"middle": {FIRST: 3, SECOND: 6}, "behind": {FIRST: 0, SECOND: 6}, "unknown": {SECOND: 1}}
         self.assertEqual(found, wanted)
+
+    def test_after_an_interruption(self) -> None:
+        """If this failed, a rerun would succeed and leave the temporary configs for good: no retention, and min.insync.replicas=1."""
+        first, cluster = Rescue(Survivor(self.data)), ClusterAccess(self.client)
+        first.plan(cluster)
+        self.assertRaises(Interrupted, first.run, cluster, interrupted)
+        self.assertIn("orders: an earlier rescue was interrupted", self.rescue(self.data, "--yes").err)
+        own = {name: each.value for name, each in self.client.topic_configs("orders").items() if each.source == 1}
+        self.assertEqual(own, {"retention.ms": str(2 * MONTH_MS)})
+        self.assertNotIn("interrupted", self.rescue(self.data).err)
 
     def test_into_a_topic_that_is_in_use(self) -> None:
         """If this failed, retention would delete rescued records without a warning, or groups would skip the topic's own records."""

@@ -251,6 +251,8 @@ class Rescue:
         self._topics: dict[str, PlannedTopic] = {}
         """The topics, by their names in the new cluster."""
         self._existing: set[str] = set()
+        self._interrupted: set[str] = set()
+        """Existing topics that an earlier rescue has created, and has left with their temporary configs."""
 
     def into(self, tp: TopicPartition) -> TopicPartition:
         """The partition of the new cluster that gets the records of an old one."""
@@ -266,6 +268,7 @@ class Rescue:
         if self.everything and state is not None:
             names |= state.topics.topics.keys() - INTERNAL
         self._topics = {self._target or name: self._planned(name) for name in sorted(names)}
+        self._find_interrupted(cluster)
         defaults = topic_defaults({each.name: each.value or "" for each in cluster.defaults().values()})
         if self.everything and state is not None:
             defaults |= state.topics.defaults
@@ -301,6 +304,16 @@ class Rescue:
                 f"{name}: retention.ms will soon delete {count:,} of the records, which keep their timestamps. To keep them, add"
                 " -c retention.ms=-1"
             )
+
+    def _find_interrupted(self, cluster: ClusterAccess) -> None:
+        names = sorted(self._topics.keys() & self._existing)
+        for name, configs in zip(names, side_by_side(cluster.client.topic_configs, names), strict=True):
+            if _temporary(name).items() <= {(each.name, each.value) for each in configs.values()}:
+                self._interrupted.add(name)
+                self.notes.append(
+                    f"{name}: an earlier rescue was interrupted, and the records that it has published are published again. To avoid"
+                    " that, first delete the topic with all its records"
+                )
 
     def _restore_command(self, name: str) -> str:
         """The command that restores a tiered topic's uploaded records under another name."""
@@ -341,7 +354,7 @@ class Rescue:
 
     def _horizon_ms(self, cluster: ClusterAccess, name: str, defaults: Mapping[str, str]) -> float:
         """The time before which retention will delete a topic's records."""
-        if name in self._existing:
+        if name in self._existing and name not in self._interrupted:
             configs = {
                 each.name: each.value or "" for each in cluster.client.topic_configs(name).values()
             } | self._configs
@@ -368,7 +381,7 @@ class Rescue:
             writer.configs(_catalog(state))
             writer.access(_catalog(state))
         self._position_groups(cluster, writer, translations)
-        created = self._topics.keys() - self._existing
+        created = (self._topics.keys() - self._existing) | self._interrupted
         side_by_side(lambda name: writer.open_topic(name, self._topics[name].configs, _temporary(name)), created)
 
     def _prepare(self, cluster: ClusterAccess, writer: StateWriter, name: str) -> None:
@@ -379,7 +392,7 @@ class Rescue:
             return
         if len(cluster.client.describe_topic(name, offsets=False).partitions) < count:
             cluster.client.add_partitions(name, count)
-        if self._configs:
+        if self._configs and name not in self._interrupted:
             cluster.set_configs(name, self._configs)
 
     def _records(self, tp: TopicPartition, files: PartitionFiles) -> Iterator[Record]:
