@@ -57,6 +57,18 @@ class TruncatedChunkTests(BackupCase):
         self.assertEqual(list(missing), [f"offsets 0 to 2 of orders-0 ({first.name} is truncated at byte 0)"])
         self.assertEqual(list(records(self.other, "orders")), [(0, 3), (0, 4)])
 
+    def test_a_changed_offset(self) -> None:
+        """If this failed, a flipped bit in a batch's offset would pass `check`, and its records would be restored at other offsets."""
+        self.client.publish("orders", "k", "first")
+        self.client.publish_many("orders", [("k", "later")] * 5)
+        chunk = self.back_up()
+        data = self.place.read(chunk.name)
+        at = [at for at, header in walk(data) if header.count][-1]
+        self.place.write(chunk.name, data[: at + 7] + b"\x03" + data[at + 8 :])  # it was 1
+        self.assertIn(f"is corrupt at byte {at}", str(self.assertRaises(BackupFailed, checked, self.place, unheard)))
+        self.assertIn("offsets 1 to ", "".join(put_back(self.other, self.place).missing))
+        self.assertEqual(list(records(self.other, "orders")), [(0, 0)])
+
     def test_chunks_of_earlier_releases(self) -> None:
         """If this failed, a whole chunk of 0.3.0 that ends before a marker would count as truncated."""
         unsealed = mock.patch("nebula.backup.making.sealed", lambda data, _end: data)

@@ -11,7 +11,7 @@ An interrupted backup can be rerun: complete chunks are kept, and the catalog is
 partitions' end offsets, and none is restored beyond those.
 
 - `catalog`: the catalog and its form as JSON.
-- `chunk_files`: the names of chunks, and how a truncated one is recognized.
+- `chunk_files`: the names of chunks, and how a truncated one and a changed offset are recognized.
 - `places`: where a backup is kept: a directory, a bucket, or one tar file.
 - `cluster_access`: the requests that backups make through the client.
 - `tier_references`: uses the objects of tiered storage in place of chunks.

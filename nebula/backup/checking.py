@@ -9,7 +9,7 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed
-from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed
+from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed, offset_ok
 from nebula.backup.making import moments, readable
 from nebula.backup.places import BackupBucket, BackupFile, Place
 from nebula.backup.tier_references import (
@@ -93,9 +93,9 @@ def whole_batches(
     try:
         for header, batch in content():
             where, size = size, size + len(batch)
-            # The checksum does not cover a batch's offset. The first batch may begin before its chunk does.
+            # In chunks of earlier releases, no checksum covers a batch's offset. The first batch may begin before its chunk does.
             placed = (behind if where else 0) <= header.base_offset < chunk.end and chunk.first < header.end_offset
-            if not placed or not crc_ok(batch):
+            if not placed or not offset_ok(header) or not crc_ok(batch):
                 why = why or f"{chunk.name} is corrupt at byte {where}"
                 continue
             if isinstance(chunk, ChunkName) and not header.count:  # it seals the chunk

@@ -1,22 +1,31 @@
-"""The names of chunks, and how a truncated chunk is recognized.
+"""The names of chunks, and how a truncated chunk and a changed offset are recognized.
 
 A chunk is *sealed* if its last batch reaches the end offset in its name. Where the last offsets have no record, such as those of
 transaction markers, an empty batch covers them. Releases before 0.4.0 read that batch, but do not write it. So a catalog says which chunks
 are sealed.
+
+A batch's checksum does not cover its offset. So a chunk has a checksum of the offset in place of the leader epoch, which no release
+reads from a chunk. Its first byte makes it negative, and distinguishes it from the epochs that releases before 0.4.0 have left there.
 """
 
 from __future__ import annotations
 
 import re
+import struct
 from collections.abc import Iterable, Mapping, Sequence
+
+from crc32c import crc32c
 
 from nebula.backup.catalog import Catalog
 from nebula.backup.places import Place
 from nebula.model import InvalidBatch, Offset
-from nebula.records.batch import walk
+from nebula.records.batch import Header, walk
 from nebula.records.compaction import filler
 
 CHUNK_NAME = re.compile(r"topics/([0-9a-f]+)/(\d+)/(\d+)-(\d+)\.batches")
+_EPOCH, _EPOCH_AT = struct.Struct(">i"), 12
+_CHECKSUM_MARK = -0x5B
+"""The first byte of an offset's checksum. The other three are from its CRC-32C."""
 
 
 class ChunkName:
@@ -47,9 +56,21 @@ def _reaches(data: bytes, end: Offset) -> bool:
     return any(header.end_offset >= end for _at, header in walk(data))
 
 
+def _offset_checksum(header: Header) -> int:
+    return _CHECKSUM_MARK << 24 | crc32c(header.base_offset.to_bytes(8, "big", signed=True)) & 0xFFFFFF
+
+
+def offset_ok(header: Header) -> bool:
+    """Whether a batch's offset matches its checksum, or has none."""
+    return header.leader_epoch >> 24 != _CHECKSUM_MARK or header.leader_epoch == _offset_checksum(header)
+
+
 def sealed(data: bytes, end: Offset) -> bytes:
-    """The content of a sealed chunk with these batches."""
-    return data if _reaches(data, end) else data + filler(end - 1, end, 0)
+    """The content of a sealed chunk with these batches, and with the checksums of their offsets."""
+    content = bytearray(data)
+    for at, header in walk(data):
+        _EPOCH.pack_into(content, at + _EPOCH_AT, _offset_checksum(header))
+    return bytes(content if _reaches(data, end) else content + filler(end - 1, end, 0))
 
 
 def after_unsealed(store: Place, row: Iterable[ChunkName]) -> Offset:
