@@ -182,7 +182,13 @@ class BackupWriter:
             self._look_at_group_configs([*self.catalog.groups, *self.catalog.share_groups])
         names = self._client.topics()
         if topics is not None:
+            others = self._previous.topics.keys() & names
             names = list(dict.fromkeys([*topics, *(name for name in names if target_of(name) in topics)]))
+            if others := others.difference(names):
+                self.notes.append(
+                    f"this restore point lacks topics of the previous one, such as {min(others)}. Only `restore --at` finds them, until"
+                    " --keep deletes them. Use another location for each selection of topics"
+                )
         found = {name: known for name, known in zip(names, side_by_side(self._topic, names), strict=True) if known}
         partitions = {
             name: [TopicPartition(name, number) for number in range(len(topic.partitions))]

@@ -200,6 +200,14 @@ class BackupTests(BackupCase):
         self.assertEqual(records(self.client, "before"), records(self.client, "orders"))
         self.assertEqual(self.client.topic_configs("before")["cleanup.policy"].value, "compact")
 
+    def test_fewer_topics_than_before(self):
+        """If this failed, a backup of one topic would replace that of all in the same place without a warning."""
+        for topic in ("a", "b"):
+            self.client.create_topic(topic, 1, 1)
+        back_up(self.client, self.place)
+        self.assertIn("such as b.", back_up(self.client, self.place, ["a"]).notes[0])
+        self.assertEqual(back_up(self.client, self.place, ["a"]).notes, [])
+
     def test_another_cluster(self):
         """Broken: two clusters would mix their records in one place."""
         back_up(self.client, self.place)
