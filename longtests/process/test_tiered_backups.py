@@ -190,7 +190,9 @@ class TieredBackupTests(TierCase):
         self.assertIn(f"would give up {hole}", nebula("tier", "skip", "clicks", "0", str(lost.first), *at).err)
         self.assertEqual(nebula("tier", "skip", "clicks", "0", str(lost.first), "--yes", *at).code, 0)
         self.assertEqual(records(self.client, "clicks"), intact)
-        self.assertEqual([nebula("tier", command, *at).code for command in ("adopt", "check")], [0, 0])
+        adopted = nebula("tier", "adopt", *at)
+        self.assertEqual((adopted.code, nebula("tier", "check", *at).code), (0, 0))
+        self.assertIn("not verified: the contents of the objects", adopted.err)
 
     def test_requests_and_memory_of_a_backup(self) -> None:
         """If this failed, each hourly backup would list the whole history, and keep all its objects in memory."""

@@ -117,8 +117,8 @@ def _check_node(client: NebulaClient, node: replica_moves.NamedNode, timeout: fl
 def adopt(accept_missing: bool, timeout: float, brokers: Any) -> None:
     """Make the bucket that all nodes now have as --tier the cluster's, so that they upload and delete there.
 
-    This is the last step of a move to another bucket. It is refused unless the bucket has all records that are not on the disks.
-    The previous bucket is not changed. Requires ALTER on the cluster.
+    This is a step of a move to another bucket. It is refused unless the bucket lists objects for all records that are not on the
+    disks. Their contents are not verified. The previous bucket is not changed. Requires ALTER on the cluster.
     """
     with connect(brokers, request_timeout=timeout) as client:
         rows = _check_nodes(client, timeout)
@@ -141,6 +141,11 @@ def adopt(accept_missing: bool, timeout: float, brokers: Any) -> None:
             )
         client.order(checked[0]["id"], "tier-adopt", url, timeout=timeout)
     click.echo(f"{url} is now the cluster's bucket" + (f", although {'; '.join(doubts)}" if doubts else ""), err=True)
+    click.echo(
+        "not verified: the contents of the objects. Before you delete the previous bucket, run `nebula backup create` and"
+        f" `nebula backup check` with {url}",
+        err=True,
+    )
 
 
 @click.command()
