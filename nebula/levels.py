@@ -103,6 +103,8 @@ JOURNAL_SIZE: Level = SIXTH
 """A file beside the journal records its size, so that a start notices a truncated or missing journal."""
 SCHEDULES: Level = SIXTH
 """Schedule topics, and the peer calls that deliver their records."""
+SHARE_NOTICES: Level = SIXTH
+"""The peer call that tells a partition's leader that a share group's state was replaced, or has dead letters to write."""
 
 
 class FinalizedLevel:

@@ -12,7 +12,7 @@ from twisted.logger import Logger
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.share_queue import ShareQueue, TopicIdIndex
-from nebula.broker.coordinators.share_states import ShareStates
+from nebula.broker.coordinators.share_states import LETTERS, REPLACED, ShareStates
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Turns, WaitList, turn_end
@@ -78,6 +78,7 @@ class LedSharePartitions:
         self._given_up_earlier: dict[GroupTopic, int] = {}
         """The jobs given up by groups whose outcomes were dropped when they became idle, the oldest first."""
         self._look_at = 0.0
+        states.on_notice = self._noticed
 
     def now(self) -> float:
         """Seconds on a monotonic clock."""
@@ -124,6 +125,15 @@ class LedSharePartitions:
             self._led[key] = led
         led.used_at = self._clock.seconds()
         return led
+
+    def _noticed(self, kind: str, key: ShareKey, replica: Replica) -> None:
+        """Act on a notice from the coordinator of a partition's state."""
+        led = self._led.get(key)
+        if led is not None and led.alive:
+            if kind == REPLACED:
+                led.verify()
+        elif kind == LETTERS and self.settings(key.group).letters_to:
+            self.get(key, replica)
 
     def known(self, key: ShareKey) -> LedSharePartition | None:
         """The partition, if some member has asked for it here."""
@@ -382,6 +392,12 @@ class LedSharePartition:
             self._writing = True
             Deferred.fromCoroutine(self._write(self.machine)).addErrback(self._failed)
         return done
+
+    def verify(self) -> None:
+        """Store the state although it has not changed. If an operator has replaced it, the write is fenced and serving ends."""
+        if self.machine is not None:
+            self.machine.version += 1
+            self.store_changes()
 
     async def _write(self, machine: SharePartition) -> None:
         while self._waiting and not self.ended:

@@ -7,7 +7,7 @@ which forwards each request to the node that owns the state.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -25,10 +25,11 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.share import NewState, ShareGroup
-from nebula.cluster.shares import SharePartition, ShareRefused, StoredSpan
+from nebula.cluster.shares import RecordState, SharePartition, ShareRefused, StoredSpan
 from nebula.cluster.shares import records as formats
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState
-from nebula.model import NebulaError, NodeName, NotLeading, Offset, Term
+from nebula.levels import SHARE_NOTICES
+from nebula.model import NebulaError, NodeName, NotLeading, Offset, Term, TopicPartition
 from nebula.wire import errors
 
 ROW, SPAN = 600, 120
@@ -60,6 +61,8 @@ class ShareStateShard(Shard):
         self.states: dict[ShareKey, ShareState] = {}
         self.nbytes = 0
         """Approximate memory use in bytes."""
+        self.with_letters: dict[ShareKey, None] = {}
+        """The states that have dead letters to write."""
         self._flying: Counter[ShareKey] = Counter()
         """The number of uncommitted changes of each state."""
         self._changes: list[StateChange] = []
@@ -78,9 +81,12 @@ class ShareStateShard(Shard):
 
     def _keep(self, key: ShareKey, state: ShareState | None) -> None:
         self.nbytes -= _size(key, self.states.pop(key, None))
+        self.with_letters.pop(key, None)
         if state is not None:
             self.states[key] = state
             self.nbytes += _size(key, state)
+            if any(span.state == RecordState.ARCHIVING for span in state.spans):
+                self.with_letters[key] = None
 
     def known(self, key: ShareKey) -> ShareState:
         """:raises ShareRefused: the group's coordinator has not begun with this partition yet, or not any more."""
@@ -105,8 +111,8 @@ class ShareStateShard(Shard):
     # ── what is asked ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def begin(self, key: ShareKey, state_epoch: int, start: Offset, *rows: Sequence[int]) -> Deferred[ShareState]:
-        """Initialize a group's state for a partition. An existing state is replaced, and the partition's leader learns
-        of that.
+        """Initialize a group's state for a partition. An existing state is replaced, which fences the partition's
+        leader.
 
         :param rows: the fields of the initial spans.
         """
@@ -140,6 +146,8 @@ class ShareStateShard(Shard):
         known = self.known(key)
         if state.state_epoch != known.state_epoch:
             raise ShareRefused(errors.FENCED_STATE_EPOCH, f"the state epoch is now {known.state_epoch}")
+        if state.created_ms != known.created_ms:  # a group that was deleted and created again repeats its epochs
+            raise ShareRefused(errors.FENCED_STATE_EPOCH, "the state was deleted, and has been created again")
         if state.leader_epoch < known.leader_epoch:
             raise ShareRefused(
                 errors.FENCED_LEADER_EPOCH, f"the state belongs to a leader of term {known.leader_epoch}"
@@ -148,7 +156,7 @@ class ShareStateShard(Shard):
             if (state.serial, state.start, state.spans) != (known.serial, known.start, known.spans):
                 raise ShareRefused(errors.FENCED_LEADER_EPOCH, "the leader has written a newer state")
             return self._answer(key, known)  # it came twice
-        return self._store(key, state._replace(created_ms=known.created_ms, written_ms=self.wall_ms()))
+        return self._store(key, state._replace(written_ms=self.wall_ms()))
 
     def forget(self, key: ShareKey) -> Deferred[ShareState]:
         """Delete the group's state for the partition."""
@@ -209,6 +217,14 @@ CALL = "share_states"
 """The name of the call between nodes."""
 FORM = (str, [[object]])
 """The schema of the peer call: the operation, and rows with the key's three parts and further arguments."""
+NOTICE_CALL = "share_notices"
+"""The name of the call from a state's coordinator to the leader of its partition."""
+NOTICE_FORM = (str, [(str, str, int)])
+"""The schema of that call: the kind of notice, and the keys of the states."""
+REPLACED, LETTERS = "replaced", "letters"
+"""The kinds of notices: a state was reset or deleted, or it has dead letters to write."""
+LETTERS_INTERVAL_S = 2.0
+"""Seconds between the notices of dead letters."""
 AGAIN = frozenset((
     errors.COORDINATOR_LOAD_IN_PROGRESS, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR,
 ))  # fmt: skip
@@ -235,6 +251,9 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         self._writes: list[tuple[StateRow, Deferred[int]]] = []
         """The writes of this reactor turn."""
         self._send_soon = Once(partial(at_turn_end, clock), self._send_writes)
+        self._letters_at = 0.0
+        self.on_notice: Callable[[str, ShareKey, Replica], None] = lambda kind, key, replica: None
+        """Called with each notice about a partition that this node leads."""
 
     async def read(self, key: ShareKey, leader_epoch: int) -> ShareState:
         """The state of a partition, for its leader."""
@@ -320,20 +339,64 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
                 pass
         return [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)
 
+    # ── notices to the partitions' leaders ──────────────────────────────────────────────────────────────────────────
+
+    def tick(self) -> None:
+        """Also remind the leaders of waiting dead letters. A new leader would otherwise read a state only when a member fetches."""
+        super().tick()
+        if self.now() >= self._letters_at:
+            self._letters_at = self.now() + LETTERS_INTERVAL_S
+            self._notify(LETTERS, [key for shard in self.shards() for key in shard.with_letters])
+
+    def _notify(self, kind: str, keys: Iterable[ShareKey]) -> None:
+        """Send a notice to the leaders of these partitions. A leader that misses `REPLACED` is fenced by its next write."""
+        by_leader: dict[NodeName | None, list[ShareKey]] = {}
+        for key in keys:
+            topic = self._cluster.state.topics.by_id.get(key.topic_id)
+            if topic is not None and 0 <= key.partition < len(topic.partitions):
+                leader = self._cluster.live_leader(topic.partitions[key.partition].group)[0]
+                by_leader.setdefault(leader, []).append(key)
+        for leader, rows in by_leader.items():
+            if leader == self._cluster.me.node:
+                self._noticed(kind, rows)
+            elif leader is not None and self._cluster.finalized(SHARE_NOTICES):
+                for at in range(0, len(rows), IN_ONE_CALL):
+                    params = (kind, [list(key) for key in rows[at : at + IN_ONE_CALL]])
+                    sent = call_leader(self._links, self._clock, leader, NOTICE_CALL, params)
+                    sent.addErrback(lambda failure: failure.trap(NebulaError))
+
+    def _noticed(self, kind: str, rows: Sequence[StateRow]) -> None:
+        for key in (ShareKey(*row) for row in rows):
+            topic = self._cluster.state.topics.by_id.get(key.topic_id)
+            replica = self._replicas.by_name.get(TopicPartition(topic.name, key.partition)) if topic else None
+            if replica is not None and replica.serving:
+                self.on_notice(kind, key, replica)
+
     # ── this node's states ──────────────────────────────────────────────────────────────────────────────────────────
 
     def serve_peers(self, serve: ServeCall) -> None:
         serve(CALL, self.here, FORM)
+        serve(NOTICE_CALL, self._noticed, NOTICE_FORM)
 
     def here(self, what: str, rows: Sequence[StateRow]) -> Deferred[list[StateResult]]:
         """Serve a request for the states that this node owns."""
 
         async def answer() -> list[StateResult]:
+            replaced = [ShareKey(*row[:3]) for row in rows] if what in ("begin", "end") else []
+            replaced = [key for key in replaced if self._was_read(key)]
             waits = [maybeDeferred(self._do, what, row) for row in rows]
+            self._notify(REPLACED, replaced)
             answered = _written if what == "write" else _answered
             return [await done.addCallbacks(answered, _refused) for done in waits]
 
         return Deferred.fromCoroutine(answer())
+
+    def _was_read(self, key: ShareKey) -> bool:
+        """Whether this node owns the state, and a leader may have it in memory."""
+        try:
+            return self.shard_of(key.text).known(key).leader_epoch >= 0
+        except ShareRefused:
+            return False
 
     def _do(self, what: str, row: StateRow) -> ShareState | Deferred[ShareState]:
         key, more = ShareKey(*row[:3]), row[3:]
