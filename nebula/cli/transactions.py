@@ -70,6 +70,8 @@ def abort(name: str, yes: bool, brokers: Any) -> None:
         found = [each for each in client.open_transactions() if typed_name(each) == name]
         if not found:
             raise click.UsageError(f"no transaction {name!r} is open; `nebula txn list` lists the open transactions")
+        if found[0].state == "PrepareCommit":
+            raise click.ClickException(f"the transaction {name} is committed, and cannot be aborted")
         if yes:
             for each in found:
                 client.abort_transaction(each)

@@ -393,7 +393,10 @@ class Administration:
 
     @call
     async def abort_transaction(self, transaction: OpenTransaction, *, timeout: float | None = None) -> None:
-        """Abort a transaction returned by `open_transactions`. Its producer is fenced, and must stop or start over."""
+        """Abort a transaction returned by `open_transactions`. Its producer is fenced, and must stop or start over.
+
+        :raises InvalidArgument: the transaction is committed, or has ended since it was listed.
+        """
         return await self._ask(lambda deadline: abort_transaction(self._core.cluster, transaction, deadline), timeout)
 
     # Users.

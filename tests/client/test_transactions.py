@@ -26,13 +26,15 @@ from nebula.client.core.apis import (
 from nebula.client.core.building import Message
 from nebula.client.core.client import Core
 from nebula.client.core.group import GroupConsumer
-from nebula.client.core.open_transactions import abort_transaction, open_transactions
+from nebula.client.core.open_transactions import OpenTransaction, abort_transaction, open_transactions
 from nebula.cluster.transactions.transitions import LAST_EPOCH, Transaction
 from nebula.errors.client import (
     ClientError,
     InvalidArgument,
     MadeBeforeFork,
+    NotAuthorised,
     ProducerFenced,
+    TimedOut,
     TransactionAborted,
     TransactionMisuse,
     TransactionUnknown,
@@ -602,6 +604,74 @@ class OpenTests(SynchronousTestCase):
         self.assertEqual(found("stars"), [], "its leader has the marker already")
         world.logs["stars", 0].leader = -1
         self.assertEqual((found("stars"), found("bills")), ([ID], []))
+
+    def world_with(self, firsts: list[int], states: list[str]) -> World:
+        """A cluster that reports these first offsets of a transaction with old records, and these states, one after the other."""
+        world = World(size=1)
+        for topic in ("stars", "__transaction_state"):
+            world.topic(topic)
+        world.run(600.0)
+        Transactor(world)
+
+        def producers(request: Any) -> dict[str, Any]:
+            row = {
+                "producer_id": 7,
+                "producer_epoch": 3,
+                "last_sequence": 0,
+                "coordinator_epoch": 2,
+                "last_timestamp": 1,
+            }
+            first = firsts.pop(0)
+            return {"topics": [{"name": topic["name"], "partitions": [
+                {"partition_index": 0, "error_code": 0, "error_message": None, "active_producers": [
+                    {**row, "current_txn_start_offset": first if topic["name"] == "stars" else -1}
+                ]}
+            ]} for topic in request.body["topics"]]}  # fmt: skip
+
+        def described(request: Any) -> dict[str, Any]:
+            return {"transaction_states": [{
+                "error_code": 0, "transactional_id": name, "transaction_state": states.pop(0), "transaction_timeout_ms": 60_000,
+                "transaction_start_time_ms": 1, "producer_id": 7, "producer_epoch": 0, "topics": [],
+            } for name in request.body["transactional_ids"]]}  # fmt: skip
+
+        nothing = {"error_code": 0, "unknown_state_filters": [], "transaction_states": []}
+        world.answers.update({DESCRIBE_PRODUCERS: producers, DESCRIBE_TRANSACTIONS: described})
+        world.answers[LIST_TRANSACTIONS] = lambda _request: nothing
+        return world
+
+    def test_ended_while_listed(self) -> None:
+        """If this failed, a healthy producer would be listed as hanging, and an abort would discard its next transaction."""
+        world = self.world_with([5, 9, 5, 5, 9], ["Empty"])
+        cluster = world.core.cluster
+        self.assertEqual(world.call(open_transactions(cluster, world.core.deadline(None))), [])
+        (found,) = world.call(open_transactions(cluster, world.core.deadline(None)))
+        with self.assertRaises(InvalidArgument):
+            world.call(abort_transaction(cluster, found, world.core.deadline(None)))
+
+    def test_committed_before_the_abort(self) -> None:
+        """If this failed, a committed transaction would be reported as aborted."""
+        world = self.world_with([], ["PrepareCommit", "CompleteCommit"])
+        listed = OpenTransaction(ID, "Ongoing", 7, 0, 1, 60_000, {})
+        for _ in range(2):
+            with self.assertRaisesRegex(InvalidArgument, "was not aborted"):
+                world.call(abort_transaction(world.core.cluster, listed, world.core.deadline(None)))
+
+    def test_hidden_by_acls(self) -> None:
+        """If this failed, a user who may not describe a healthy transaction would see it as hanging, and could cut it in two."""
+        world = self.world_with([5, 5], [])
+        refused = {"transactional_id": "*", "error_code": errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED}
+        world.answers[DESCRIBE_TRANSACTIONS] = lambda request: {
+            "transaction_states": [refused] * len(request.body["transactional_ids"])
+        }
+        with self.assertRaises(NotAuthorised):
+            world.call(open_transactions(world.core.cluster, world.core.deadline(None)))
+
+    def test_no_coordinator(self) -> None:
+        """If this failed, a cluster without a quorum would be reported to have no open transactions."""
+        world = self.world_with([-1] * 1000, [])
+        world.logs["__transaction_state", 0].leader = -1
+        with self.assertRaises(TimedOut):
+            world.call(open_transactions(world.core.cluster, world.core.deadline(None)))
 
     def test_hanging(self) -> None:
         """Broken: readers would wait for ever; or a transaction that is still written would be called hanging, and cut in two."""

@@ -13,13 +13,14 @@ from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.transactions import TransactionalIdCoordinator
-from nebula.errors.client import from_kafka
+from nebula.errors.client import InvalidArgument, from_kafka
 from nebula.model import TopicPartition
 from nebula.wire import errors
 
 COORDINATORS = "__transaction_state"
 """The leaders of this topic's partitions coordinate transactional ids."""
 OPEN = "Ongoing", "PrepareCommit", "PrepareAbort"
+ABORTED = "PrepareAbort", "CompleteAbort"
 HANGING = "Hanging"
 QUIET_MS = 60_000
 """A transaction counts as hanging only after this long without a record, because its coordinator may just have moved."""
@@ -69,16 +70,26 @@ async def open_transactions(cluster: Cluster, deadline: float, topic: str | None
         unseen = topic is not None and -1 in _leaders(cluster, topic)
         if topic is not None and not began and not unseen:
             return []
+        coordinators = _leaders(cluster, COORDINATORS)
         known = await _coordinated(cluster, deadline, began)
         lost = [_hanging(producer, rows) for producer, rows in began.items() if producer not in known]
-        now_ms, complete = cluster.environment.wall_ms(), -1 not in _leaders(cluster, COORDINATORS)
-        found = [*known.values(), *(each for each in lost if complete and now_ms - each.since_ms >= QUIET_MS)]
+        now_ms, complete = cluster.environment.wall_ms(), -1 not in coordinators
+        quiet = [each for each in lost if complete and now_ms - each.since_ms >= QUIET_MS]
+        # A transaction may have ended before its coordinator was asked, and its records may have old timestamps.
+        hanging = await _still_open(cluster, quiet, deadline)
+        if hanging and _leaders(cluster, COORDINATORS) != coordinators:
+            raise from_kafka(errors.NOT_COORDINATOR, "a transaction coordinator has moved")
+        if hanging:
+            await _check_sees_all(cluster, deadline)
+        found = [*known.values(), *hanging]
         if topic is not None:  # for a partition without a leader, only the coordinator knows
             found = [
                 each
                 for each in found
                 if each.producer_id in began or (unseen and any(tp.topic == topic for tp in each.partitions))
             ]
+        if not found and not complete:
+            raise from_kafka(errors.COORDINATOR_NOT_AVAILABLE, f"a partition of {COORDINATORS} has no leader")
         return sorted(found, key=lambda each: each.since_ms)
 
     return await cluster.retried("listing transactions", ask, deadline)
@@ -127,6 +138,32 @@ async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadlin
     return began
 
 
+async def _still_open(cluster: Cluster, listed: list[OpenTransaction], deadline: float) -> list[OpenTransaction]:
+    """Those of these transactions that are still open at the same offsets, each with only the partitions where it is."""
+    if not listed:
+        return []
+    topics = {tp.topic for each in listed for tp in each.partitions}
+    await cluster.refresh([*topics, COORDINATORS])
+    if any(-1 in _leaders(cluster, tp.topic)[tp.partition :][:1] for each in listed for tp in each.partitions):
+        raise from_kafka(errors.LEADER_NOT_AVAILABLE, "a partition with an open transaction has no leader")
+    began, found = await _began(cluster, _led(cluster, topics), deadline), []
+    for each in listed:
+        same = {
+            row.tp: row.first for row in began.get(each.producer_id, ()) if each.partitions.get(row.tp) == row.first
+        }
+        if same:
+            found.append(each._replace(partitions=same))
+    return found
+
+
+async def _check_sees_all(cluster: Cluster, deadline: float) -> None:
+    """:raises NotAuthorised: coordinators may hide transactions from this user, which would then seem to hang."""
+    response = await cluster.any_node(apis.DESCRIBE_TRANSACTIONS, {"transactional_ids": ["*"]}, deadline)
+    code = errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    if any(row["error_code"] == code for row in response.body["transaction_states"]):
+        raise cluster.refusal(code, "checking whether a transaction hangs", "DESCRIBE", "TRANSACTIONAL_ID", "*")
+
+
 def _beginning(tp: TopicPartition, row: dict[str, Any]) -> Beginning:
     return Beginning(
         tp, row["current_txn_start_offset"], row["producer_epoch"], row["last_timestamp"], row["coordinator_epoch"]
@@ -146,6 +183,8 @@ async def _coordinated(
         names = {"transactional_ids": [row["transactional_id"] for row in listed["transaction_states"]]}
         response = await connection.call(apis.DESCRIBE_TRANSACTIONS, names, cluster.timeout(deadline))
         for row in response.body["transaction_states"]:
+            if row["error_code"] not in (errors.NONE, errors.TRANSACTIONAL_ID_NOT_FOUND):
+                raise from_kafka(row["error_code"], f"describing the transaction of {row['transactional_id']!r}")
             if row["error_code"] or row["transaction_state"] not in OPEN:
                 continue  # it is over by now
             first = {each.tp: each.first for each in began.get(row["producer_id"], ())}
@@ -168,22 +207,17 @@ def _hanging(producer_id: int, rows: list[Beginning]) -> OpenTransaction:
 
 
 async def abort_transaction(cluster: Cluster, given: OpenTransaction, deadline: float) -> None:
-    """Abort a transaction and fence its producer. For a hanging transaction, write an abort marker to each of its partitions."""
+    """Abort a transaction and fence its producer. For a hanging transaction, write an abort marker to each of its partitions.
+
+    :raises InvalidArgument: the transaction is committed, or has ended in some other way since it was listed.
+    """
     if given.state != HANGING:
-        coordinator = TransactionalIdCoordinator(cluster, given.name)
-        body = {
-            "transactional_id": given.name,
-            "producer_id": -1,
-            "producer_epoch": -1,
-            "transaction_timeout_ms": 60_000,
-        }
-
-        async def take_over() -> None:
-            await coordinator.call("main", apis.INIT_PRODUCER_ID, body, cluster.timeout(deadline))
-
-        await cluster.retried(f"aborting the transaction of {given.name!r}", take_over, deadline)
-        return
-    for tp in given.partitions:
+        return await _take_over(cluster, given, deadline)
+    # A marker ends whichever transaction of the producer is open, even one that its coordinator is about to commit.
+    left = await cluster.retried("checking a transaction", lambda: _still_open(cluster, [given], deadline), deadline)
+    if not left:
+        raise InvalidArgument(f"the transaction of producer {given.producer_id} has ended, and was not aborted")
+    for tp in left[0].partitions:
         marker = {
             "producer_id": given.producer_id, "producer_epoch": given.producer_epoch, "transaction_result": False,
             "topics": [{"name": tp.topic, "partition_indexes": [tp.partition]}],
@@ -197,3 +231,29 @@ async def abort_transaction(cluster: Cluster, given: OpenTransaction, deadline: 
                 raise cluster.refusal(code, f"ending a transaction in {tp}", "ALTER", "CLUSTER", "kafka-cluster")
 
         await cluster.leader_call(tp, end, deadline)
+
+
+async def _take_over(cluster: Cluster, given: OpenTransaction, deadline: float) -> None:
+    """Take the transactional id over. That succeeds after a commit too, so the coordinator must first report the abort."""
+    coordinator, name, is_aborted = TransactionalIdCoordinator(cluster, given.name), given.name, False
+    body = {"transactional_id": name, "producer_id": -1, "producer_epoch": -1, "transaction_timeout_ms": 60_000}
+    too_late = f"the transaction of {name!r} was not aborted: it is committed, or has ended since it was listed"
+
+    async def attempt() -> None:
+        nonlocal is_aborted
+        if not is_aborted:
+            asked = {"transactional_ids": [name]}
+            response = await coordinator.call("main", apis.DESCRIBE_TRANSACTIONS, asked, cluster.timeout(deadline))
+            row = response["transaction_states"][0]
+            if row["error_code"]:
+                coordinator.refused(row["error_code"])
+            state = row["transaction_state"]
+            if row["transaction_start_time_ms"] != given.since_ms or state not in ("Ongoing", *ABORTED):
+                raise InvalidArgument(too_late)
+            is_aborted = state in ABORTED
+        # For an open transaction, this request begins the abort and gets a retriable error.
+        await coordinator.call("main", apis.INIT_PRODUCER_ID, body, cluster.timeout(deadline))
+        if not is_aborted:
+            raise InvalidArgument(f"{too_late}; its producer is now fenced")
+
+    await cluster.retried(f"aborting the transaction of {name!r}", attempt, deadline)
