@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable
+from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
@@ -102,6 +103,9 @@ class AsyncioSession(ClientSession):
 
     def start(self, task: Coroutine[Any, Any, None]) -> Callable[[], object]:
         return asyncio.create_task(task, name="nebula-worker").cancel
+
+    async def result_of(self, future: Future[T]) -> T:
+        return await asyncio.wrap_future(future)
 
     def is_foreign_cancellation(self, error: BaseException) -> bool:
         task = asyncio.current_task() if isinstance(error, asyncio.CancelledError) else None

@@ -9,6 +9,7 @@ import threading
 import time
 import warnings
 from collections.abc import Callable, Coroutine, Iterable, Sequence
+from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack
@@ -268,6 +269,12 @@ class ReactorHost(ClientHost):
 
     def start(self, task: Coroutine[Any, Any, None]) -> Callable[[], object]:
         return Deferred.fromCoroutine(task).addErrback(lambda failure: failure.trap(CancelledError)).cancel
+
+    async def result_of(self, future: Future[T]) -> T:
+        done: Deferred[None] = Deferred()
+        future.add_done_callback(lambda _future: self.reactor.callFromThread(done.callback, None))
+        await done
+        return future.result()
 
     def ends_loop(self, consumer: Consumer) -> bool:
         return self._ending and consumer.endless

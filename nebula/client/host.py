@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine
+from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from nebula.client.core.batches import Target
@@ -109,6 +110,10 @@ class ClientHost(ABC):
         from nebula.client.tracing import ClientTracer
 
         return ClientTracer(self.core.cluster, group)
+
+    async def result_of(self, future: Future[T]) -> T:
+        """Wait for a future that another thread settles. A host that must not block overrides this."""
+        return future.result()
 
     def is_foreign_cancellation(self, error: BaseException) -> bool:
         """Whether `error` says that something which the current task awaited was cancelled, and not the task itself."""

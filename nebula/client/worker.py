@@ -49,6 +49,7 @@ YIELD_EVERY = 16
 """Records after which a task lets its event loop run, in case the handler never waits."""
 LETTER_BYTES = 16 << 10
 """The space for the headers that a dead letter adds."""
+PLAIN_HANDLER = "a function that takes a record and does not yield"
 ASYNC_HANDLER = "a plain function; for `async def`, use nebula.client.aio.Client"
 
 
@@ -64,7 +65,7 @@ class Handler:
     ) -> None:
         """:raises InvalidArgument: the function cannot be a handler. Otherwise each record would fail, and become a dead letter."""
         if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise refused("handler", function, "a function that takes a record and does not yield")
+            raise refused("handler", function, PLAIN_HANDLER)
         if host.blocks and inspect.iscoroutinefunction(function):
             raise refused("handler", function, ASYNC_HANDLER)
         self._with_record = into is not None and not _accepts(function, 1)
@@ -90,18 +91,25 @@ class Handler:
                     raise
                 raise WorkerFault from failed
             result = self._function(value, record) if self._with_record else self._function(value)
-        if self._host.blocks and isinstance(result, Future):
-            result.result()
-        elif result is not None and hasattr(result, "__await__"):
-            if self._host.blocks:
-                getattr(result, "close", int)()
-                raise WorkerFault from refused("handler", self._function, ASYNC_HANDLER)
-            try:
-                await result
-            except BaseException as error:
-                if self._host.is_foreign_cancellation(error):
-                    raise RuntimeError("the handler awaited something that was cancelled") from error
-                raise
+        # A coroutine can return a future in turn. Some objects, such as rows of an ORM, give themselves when they are awaited.
+        while result is not None and (outcome := await self._outcome(result)) is not result:
+            result = outcome
+
+    async def _outcome(self, result: Any) -> Any:
+        """Wait for a result that stands for unfinished work, and return its value. Any other result is returned as it is."""
+        if inspect.isgenerator(result) or inspect.isasyncgen(result):  # a decorator has hidden that the handler yields
+            raise WorkerFault from refused("handler", self._function, PLAIN_HANDLER)
+        if not isinstance(result, Future) and not hasattr(result, "__await__"):
+            return result
+        if self._host.blocks and not isinstance(result, Future):
+            getattr(result, "close", int)()
+            raise WorkerFault from refused("handler", self._function, ASYNC_HANDLER)
+        try:
+            return await (self._host.result_of(result) if isinstance(result, Future) else result)
+        except BaseException as error:
+            if self._host.is_foreign_cancellation(error):
+                raise RuntimeError("the handler awaited something that was cancelled") from error
+            raise
 
 
 def _value_class(function: Callable[..., Any]) -> str:
@@ -343,7 +351,7 @@ class WorkerMethods(SchemaMethods):
         rules of `dead_letters`. SIGTERM, Ctrl-C, cancelling and `close` stop the worker, and wait for the running handlers.
 
         :param handler: takes a record. With `into`, it takes the decoded value, or the value and the record. The blocking client calls
-            it in threads, and waits for a future that it returns. The other two await its result.
+            it in threads, and the other two await it. All wait for a future that it returns.
         :param concurrency: the maximum number of handlers that run at the same time.
         :param order: which records run one after the other: those with the same "key", those of a "partition", or None. "auto" is "key"
             in a consumer group, and None in a queue.

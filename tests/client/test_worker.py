@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 from collections import Counter
+from concurrent.futures import Future
 from dataclasses import dataclass
 from datetime import timedelta
 from types import SimpleNamespace
@@ -131,6 +132,47 @@ class Workers(WithBroker):
         with self.assertRaisesRegex(OSError, "disk is full"):
             await self.work(handle, errors=ValueError, concurrency=2)
         self.assertEqual((seen, self.lag(), self.letters()), ([0, 1], 2, []))
+
+    @program
+    async def test_returned_futures(self):
+        """If this failed, a record would be committed although the work that its handler returns has failed."""
+        self.other.publish_many(
+            "in", [("k", "of its own client"), ("k", "of a thread"), ("k", "nested"), ("k", "fine")]
+        )
+
+        async def handle(record):
+            if record.offset == 0:
+                return await got(self.client.publish_later("in-dead", "k", "x" * 30_000))
+            future = self.other.publish_later("in-dead", "k", "x" * 30_000)
+            if record.offset == 2:
+                future, inner = Future(), future
+                future.set_result(inner)
+            if record.offset == 3:
+                self.stop.set()
+                return self.other.publish_later("out", "k", "v")
+            return future
+
+        await self.work(handle, tries=1)
+        self.assertEqual(
+            ([each.text() for each in self.letters()], self.lag()), (["of its own client", "of a thread", "nested"], 0)
+        )
+
+    @program
+    async def test_a_returned_generator(self):
+        """If this failed, a decorated handler that yields would never run, and all records would be committed."""
+        self.other.publish("in", "k", "v")
+
+        async def asynchronous():
+            yield
+
+        for generator in ((each for each in "a"), asynchronous()):
+
+            async def handle(_record, generator=generator):
+                return generator
+
+            with self.assertRaisesRegex(InvalidArgument, "does not yield"):
+                await self.work(handle)
+        self.assertEqual((self.lag(), self.letters()), (1, []))
 
 
 class Cancellable(Workers):
