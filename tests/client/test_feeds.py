@@ -11,13 +11,14 @@ from nebula.client.core.client import Consume
 from nebula.client.core.commits import CommittedOffset
 from nebula.client.core.feed import FeedOptions
 from nebula.client.core.progress import MAX_BITS, MAX_GAPS, metadata_of, unfinished_of
+from nebula.errors import OffsetOutOfRange
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
 from tests.client.sharing_leaders import SharingLeaders
 from tests.client.test_group import BEAT
-from tests.client.world import World
+from tests.client.world import Log, World
 
 
 class Simulated(SynchronousTestCase):
@@ -130,6 +131,17 @@ class GroupFeedTests(Simulated):
         self.world.on_request = refuse
         self.stop(feed)
         self.assertEqual(self.server.offsets, {("g", "stars", 0): len(self.finished)})
+
+    def test_a_topic_that_is_created_again(self):
+        """If this failed, a worker would commit an offset of the deleted topic, and the next one would skip new records."""
+        self.begin(Coordinator, 1, [b"slow"] + [None] * 9)
+        feed = self.worker(lambda record: 6.0 if record.key else 0)
+        self.world.run(5.0)
+        self.assertEqual(len(self.finished), 9)
+        self.world.logs["stars", 0] = Log(1)
+        self.server.offsets.clear()
+        self.world.call(feed.ended())
+        self.assertEqual((type(feed.error), len(self.finished), self.server.offsets), (OffsetOutOfRange, 10, {}))
 
     def test_the_idle_timeout(self):
         """If this failed, a worker with a short timeout would end before it has begun, or never end without partitions."""

@@ -11,13 +11,14 @@ from nebula.client.core.client import Consume
 from nebula.client.core.commits import NonMemberCoordinator
 from nebula.client.core.consumer import one_by_one
 from nebula.client.core.group import GroupConsumer
+from nebula.errors import OffsetOutOfRange
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
-from tests.client.world import World
+from tests.client.world import Log, World
 
 BEAT = {"heartbeat_interval": 0.3, "session_timeout": 6.0, "rebalance_timeout": 10.0}
 
@@ -65,6 +66,18 @@ class GroupTests(SynchronousTestCase):
         """If this failed, the only member of a new group would not read everything from the start."""
         world, _ = world_of()
         self.assertEqual(sorted(take(world, member(world), 40)), [(p, n) for p in range(4) for n in range(10)])
+
+    def test_a_topic_that_is_created_again(self) -> None:
+        """If this failed, a member would commit an offset of the deleted topic, and the next one would skip new records."""
+        world, server = world_of(1)
+        reader = member(world)
+        take(world, reader, 10)
+        world.logs["stars", 0] = Log(1)
+        world.run(2.0)
+        server.offsets.clear()
+        self.assertRaises(OffsetOutOfRange, reader.poll)
+        world.call(reader.leave(5.0))
+        self.assertEqual(server.offsets, {})
 
     def test_shared(self) -> None:
         """If this failed, members would read a partition twice, or leave one out, whichever assignor they use."""

@@ -250,7 +250,7 @@ class GroupFeed(Feed):
     def uncommitted(self) -> dict[TopicPartition, CommittedOffset]:
         self._collect()
         self.follow_positions()
-        found = ((tp, each, each.to_commit()) for tp, each in self._progress.items())
+        found = ((tp, each, each.to_commit()) for tp, each in self._progress.items() if not each.position.past_end)
         return {tp: commit for tp, each, commit in found if commit is not None and commit != each.committed}
 
     def note_committed(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:

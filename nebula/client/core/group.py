@@ -330,6 +330,8 @@ class GroupConsumer(Consumer):
             return self.worker.uncommitted()
         todo = {}
         for tp, each in self.positions.items():
+            if done and each.past_end:  # the next member would skip the new records before this offset
+                continue
             offset = each.done if done else each.handed
             if offset >= 0 and self._committed.get(tp, -1) != offset:
                 todo[tp] = CommittedOffset(offset)

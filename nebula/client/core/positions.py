@@ -8,7 +8,7 @@ from typing import NamedTuple
 from nebula.client.core.building import Message, read
 from nebula.client.core.loop import HostLock
 from nebula.client.core.starts import Start
-from nebula.errors.client import ClientError, CorruptRecords
+from nebula.errors.client import ClientError, CorruptRecords, OffsetOutOfRange
 from nebula.model import InvalidBatch, TopicPartition
 from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
 
@@ -151,6 +151,11 @@ class ReadPosition:
     def lag(self) -> int:
         """How many records lie between `handed` and the partition's end, as of the last fetch; -1 until both are known."""
         return max(0, self.high - self.handed) if self.high >= 0 and self.handed >= 0 else -1
+
+    @property
+    def past_end(self) -> bool:
+        """Whether the partition was found to end before this position, as it does after its topic is created again."""
+        return isinstance(self.error, OffsetOutOfRange) and 0 <= self.error.high < self.fetch_at
 
     @property
     def at_stop(self) -> bool:
