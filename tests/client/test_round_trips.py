@@ -5,6 +5,8 @@ Classes, their schemas and their values are generated together. `longtests.clien
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable, MutableSequence
+from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -14,13 +16,14 @@ from io import BytesIO
 from ipaddress import IPv4Address
 from itertools import count
 from operator import or_
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 from uuid import UUID, uuid4
 
 import fastavro
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
+from typing_extensions import TypeAliasType
 
 from nebula.client.core.building import encoded
 from tests.client.test_serialization import Codec, Status, record_of
@@ -205,3 +208,22 @@ class AnnotationTests(SynchronousTestCase):
         self.check(stay, stay(2, day))
         self.check(dict[size, int], {size.SMALL: 1, size.OTHER: 2})
         self.check(list[datetime | date], [day, datetime(2026, 3, 1, tzinfo=UTC)])
+
+    def test_wrapped_and_abstract_types(self):
+        """If this failed, a Decimal or a date under one of these annotations would come back as a string."""
+        day, pair = date(2026, 3, 1), TypeAliasType("pair", tuple[T, T], type_params=(T,))
+        self.check(Final[Decimal], Decimal("1.10"))
+        self.check(TypeAliasType("Money", Decimal) | None, Decimal("1.10"))
+        self.check(pair[date], (day, day))
+        self.check(TypeAliasType("Tree", "list[Tree]"), [[]])
+        self.check(AbstractSet[date], {day})
+        for container in (Collection, Iterable, MutableSequence):
+            self.check(container[date], [day])
+
+    def test_a_union_of_containers(self):
+        """If this failed, the items would be read as the first class, and lose the members that it lacks."""
+        short, long = make_dataclass("Short", [("a", int)]), make_dataclass("Long", [("a", int), ("b", int, 0)])
+        for item in (short(1), long(1, 2)):
+            for first, second in ((short, long), (long, short)):
+                self.check(list[first] | list[second], [item])
+                self.check(dict[str, first] | dict[str, second], {"k": item})

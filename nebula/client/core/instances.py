@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, MutableSequence, MutableSet, Sequence
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from datetime import date, datetime, timedelta
@@ -16,7 +17,7 @@ from enum import Enum
 from functools import lru_cache
 from inspect import get_annotations
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from nebula.client.core.aliases import for_validation
@@ -25,6 +26,12 @@ from nebula.client.core.models import CACHED_CLASSES, has_fields, is_pydantic_v1
 from nebula.client.core.text_forms import parser_of
 from nebula.records.branches import BRANCH_KEY, short_name
 from nebula.records.json_text import JsonNumber
+
+CONTAINERS: dict[Any, Any] = {
+    list: list, tuple: tuple, set: set, frozenset: frozenset, AbstractSet: set, MutableSet: set,
+    Sequence: list, MutableSequence: list, Collection: list, Iterable: list,
+}  # fmt: skip
+"""The class that a decoded list becomes, for each type that can stand for one."""
 
 
 def parsed_json(data: bytes, into: Any) -> Any:
@@ -62,10 +69,8 @@ def instance_of(hint: Any, plain: Any, path: str = "value") -> Any:
     if plain.__class__ is hint and hint in (str, int, bool, float, bytes):
         return plain
     origin, arguments = get_origin(hint), get_args(hint)
-    if hasattr(hint, "__supertype__"):  # a NewType
-        return instance_of(hint.__supertype__, plain, path)
-    if origin is Annotated:
-        return instance_of(arguments[0], plain, path)
+    if (inner := _unwrapped(hint)) is not hint:
+        return instance_of(inner, plain, path)
     if origin in (Union, UnionType):
         return _build_union(arguments, plain, path)
     if origin is Literal:
@@ -76,9 +81,21 @@ def instance_of(hint: Any, plain: Any, path: str = "value") -> Any:
     cls = origin or hint
     if not isinstance(cls, type) and hasattr(hint, "validate_python"):  # a TypeAdapter of pydantic's
         return _validated(hint.validate_python, hint.validate_json, _prepared(getattr(hint, "_type", Any), plain, path))
-    if hint is Any or hint is object or not isinstance(cls, type):  # a TypeVar or an alias cannot be checked
+    if hint is Any or hint is object or not isinstance(cls, type):  # a TypeVar or a quoted name cannot be checked
         return _with_floats(plain)
     return _build(cls, arguments, plain, path)
+
+
+def _unwrapped(hint: Any) -> Any:
+    """The type behind `Annotated`, `Final`, a `NewType` or an alias of a `type` statement. Any other hint is returned as it is."""
+    origin = get_origin(hint)
+    if origin is Annotated or origin is Final:
+        return get_args(hint)[0]
+    if type(alias := origin or hint).__name__ == "TypeAliasType":
+        with suppress(NameError):  # its value uses a name that only type checkers import
+            variables = dict(zip(alias.__type_params__, get_args(hint), strict=False))
+            return Any if isinstance(alias.__value__, str) else _substituted(alias.__value__, variables)
+    return getattr(hint, "__supertype__", hint)
 
 
 def _build(cls: Any, arguments: tuple[Any, ...], plain: Any, path: str) -> Any:
@@ -98,12 +115,12 @@ def _build(cls: Any, arguments: tuple[Any, ...], plain: Any, path: str) -> Any:
     if isinstance(plain, list) and issubclass(cls, tuple) and len(plain) == len(getattr(cls, "_fields", "")) > 0:
         members = zip(cls._fields, plain, strict=True)  # type: ignore[attr-defined]
         return cls(*(instance_of(_annotations(cls).get(name, Any), each, f"{path}.{name}") for name, each in members))
-    if isinstance(plain, list) and cls in (list, tuple, set, frozenset, Sequence):
+    if isinstance(plain, list) and cls in CONTAINERS:
         hints = _item_hints(cls, arguments, len(plain))
         if len(hints) != len(plain):
             raise ValueError(f"{path} has {len(plain)} items, and should have {len(hints)}")
         items = (instance_of(hints[index], each, f"{path}[{index}]") for index, each in enumerate(plain))
-        return list(items) if cls is Sequence else cls(items)
+        return CONTAINERS[cls](items)
     return _build_scalar(cls, plain, path)
 
 
@@ -120,10 +137,10 @@ def _with_floats(plain: Any) -> Any:
 
 
 def _alternatives(hint: Any) -> list[Any]:
-    """The types that an annotation allows, without `Annotated` and nested unions."""
+    """The types that an annotation allows, without wrappers and nested unions."""
+    if (inner := _unwrapped(hint)) is not hint:
+        return _alternatives(inner)
     origin, arguments = get_origin(hint), get_args(hint)
-    if origin is Annotated:
-        return _alternatives(arguments[0])
     return (
         [each for argument in arguments for each in _alternatives(argument)] if origin in (Union, UnionType) else [hint]
     )
@@ -136,7 +153,7 @@ def _build_union(hints: Sequence[Any], plain: Any, path: str) -> Any:
     if not named and (float if isinstance(plain, JsonNumber) else type(plain)) in hints:
         return _with_floats(plain)
     candidates = named or [each for each in hints if each is not NoneType]
-    if len(candidates) > 1 and isinstance(plain, Mapping):
+    if len(candidates) > 1 and isinstance(plain, Mapping | list):
         candidates.sort(key=lambda hint: _misfit(hint, plain))
     if date in candidates and datetime in candidates[: candidates.index(date)]:  # it would parse a date as midnight
         candidates.insert(candidates.index(datetime), candidates.pop(candidates.index(date)))
@@ -177,10 +194,22 @@ def _is_another_branch(cls: Any, plain: Any) -> bool:
     return isinstance(plain, dict) and getattr(cls, "__name__", "") in getattr(plain.get(BRANCH_KEY), "others", ())
 
 
-def _misfit(hint: Any, plain: Mapping[str, Any]) -> tuple[int, int]:
-    """How many members the type would drop, and how many of its fields would get their defaults."""
-    hint = get_origin(hint) or hint
-    if not isinstance(hint, type) or not (known := _field_hints(hint)):
+def _misfit(hint: Any, plain: Any) -> tuple[int, int]:
+    """How many members the type, or the types of its items, would drop, and how many fields would get their defaults."""
+    hint, arguments = get_origin(hint) or hint, get_args(hint)
+    items: Iterable[tuple[Any, Any]] = ()
+    if isinstance(plain, list) and isinstance(hint, type) and hint in CONTAINERS:
+        items = zip(_item_hints(hint, arguments, len(plain)), plain, strict=False)
+    elif isinstance(plain, Mapping) and hint in (dict, Mapping) and len(arguments) == 2:
+        items = ((arguments[1], each) for each in plain.values())
+    misfits = [
+        min((_misfit(each, item) for each in classes_of(item_hint)), default=(0, 0))
+        for item_hint, item in items
+        if isinstance(item, Mapping)
+    ]
+    if misfits:
+        return sum(dropped for dropped, _ in misfits), sum(defaults for _, defaults in misfits)
+    if not isinstance(plain, Mapping) or not isinstance(hint, type) or not (known := _field_hints(hint)):
         return 0, 0
     return len(plain.keys() - known.keys() - {BRANCH_KEY}), len(known.keys() - plain.keys())
 
