@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import make_dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple, NewType
 from uuid import uuid4
 
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header_schema_id_serializer
@@ -34,6 +35,7 @@ from pydantic import (
 from pydantic.alias_generators import to_camel
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase, TestCase
+from typing_extensions import TypeAliasType, TypedDict
 
 from nebula.client import Message, aio, deferred
 from nebula.client.core.building import encoded
@@ -411,6 +413,24 @@ class RegistryTests(TestCase):
         legacy = Legacy(netTotal=Decimal("0.10000000000000000001"))
         self.assertEqual(record_of(encoded(legacy, "value")).json(Legacy), legacy)
         self.assertEqual(encoded(Lenient(orderId=1), "value"), b'{"order_id":1}')
+
+    def test_aliases_within_other_types(self) -> None:
+        """If this failed, a model within one of these types would be written and read under different names, and get its defaults."""
+        for number, given in enumerate(({"alias": "sum"}, {"serialization_alias": "sum"})):
+            inner = create_model("Inner", cents=(int, Field(0, **given)))
+            value = inner.model_validate({"sum": 5, "cents": 5})
+            holder, row = make_dataclass("Holder", [("it", inner)]), NamedTuple("Row", [("it", inner)])  # noqa: UP014
+            for at, (hint, wrapped) in enumerate((
+                (holder, holder(value)),
+                (row, row(value)),
+                (TypedDict("Entry", {"it": inner}), {"it": value}),
+                (NewType("Named", inner), value),
+                (TypeAliasType("Many", list[inner]), [value]),
+            )):  # fmt: skip
+                outer = create_model("Outer", it=(hint, ...))
+                model = outer(it=wrapped)
+                for data in (encoded(model, "value"), self.client.serializer(f"within-{number}-{at}", outer)(model)):
+                    self.assertEqual(self.client.decode(record_of(data), outer), model, data)
 
     def test_references(self) -> None:
         """If this failed, a schema that refers to another subject could not be used."""

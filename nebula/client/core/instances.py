@@ -406,6 +406,7 @@ def _prepared(hint: Any, plain: Any, path: str) -> Any:
     if isinstance(plain, list):
         lists = [each for each in hints if get_args(each) and get_origin(each) not in (Literal, dict)]
         rows = [_item_hints(get_origin(each), get_args(each), len(plain)) for each in lists]
+        rows += [_member_hints(each) for each in hints if isinstance(each, type) and hasattr(each, "_fields")]
         rows = [row for row in rows if len(row) == len(plain)] or [(Any,) * len(plain)]
         return [
             _prepared(Union[tuple(row[at] for row in rows)], each, f"{path}[{at}]")  # noqa: UP007
@@ -417,6 +418,14 @@ def _prepared(hint: Any, plain: Any, path: str) -> Any:
                 with suppress(KeyError):
                     return _enum_member(each, plain)
     return plain
+
+
+def _member_hints(cls: Any) -> tuple[Any, ...]:
+    """The annotations of a named tuple's members. Empty if only pydantic can resolve them."""
+    try:
+        return tuple(_annotations(cls).get(name, Any) for name in cls._fields)
+    except TypeError:
+        return ()
 
 
 def _prepared_dict(hints: list[Any], plain: dict[Any, Any], path: str) -> Any:

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
-from typing import Any, get_args
+from typing import Any, get_args, get_origin, get_type_hints
 
 from nebula.client.core.text_forms import as_text
 
@@ -147,11 +148,27 @@ def computed_names(cls: type) -> set[str]:
     }
 
 
-def _models_in(hint: Any, seen: set[type]) -> Iterator[Any]:
+def _models_in(hint: Any, seen: set[Any]) -> Iterator[Any]:
     for each in get_args(hint):
         yield from _models_in(each, seen)
-    if isinstance(hint, type) and hasattr(hint, "model_fields") and hint not in seen:
+    hint = get_origin(hint) or hint
+    if (inner := _inner_hints(hint)) and hint not in seen:
         seen.add(hint)
-        yield hint
-        for field in hint.model_fields.values():
-            yield from _models_in(field.annotation, seen)
+        if hasattr(hint, "model_fields"):
+            yield hint
+        for each in inner:
+            yield from _models_in(each, seen)
+
+
+def _inner_hints(hint: Any) -> list[Any]:
+    """The annotations within a model, dataclass, typed dict, named tuple, `NewType` or alias. Empty for any other hint."""
+    if not isinstance(hint, type):
+        with suppress(NameError):  # an alias is evaluated on first use
+            return [getattr(hint, name) for name in ("__supertype__", "__value__") if hasattr(hint, name)]
+    elif hasattr(hint, "model_fields"):
+        return [field.annotation for field in hint.model_fields.values()] or [Any]
+    elif is_dataclass(hint) or hasattr(hint, "__required_keys__") or hasattr(hint, "_fields"):
+        with suppress(NameError):
+            return list(get_type_hints(hint).values())
+        return list(hint.__annotations__.values())
+    return []
