@@ -419,7 +419,7 @@ class RegistryTests(TestCase):
         for number, given in enumerate(({"alias": "sum"}, {"serialization_alias": "sum"})):
             inner = create_model("Inner", cents=(int, Field(0, **given)))
             value = inner.model_validate({"sum": 5, "cents": 5})
-            holder, row = make_dataclass("Holder", [("it", inner)]), NamedTuple("Row", [("it", inner)])  # noqa: UP014
+            holder, row = make_dataclass("Holder", [("it", inner)]), NamedTuple("Row", [("it", inner)])
             for at, (hint, wrapped) in enumerate((
                 (holder, holder(value)),
                 (row, row(value)),

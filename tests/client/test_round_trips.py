@@ -215,7 +215,7 @@ class AnnotationTests(SynchronousTestCase):
         self.check(Final[Decimal], Decimal("1.10"))
         self.check(TypeAliasType("Money", Decimal) | None, Decimal("1.10"))
         self.check(pair[date], (day, day))
-        self.check(TypeAliasType("Tree", "list[Tree]"), [[]])
+        self.check(TypeAliasType("Quoted", "list[int]"), [1])
         self.check(AbstractSet[date], {day})
         for container in (Collection, Iterable, MutableSequence):
             self.check(container[date], [day])

@@ -168,7 +168,7 @@ def _inner_hints(hint: Any) -> list[Any]:
     elif hasattr(hint, "model_fields"):
         return [field.annotation for field in hint.model_fields.values()] or [Any]
     elif is_dataclass(hint) or hasattr(hint, "__required_keys__") or hasattr(hint, "_fields"):
-        with suppress(NameError):
+        with suppress(Exception):  # evaluating an annotation can raise anything
             return list(get_type_hints(hint).values())
         return list(hint.__annotations__.values())
     return []
