@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 KINDS = {
     "TOPIC": "topic", "GROUP": "group", "CLUSTER": "cluster", "TRANSACTIONAL_ID": "transactional-id",
     "DELEGATION_TOKEN": "token", "USER": "user",
@@ -43,8 +45,10 @@ def describe_operation(operation: str, resource: str, name: str) -> str:
 
 def command(principal: str, operation: str, resource: str, name: str) -> str:
     """The command that grants a permission to a principal."""
-    about = "" if resource == "CLUSTER" else f" {name}"
-    return f"nebula acl add {user(principal)} {operation.lower().replace('_', '-')} {KINDS[resource]}{about}"
+    about = "" if resource == "CLUSTER" else f" {shlex.quote(name)}"
+    return (
+        f"nebula acl add {shlex.quote(user(principal))} {operation.lower().replace('_', '-')} {KINDS[resource]}{about}"
+    )
 
 
 def missing(principal: str, operation: str, resource: str, name: str) -> str:

@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.acl import rules_in
 from nebula.client.core.acls import Acl, AclCalls
+from nebula.errors.permissions import command
 from tests.cli.running import nebula
 
 
@@ -36,6 +37,11 @@ class RuleFileTests(SynchronousTestCase):
         """Broken: the rest of a name counts as a comment, and the rule allows another group."""
         for name, text in (("team#1", "team#1 # erin's"), ("#1", "'#1'"), ("a #b", '"a #b" #'), ("a #b", r"a\ #b")):
             self.assertEqual([rule.name for rule in rules_in(io.BytesIO(f"erin read group {text}".encode()))], [name])
+
+    def test_advice_is_quoted(self) -> None:
+        """If this failed, a shell would expand or split a name in the command that an error advises, and another ACL would be added."""
+        self.assertEqual(command("User:erin", "READ", "GROUP", "*"), "nebula acl add erin read group '*'")
+        self.assertEqual(command("User:CN=a b", "READ", "GROUP", "g"), "nebula acl add 'CN=a b' read group g")
 
     def test_options_beside_a_file(self) -> None:
         """Broken: `--deny` beside a file is passed over, and the rules allow what they should deny."""
