@@ -105,6 +105,8 @@ SCHEDULES: Level = SIXTH
 """Schedule topics, and the peer calls that deliver their records."""
 SHARE_NOTICES: Level = SIXTH
 """The peer call that tells a partition's leader that a share group's state was replaced, or has dead letters to write."""
+CHECKED_ABORTS: Level = SIXTH
+"""The console forwards DescribeTransactions to a coordinator."""
 
 
 class FinalizedLevel:

@@ -27,7 +27,7 @@ from nebula.wire import errors
 VERSIONS = {
     "CreateTopics": 5, "DeleteTopics": 5, "IncrementalAlterConfigs": 1, "OffsetCommit": 6, "DeleteGroups": 2, "UnregisterBroker": 0,
     "AlterPartitionReassignments": 0, "CreateAcls": 2, "DeleteAcls": 2, "AlterShareGroupOffsets": 0, "InitProducerId": 4,
-    "DescribeProducers": 0, "WriteTxnMarkers": 1, "FindCoordinator": 1,
+    "DescribeProducers": 0, "WriteTxnMarkers": 1, "FindCoordinator": 1, "DescribeTransactions": 0,
 }  # fmt: skip
 """The calls that are made, and in which version. Their requests have no bytes, so they can also travel between nodes."""
 FORM = (str, dict, str, str)

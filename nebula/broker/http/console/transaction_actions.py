@@ -16,7 +16,10 @@ from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.monitoring.health_checks import HANGS_S
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS_TOPIC
+from nebula.levels import CHECKED_ABORTS
 from nebula.model import NodeName
+
+ABORTED = "PrepareAbort", "CompleteAbort"
 
 
 @define(eq=False, repr=False, slots=False)
@@ -33,8 +36,11 @@ class TransactionAborter:
         self._check(reader, Operation.DESCRIBE, Resource.TRANSACTIONAL_ID, name)
         reports = await open_everywhere(self._snapshot, self._ask)
         coordinated = {row[2]: row[1] for report in reports.values() for row in report["coordinated"]}
+        states = {row[2]: row[3] for report in reports.values() for row in report["coordinated"]}
         if name in coordinated:
             self._check(reader, Operation.WRITE, Resource.TRANSACTIONAL_ID, name)
+            if states[name] == "PrepareCommit":
+                raise _too_late(name)
             if doing:
                 await self._fence(name, reader)
         else:
@@ -58,9 +64,26 @@ class TransactionAborter:
         return topic is None or all(each.leader in reports for each in self._snapshot.of_topic(topic))
 
     async def _fence(self, name: str, reader: Caller) -> None:
+        """Take the transactional id over. That succeeds after a commit too, so the coordinator must first report the abort."""
         request = {"transactional_id": name, "producer_id": -1, "producer_epoch": -1, "transaction_timeout_ms": 60_000}
-        coordinator = partial(self._internal_calls.coordinator, name, TRANSACTIONS_TOPIC)
-        await self._internal_calls.run("InitProducerId", request, reader, "", coordinator)
+        run, coordinator = self._internal_calls.run, partial(self._internal_calls.coordinator, name, TRANSACTIONS_TOPIC)
+        needs_proof = self._snapshot.state.level >= CHECKED_ABORTS
+
+        async def check_state() -> NodeName:
+            """Precede each attempt. The one that begins the abort gets a retriable error."""
+            nonlocal needs_proof
+            if needs_proof:
+                asked = {"transactional_ids": [name]}
+                described = await run("DescribeTransactions", asked, reader, "transaction_states", coordinator)
+                state = described["transaction_states"][0]["transaction_state"]
+                if state not in ("Ongoing", *ABORTED):
+                    raise _too_late(name)
+                needs_proof = state not in ABORTED
+            return await coordinator()
+
+        await run("InitProducerId", request, reader, "", check_state)
+        if needs_proof:
+            raise _too_late(name, "Its producer is now fenced, and must start again.")
 
     async def _write_marker(self, producer: int, topic: str, partition: int, reader: Caller) -> None:
         leader = partial(self._internal_calls.leader, topic, partition)
@@ -77,3 +100,7 @@ class TransactionAborter:
                     "coordinator_epoch": max(0, row["coordinator_epoch"]),
                 }
                 await run("WriteTxnMarkers", {"markers": [marker]}, reader, "markers.topics.partitions", leader)
+
+
+def _too_late(name: str, advice: str = "") -> BadRequest:
+    return BadRequest(f"The transaction {name} was not aborted: it is committed, or has just ended.", advice, 409)

@@ -116,6 +116,25 @@ class WorkflowTests(SynchronousTestCase):
         self.assertIn("Skipped: 1 record", texts[2])
         self.assertEqual(self.records("bytes"), [record] * 4)
 
+    def test_a_transaction_that_commits_before_its_abort(self) -> None:
+        """If this failed, the console would report a transaction as aborted although consumers receive its records."""
+        self.client.create_topic("paid", 1)
+        producer = self.broker.client(transactional_id="paid-1")
+        with producer.transaction():
+            producer.publish("paid", None, "committed")
+        for state in ("PrepareCommit", "Ongoing"):
+
+            async def outdated(*_arguments: object) -> Any:
+                return {"n1": {"coordinated": [(1.0, 7, "paid-1", state, 60.0)], "held": []}}
+
+            patch = self.patch(transaction_actions, "open_everywhere", outdated)
+            response = self.broker.act("transaction-abort", transaction="paid-1")
+            patch.restore()
+            self.assertIn("was not aborted", response["error"]["text"])
+        with producer.transaction():
+            producer.publish("paid", None, "not fenced")
+        self.assertEqual([value for _key, value, _headers in self.records("paid")], [b"committed", b"not fenced"])
+
     def test_transactions(self) -> None:
         """Broken: an open or a hanging transaction cannot be aborted, or a young one is ended behind its coordinator's back."""
         self.client.create_topic("bills", 1)
