@@ -23,6 +23,9 @@ from nebula.rare_branches import REACHED
 from tests.simulator.kinds import WORLDS
 from tests.simulator.rare_marks import rare_marks
 
+WORLDS_PER_PROCESS = 50
+"""A process keeps several megabytes of each world, so it is replaced after this many."""
+
 
 class Played(NamedTuple):
     """What came of one world."""
@@ -78,7 +81,8 @@ def main() -> int:
         parser.error(f"unknown kind: {', '.join(unknown)}; --help lists them")
     began, played, failed, simulated, events = time.monotonic(), Counter[str](), Counter[str](), 0.0, 0
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs ignore it
-    with Pool(given.jobs, signal.signal, (signal.SIGINT, signal.SIG_IGN)) as pool, suppress(KeyboardInterrupt):
+    pool = Pool(given.jobs, signal.signal, (signal.SIGINT, signal.SIG_IGN), WORLDS_PER_PROCESS)
+    with pool, suppress(KeyboardInterrupt):
         for each in pool.imap_unordered(play, tasks(kinds, given.first, given.seeds)):
             played[each.kind] += 1
             simulated += each.seconds
