@@ -7,7 +7,15 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core.apis import CREATE_PARTITIONS, CREATE_TOPICS, DELETE_GROUPS, DELETE_TOPICS, FIND_COORDINATOR
+from nebula.client.core.apis import (
+    CREATE_PARTITIONS,
+    CREATE_TOPICS,
+    DELETE_GROUPS,
+    DELETE_TOPICS,
+    DESCRIBE_GROUPS,
+    FIND_COORDINATOR,
+    LIST_GROUPS,
+)
 from nebula.client.core.offsets import ends
 from nebula.errors.client import InvalidGroup, NoSuchTopic, TopicExists, UnsupportedByBroker
 from nebula.model import TopicPartition
@@ -87,6 +95,26 @@ class DoubtTests(SynchronousTestCase):
         world.answers[FIND_COORDINATOR] = lambda _request: {"coordinators": [row], **row}
         with self.assertRaisesRegex(UnsupportedByBroker, "group 'g': Finish the upgrade"):
             world.call(world.core.groups.describe("g", world.core.deadline(None)))
+
+    def test_a_group_whose_coordinator_is_loading(self) -> None:
+        """If this failed, a share group would be reported as missing while a node is down and its coordinator moves."""
+        world, codes = World(), [errors.COORDINATOR_LOAD_IN_PROGRESS] * 3
+        coordinator = {"error_code": 0, "error_message": "", "node_id": 1, "host": "node", "port": 9001}
+        world.answers[FIND_COORDINATOR] = lambda _request: {"coordinators": [coordinator], **coordinator}
+        dead = {
+            "error_code": 0,
+            "group_id": "g",
+            "group_state": "Dead",
+            "protocol_type": "",
+            "protocol_data": "",
+            "members": [],
+        }
+        world.answers[DESCRIBE_GROUPS] = lambda _request: {"groups": [dead]}
+        row = {"group_id": "g", "protocol_type": "", "group_state": "Empty", "group_type": "later"}
+        world.answers[LIST_GROUPS] = lambda _request: (
+            {"error_code": codes.pop(), "groups": []} if codes else {"error_code": 0, "groups": [row]}
+        )
+        self.assertEqual(world.call(world.core.groups.describe("g", world.core.deadline(None))).state, "Empty")
 
     def test_a_group_deleted_after_all(self) -> None:
         """If this failed, deleting a group while its coordinator's node is restarted would fail with "no such group"."""

@@ -302,6 +302,18 @@ class DiagnosisTests(SynchronousTestCase):
             self.assertEqual(scene.ask(others(scene, hung)[0], "ready")["missing"], [])
             self.assertLess(scene.clock.now - began, 2.5)
 
+    def test_a_group_without_a_coordinator_is_not_called_missing(self) -> None:
+        """If this failed, the console would say during an outage that a group does not exist."""
+        with PartialFailureWorld(1) as scene:
+            scene.create("__consumer_offsets", 3)
+            scene.run_for(3.0)
+            survivor = controller_of(scene)
+            self.assertIn("There is no group", scene.ask(survivor, "groups/g").getErrorMessage())
+            for member in others(scene, survivor):
+                member.machine.process.stand_still()
+            scene.run_for(15.0)
+            self.assertIn("is unavailable", scene.ask(survivor, "groups/g").getErrorMessage())
+
     def test_an_acknowledgement_in_flight_is_no_alarm(self) -> None:
         """If this failed, `doctor` would report a replica as catching up because it is a few milliseconds further away."""
         with PartialFailureWorld(1) as scene:

@@ -28,6 +28,8 @@ from nebula.errors.client import (
 )
 from nebula.model import DecodeError, TopicPartition
 
+ALL_GROUPS: dict[str, list[str]] = {"states_filter": [], "types_filter": []}
+"""The body of a ListGroups request without filters."""
 DEAD = "Dead"
 """The state that brokers report for a group that does not exist."""
 GROUP = 32
@@ -96,6 +98,13 @@ class Lag(NamedTuple):
     """How long the next record has waited, by its timestamp; 0 at the end. None: not asked for, or not known."""
 
 
+def _listed(response: dict[str, Any]) -> set[GroupRow]:
+    return {
+        GroupRow(row["group_id"], row.get("group_state", ""), row["protocol_type"], row.get("group_type", "").lower())
+        for row in response["groups"]
+    }
+
+
 class GroupCalls:
     """The admin requests for groups."""
 
@@ -142,22 +151,16 @@ class GroupCalls:
 
     async def _of_node(self, node: int, deadline: float) -> set[GroupRow]:
         cluster = self._cluster
-        body: dict[str, list[str]] = {"states_filter": [], "types_filter": []}
-        response = (await cluster.node(node).call(apis.LIST_GROUPS, body, cluster.timeout(deadline))).body
+        response = (await cluster.node(node).call(apis.LIST_GROUPS, ALL_GROUPS, cluster.timeout(deadline))).body
         if response["error_code"]:
             raise from_kafka(response["error_code"], f"listing groups of node {node}")
-        return {
-            GroupRow(
-                row["group_id"], row.get("group_state", ""), row["protocol_type"], row.get("group_type", "").lower()
-            )
-            for row in response["groups"]
-        }
+        return _listed(response)
 
     async def describe(self, name: str, deadline: float) -> GroupInfo:
         """A group's state and members. :raises InvalidGroup: there is no such group."""
         row = await self._ask(name, apis.DESCRIBE_GROUPS, {"groups": [name]}, "groups", deadline)
         if row["group_state"] == DEAD:  # perhaps its coordinator assigns, and this call does not know it
-            for each in await self.all(deadline):
+            for each in _listed(await self._ask(name, apis.LIST_GROUPS, ALL_GROUPS, None, deadline)):
                 if each.name == name and each.state != DEAD:
                     return await self._coordinated(each, deadline)
             raise InvalidGroup(f"there is no group {name!r}")

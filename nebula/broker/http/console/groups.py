@@ -11,6 +11,7 @@ from twisted.internet.defer import TimeoutError
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import usual_configs
+from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.broker.http.console.queues import queue_report
 from nebula.broker.http.console.responses.cluster import WorstLag
 from nebula.broker.http.console.responses.groups import (
@@ -93,6 +94,15 @@ class GroupHandlers:
             return "Some groups have no coordinator right now."
         return "Not all nodes have reported their groups yet." if None in leaders or not leaders else None
 
+    def _lacks_coordinator(self, name: str) -> bool:
+        """Whether a node is missing, and no node that responds is known to coordinate this group."""
+        snapshot = self._snapshot
+        topic = snapshot.state.topics.topics.get(TOPIC)
+        if topic is None or snapshot.heard >= snapshot.state.nodes.keys():
+            return False
+        health = snapshot.health.get(topic.partitions[coordinating_partition(name, len(topic.partitions))].group)
+        return health is None or health.leader not in snapshot.heard
+
     async def readers(self, pace: Pace) -> dict[str, list[TopicReader]]:
         """The groups that read each topic."""
         found: dict[str, list[TopicReader]] = {}
@@ -131,6 +141,8 @@ class GroupHandlers:
             with suppress(NebulaError, TimeoutError):
                 found = await self._ask(coordinator, call, name)
         if coordinator is None or found is None:
+            if self._lacks_coordinator(name):
+                raise BadRequest(f"The coordinator of the group {name!r} is unavailable.", "Run `nebula doctor`.", 503)
             known = (row["group"] for _name, row in self._all())
             raise BadRequest(f"There is no group {name!r}.", near(name, known), 404)
         protocol = found.get("protocol", "classic")
