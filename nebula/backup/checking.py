@@ -213,7 +213,7 @@ def inventory(store: Place) -> Inventory:
             for number, (first, end) in enumerate(current.topic.partitions):
                 row = merged(copied.get((current.topic.id, number), ()), objects.get(number, ()))
                 faults += [
-                    f"the backup of {catalog.made} lacks offsets {gap.first} to {gap.end} of {name}-{number}"
+                    f"the backup of {catalog.made} lacks offsets {gap.first} to {gap.end - 1} of {name}-{number}"
                     for gap in uncovered(row, first, end)
                 ]
     return Inventory([chunk for row in copied.values() for chunk in row], ranges, tier, faults, unverified)

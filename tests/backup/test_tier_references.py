@@ -147,7 +147,7 @@ class ReferenceTests(SynchronousTestCase):
         """If this failed, a hole in the tier would go unnoticed, or would cost the records after it."""
         self.store.delete([self.second])
         self.assertEqual(self.read(), ([*range(10), *range(20, 25)], [(10, 20)]))
-        self.assertIn("10 to 20", str(self.assertRaises(BackupFailed, checked, self.place, lambda _count: None)))
+        self.assertIn("10 to 19", str(self.assertRaises(BackupFailed, checked, self.place, lambda _count: None)))
 
     def test_expired_objects(self) -> None:
         """If this failed, ordinary retention would make restores fail, or a loss without retention would pass as normal."""
