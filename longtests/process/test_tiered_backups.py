@@ -190,6 +190,11 @@ class TieredBackupTests(TierCase):
         self.assertIn(f"would give up {hole}", nebula("tier", "skip", "clicks", "0", str(lost.first), *at).err)
         self.assertEqual(nebula("tier", "skip", "clicks", "0", str(lost.first), "--yes", *at).code, 0)
         self.assertEqual(records(self.client, "clicks"), intact)
+        self.backup("create", self.old)
+        self.assertIn(hole, self.backup("check", None).err)
+        said = self.backup("restore", self.old, "-t", "clicks=skipped").err
+        self.assertIn(hole.replace("clicks", "skipped"), said)
+        self.assertEqual(records(self.client, "skipped"), intact)
         adopted = nebula("tier", "adopt", *at)
         self.assertEqual((adopted.code, nebula("tier", "check", *at).code), (0, 0))
         self.assertIn("not verified: the contents of the objects", adopted.err)

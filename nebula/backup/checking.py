@@ -14,6 +14,7 @@ from nebula.backup.making import moments, readable
 from nebula.backup.places import BackupBucket, BackupFile, Place
 from nebula.backup.tier_references import (
     ChunkRange,
+    GivenUp,
     ObjectRange,
     TierChunk,
     TierListing,
@@ -32,6 +33,8 @@ CHUNK_WEIGHT = 4
 """A backup's own chunk may be as large as this many objects."""
 NAMED = 20
 """The maximum number of problems that one message lists."""
+GIVEN_UP = "they were given up with `nebula tier skip`"
+"""The reason of a gap that the user has accepted. It is named, and is not a failure."""
 
 
 class Gap(NamedTuple):
@@ -107,6 +110,8 @@ def whole_batches(
             yield memoryview(batch), header
     except (InvalidBatch, DecodeError) as corrupt:
         why = why or f"{chunk.name} is corrupt: {corrupt}"
+    except GivenUp:
+        why = GIVEN_UP
     except OSError as error:
         why = f"{chunk.name} cannot be read: {error.strerror or error}"
     if isinstance(chunk, ChunkName) and chunk.is_sealed and behind < chunk.end:
@@ -138,7 +143,7 @@ def batches_between(
         if chunk.end <= reached:
             continue
         gaps: list[Gap] = []
-        is_empty = True  # as the object is that stands for skipped records, of which a chunk may still have a copy
+        is_empty = True  # then it does not hide the records that a later chunk has for its offsets
         for batch, header in whole_batches(chunk, content, gaps.append):
             is_empty = False
             if header.end_offset > max(at, reached):
@@ -174,6 +179,8 @@ class Inventory(NamedTuple):
     """Sentences about corrupt catalogs and missing offsets."""
     unverified: list[str]
     """`CurrentTopic.unverified` of the newest restore point."""
+    names: dict[str, str]
+    """The topics' names, by their ids."""
 
     @property
     def file_count(self) -> int:
@@ -191,6 +198,13 @@ class Inventory(NamedTuple):
             vanished += [(*key, gap) for each in ranges for gap in uncovered(objects, each.first, each.end)]
             yield from objects
 
+    def without_copy(self, chunk: TierChunk) -> Iterator[str]:
+        """Name the offsets of an object that the backup's own chunks do not have."""
+        topic_id, number = chunk.name.split("/")[-3:-1]
+        own = (each for each in self.copied if (each.topic[:ID_DIGITS], each.partition) == (topic_id, int(number)))
+        for gap in uncovered(merged(own, ()), chunk.first, chunk.end):
+            yield f"offsets {gap.first} to {gap.end - 1} of {self.names[topic_id]}-{number}"
+
 
 def inventory(store: Place) -> Inventory:
     """List a backup and the tier that it refers to, and compare them with the catalogs."""
@@ -198,12 +212,14 @@ def inventory(store: Place) -> Inventory:
     ranges: dict[tuple[str, int], list[ObjectRange]] = {}
     faults = [store.corruption()] if isinstance(store, BackupFile) and store.corruption() else []
     unverified: list[str] = []
+    names: dict[str, str] = {}
     tier = None
     every = moments(store)
     for catalog in readable(store, every, faults):
         tier = tier or TierListing(store, catalog.cluster)
         mark_sealed(copied, catalog)
         for name, topic in catalog.topics.items():
+            names[topic.id[:ID_DIGITS]] = name
             objects = tier.usable(catalog, name)
             ranges |= {(topic.id[:ID_DIGITS], number): row for number, row in objects.items()}
             current = current_topic(catalog, name, objects, copied, False, tier.log_start)
@@ -216,13 +232,19 @@ def inventory(store: Place) -> Inventory:
                     f"the backup of {catalog.made} lacks offsets {gap.first} to {gap.end - 1} of {name}-{number}"
                     for gap in uncovered(row, first, end)
                 ]
-    return Inventory([chunk for row in copied.values() for chunk in row], ranges, tier, faults, unverified)
+    return Inventory([chunk for row in copied.values() for chunk in row], ranges, tier, faults, unverified, names)
 
 
-def checked(store: Place, on_progress: Callable[[int], object], found: Inventory | None = None) -> int:
+def checked(
+    store: Place,
+    on_progress: Callable[[int], object],
+    found: Inventory | None = None,
+    on_given_up: Callable[[str], object] = str,
+) -> int:
     """Verify a backup and return its number of batches. `on_progress` is called with the number of files just read.
 
     :param found: the backup's inventory, if the caller has it already.
+    :param on_given_up: is called with each range of offsets that `nebula tier skip` has taken from the backup.
     :raises BackupFailed: catalogs or batches are corrupt, chunks are missing, or there is no whole backup.
     """
     found = found or inventory(store)
@@ -232,7 +254,11 @@ def checked(store: Place, on_progress: Callable[[int], object], found: Inventory
     for chunk, content in read_ahead(store, found.files(vanished)):
         count += sum(1 for _batch in whole_batches(chunk, content, lambda gap: unreadable.append((chunk, gap))))
         on_progress(1)
-    failed = {chunk for chunk, _gap in unreadable}
+    for chunk, gap in unreadable:
+        if isinstance(chunk, TierChunk) and gap.why == GIVEN_UP:
+            for offsets in found.without_copy(chunk):
+                on_given_up(offsets)
+    failed = {chunk for chunk, gap in unreadable if gap.why != GIVEN_UP}
     if vanished or any(isinstance(chunk, TierChunk) for chunk in failed):  # retention may have deleted them meanwhile
         if failed:
             failed = failed.intersection(found.files(vanished))

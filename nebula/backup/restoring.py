@@ -16,7 +16,7 @@ from time import monotonic
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
-from nebula.backup.checking import DOWNLOADS, Gap, batches_between, listed, merged
+from nebula.backup.checking import DOWNLOADS, GIVEN_UP, Gap, batches_between, listed, merged
 from nebula.backup.chunk_files import chunks, mark_sealed
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.making import RESTORING, TIERED, WAS_MIRRORED
@@ -402,8 +402,13 @@ class Restorer:
         """The whole batches between two offsets, each with its first offset and its end."""
 
         def lost(gap: Gap) -> None:
-            if gap.end > at and gap.first < end:
-                self.missing[f"offsets {gap.first} to {gap.end - 1} of {tp} ({gap.why})"] = None
+            if gap.end <= at or gap.first >= end:
+                return
+            what = f"offsets {gap.first} to {gap.end - 1} of {tp} ({gap.why})"
+            if gap.why != GIVEN_UP:
+                self.missing[what] = None
+            elif (note := f"not restored: {what}") not in self.notes:
+                self.notes.append(note)
 
         if at >= end:
             return

@@ -217,14 +217,21 @@ class TierListing:
         return self._log_starts[key]
 
 
+class GivenUp(Exception):
+    """An object is the placeholder of `nebula tier skip`."""
+
+
 def committed_batches(store: Place, chunk: TierChunk) -> Iterator[tuple[Header, bytearray]]:
     """Download an object, and return its batches as a chunk would have them. Each is copied only when it is needed.
 
     :raises nebula.model.DecodeError: it is corrupt. :raises FileNotFoundError: it has been deleted.
+    :raises GivenUp: it stands for lost records.
     """
     assert isinstance(store, BackupBucket)
     with store_errors(f"{store.path}/{chunk.name}"):
         found = TierObject(chunk.parsed, store.store.get(chunk.name))
+    if found.is_placeholder:
+        raise GivenUp
     aborted = [{"producer_id": row[0], "first_offset": row[1]} for row in found.between(chunk.first, chunk.end)]
     return kept(found.batches, aborted, chunk.first, chunk.end)
 

@@ -255,12 +255,17 @@ def parse_configs(given: tuple[str, ...]) -> dict[str, str]:
 @bucket_options
 def check(place: str, s3_keys_file: str | None, s3_role: bool) -> None:
     """Verify the whole backup in PLACE. If a file is corrupt or missing, report it and exit with status 1."""
-    from nebula.backup.checking import checked, inventory, listed
+    from nebula.backup.checking import GIVEN_UP, checked, inventory, listed
 
     where = _open(place, s3_keys_file, s3_role)
     found = inventory(where)
-    with progress("checking", found.file_count, "files") as on_progress:
-        click.echo(f"{checked(where, on_progress, found):,} batches verified", err=True)
+    given_up: list[str] = []
+    try:
+        with progress("checking", found.file_count, "files") as on_progress:
+            click.echo(f"{checked(where, on_progress, found, given_up.append):,} batches verified", err=True)
+    finally:
+        if given_up:
+            click.echo(f"not in the backup: {listed(given_up)} ({GIVEN_UP})", err=True)
     if found.unverified:
         why = "Below cluster level 6, the bucket does not say whether retention has deleted them"
         click.echo(f"not verified: {listed(found.unverified)} are no longer in the tier. {why}", err=True)

@@ -35,6 +35,8 @@ TIERS = "tiers"
 FORMAT = 1
 MAGIC = b"NEBt"
 MAX_FILLER_WIDTH = (1 << 31) - 1
+_PLACEHOLDER_MS = -2
+"""The timestamp in the first index row of a `placeholder`. Other objects have -1 there, including those that have no records."""
 _INDEX_ROW = struct.Struct(">Iqq")
 _ABORTED_ROW = struct.Struct(">qqq")
 _FOOTER = struct.Struct(">IIIH4s")
@@ -107,13 +109,13 @@ def contiguous(names: Iterable[ObjectName], start: Offset) -> list[ObjectName]:
 class ObjectWriter:
     """Checks batches, and assembles an object of them."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_placeholder: bool = False) -> None:
         self.size = 0
         """The bytes of the batches so far."""
         self.aborted: set[AbortedRow] = set()
         self._chunks: list[Buffer] = []
         self._index: list[tuple[int, Offset, int]] = []
-        self._newest_ms = -1
+        self._newest_ms = _PLACEHOLDER_MS if is_placeholder else -1
         self._last: Header | None = None
 
     def add(self, chunk: Buffer) -> Iterator[None]:
@@ -174,7 +176,7 @@ class ObjectWriter:
 
 def placeholder(first: Offset, end: Offset, term: Term, newest_ms: int) -> tuple[ObjectName, bytes]:
     """An object without records, in place of lost ones. Consumers pass its offsets like those that compaction has removed."""
-    writer = ObjectWriter()
+    writer = ObjectWriter(is_placeholder=True)
     for base in range(first, end, MAX_FILLER_WIDTH):
         for _ in writer.add(filler(base, min(end, base + MAX_FILLER_WIDTH), term)):
             pass
@@ -207,6 +209,11 @@ class TierObject:
             raise DecodeError(f"its batches are invalid: {error}") from error
         if (self._row(0)[1], last.end_offset, fingerprint(last)) != (name.first, name.end, name.last_crc):
             raise DecodeError("it has other batches than its name says")
+
+    @property
+    def is_placeholder(self) -> bool:
+        """Whether the object stands for records that were given up."""
+        return self._row(0)[2] == _PLACEHOLDER_MS
 
     def _row(self, number: int) -> tuple[int, Offset, int]:
         return _INDEX_ROW.unpack_from(self._index, number * _INDEX_ROW.size)

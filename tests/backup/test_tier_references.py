@@ -22,6 +22,7 @@ from nebula.backup.tier_recovery import restore_plan
 from nebula.backup.tier_references import CurrentTopic, TierChunk, TierListing, current_topic
 from nebula.buckets import ObjectMissing, StoredObject
 from nebula.records.batch import walk
+from nebula.records.compaction import filler
 from nebula.records.record import build_batch
 from nebula.records.tier_metadata import PartitionDescription, description_path
 from nebula.records.tier_objects import ObjectWriter, partition_prefix, placeholder
@@ -191,7 +192,30 @@ class ReferenceTests(SynchronousTestCase):
         name, data = placeholder(10, 20, 0, 1000)
         self.store.put(f"{partition_prefix('cluster', TOPIC_ID, 0)}/{name}", data)
         self.place.write(ChunkName(TOPIC_ID, 0, 15, 20).name, batches(15, 20))
-        self.assertEqual(self.read(), ([*range(10), *range(15, 25)], []))
+        self.assertEqual(self.read(), ([*range(10), *range(15, 25)], [(10, 15)]))
+        self.assertEqual(self.given_up(), ["offsets 10 to 14 of clicks-0"])
+
+    def given_up(self) -> list[str]:
+        """The offsets that a check names although it passes."""
+        named: list[str] = []
+        checked(self.place, lambda _count: None, on_given_up=named.append)
+        return named
+
+    def test_skipped_records_are_named(self) -> None:
+        """If this failed, `check` and `restore` would be silent about records that were given up, or report a mere gap as such."""
+        self.store.delete([self.second])
+        prefix = partition_prefix("cluster", TOPIC_ID, 0)
+        name, data = placeholder(10, 15, 0, -1)
+        self.store.put(f"{prefix}/{name}", data)
+        writer = ObjectWriter()
+        list(writer.add(filler(15, 20, 0)))
+        self.store.put(f"{prefix}/{writer.name}", writer.encode())
+        self.describe()
+        self.assertEqual(self.given_up(), ["offsets 10 to 14 of clicks-0"])
+        for tier_only in (False, True):
+            missing, notes = self.reported(tier_only=tier_only)
+            self.assertEqual((missing, notes.count("not restored")), ("", 1))
+            self.assertIn("not restored: offsets 10 to 14 of clicks-0 (they were given up", notes)
 
     def test_downloads_run_ahead(self) -> None:
         """If this failed, a restore would wait for each download in turn, or would hold a whole partition in memory."""
