@@ -217,8 +217,9 @@ def rescue(
 
     work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs))
     names = {tp.topic for tp, _files in work.partitions}
-    if not names:
-        raise click.UsageError(f"{directory} contains no partition of {', '.join(topics) or 'a topic'}")
+    absent = [name for name in topics if name not in names]
+    if absent or not names:
+        raise click.UsageError(f"{directory} contains no partition of {', '.join(absent) or 'a topic'}")
     if target is not None and len(names) > 1:
         raise click.UsageError(f"{directory} contains several topics; select one with --topic")
     _mention_journal(files for _tp, files in work.partitions)

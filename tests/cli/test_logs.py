@@ -187,6 +187,14 @@ class JournalTests(SynchronousTestCase):
             self.assertEqual([record.text() for record in new.client().consume("t", until_end=True)], list("01234"))
         self.assertIn("journal is not empty", ran.err)
 
+    def test_rescue_of_an_absent_topic(self) -> None:
+        """If this failed, a rescue would succeed without a mistyped topic, and the user might discard its only copy."""
+        self.lose_the_tail()
+        with Broker() as new:
+            ran = nebula("log", "rescue", self.data, "-t", "t", "-t", "typo", "--yes", "-b", new.bootstrap)
+            self.assertEqual((ran.code, new.client().topics()), (2, []))
+        self.assertIn("contains no partition of typo", ran.err)
+
     def test_a_clean_stop(self) -> None:
         """If this failed, every stopped node would seem to need its journal."""
         self.node.replicas.close()
