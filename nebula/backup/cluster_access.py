@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
+from uuid import uuid4
 
 from nebula.backup.catalog import BackupFailed
 from nebula.client import GroupRow, NebulaClient
@@ -22,7 +23,7 @@ from nebula.cluster.shares.records import pack_spans, unpack_spans
 from nebula.errors.client import ClientError, ConnectError, TimedOut, UnsupportedByBroker, from_kafka
 from nebula.model import InvalidBatch, Offset, TopicPartition
 from nebula.records.legacy import in_format_v2
-from nebula.wire.errors import NONE
+from nebula.wire.errors import NONE, TOPIC_AUTHORIZATION_FAILED
 
 S = TypeVar("S")
 T = TypeVar("T")
@@ -350,6 +351,20 @@ class ClusterAccess:
                 raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
 
         self._run(lambda deadline: cluster.retried(what, lambda: ask(deadline), deadline))
+
+    def hides_topics(self, denied: Iterable[str]) -> bool:
+        """Whether ACLs forbid this user to describe some topic names. Listings leave such topics out without an error.
+
+        :param denied: the names and prefixes of the ACLs that deny. A random name stands for all others.
+        """
+        cluster, names = self._core.cluster, [uuid4().hex, *denied]
+
+        async def ask() -> bool:
+            await cluster.refresh(names)
+            known = cluster.metadata.topics
+            return any(name in known and known[name].error == TOPIC_AUTHORIZATION_FAILED for name in names)
+
+        return self._run(lambda deadline: cluster.retried("checking the access to topics", ask, deadline))
 
     def configured_groups(self) -> list[str] | None:
         """The groups that have configs, whether they exist or not. None: the cluster cannot list them (KIP-1142)."""

@@ -469,6 +469,10 @@ class BackupWriter:
         if self.catalog.users_without_credentials:
             names = ", ".join(self.catalog.users_without_credentials)
             self.notes.append(f"the cluster does not export the credentials of these users: {names}")
+        if self._cluster.hides_topics(rule.name for rule in rules or () if rule.kind == "topic" and not rule.allow):
+            self.notes.append(
+                "this user may not describe all topics, so any that it cannot see are not backed up. See `nebula acl list`"
+            )
         listed = None if rules is None else [rule._asdict() for rule in rules]
         self.catalog = replace(self.catalog, users=users, rules=listed)
 

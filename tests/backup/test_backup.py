@@ -99,6 +99,27 @@ class BackupTests(BackupCase):
         self.assertIn("quotas are not backed up", " ".join(making.notes))
         self.assertEqual(chosen(self.place, None).records, 100)
 
+    def test_hidden_topics(self):
+        """Broken: a backup would seem to have the whole cluster, although ACLs hide topics from its user."""
+        password = Path(self.directory, "password")
+        password.write_text("password of admin")
+        password.chmod(0o600)
+        broker = self.enterContext(Broker(auth="on", admin_password_file=str(password)))
+        admin = broker.client(user="admin", password="password of admin")
+        admin.set_password("bob", "password of bob")
+        admin.create_topic("orders", 1, 1)
+        bob = broker.client(user="bob", password="password of bob")
+        for rule, topics, is_warned in (
+            (Acl("User:bob", "all", "cluster"), [], True),
+            (Acl("User:bob", "all", "topic", "*"), ["orders"], False),
+            (Acl("User:eve", "all", "topic", "orders", allow=False), ["orders"], False),
+            (Acl("User:bob", "all", "topic", "ord", prefix=True, allow=False), [], True),
+        ):
+            admin.add_acls([rule])
+            making = back_up(bob, self.place)
+            self.assertEqual(list(making.catalog.topics), topics)
+            self.assertEqual("may not describe all topics" in " ".join(making.notes), is_warned, rule)
+
     def test_old_message_formats(self):
         """Broken: a topic with records from before Kafka 0.11 would end the backup, with an error that does not name it."""
         self.client.create_topic("old", 1, 1, {"retention.ms": -1})
