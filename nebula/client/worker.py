@@ -6,6 +6,7 @@ Like `nebula.client.base`, this is written once for all three clients. The core'
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
@@ -94,6 +95,9 @@ class Handler:
         # A coroutine can return a future in turn. Some objects, such as rows of an ORM, give themselves when they are awaited.
         while result is not None and (outcome := await self._outcome(result)) is not result:
             result = outcome
+        # Twisted's code reports an error by returning a Failure. The other two clients do not import Twisted.
+        if (twisted := sys.modules.get("twisted.python.failure")) and isinstance(result, twisted.Failure):
+            result.raiseException()
 
     async def _outcome(self, result: Any) -> Any:
         """Wait for a result that stands for unfinished work, and return its value. Any other result is returned as it is."""

@@ -17,6 +17,7 @@ from types import SimpleNamespace
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
+from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula.client import NebulaClient, aio, deferred
@@ -156,6 +157,22 @@ class Workers(WithBroker):
         self.assertEqual(
             ([each.text() for each in self.letters()], self.lag()), (["of its own client", "of a thread", "nested"], 0)
         )
+
+    @program
+    async def test_a_returned_failure(self):
+        """If this failed, a record would be committed although its handler has reported an error as Twisted's callbacks do."""
+        self.other.publish_many("in", [("k", "returned"), ("k", "in a future"), ("k", "fine")])
+
+        async def handle(record):
+            if record.offset == 2:
+                return self.stop.set()
+            failure, future = Failure(OSError("no space")), Future()
+            future.set_result(failure)
+            return future if record.offset else failure
+
+        await self.work(handle, tries=1)
+        letters = [(each.text(), b"no space" in dict(each.headers)["dead.error"]) for each in self.letters()]
+        self.assertEqual((letters, self.lag()), ([("returned", True), ("in a future", True)], 0))
 
     @program
     async def test_a_returned_generator(self):
