@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import json
 import os
+import signal
 import time
 from datetime import UTC, datetime, timedelta
 from functools import cache
@@ -221,6 +222,23 @@ class WorkerTests(CeleryCase):
         self.wait_until_acknowledged()
         runs = sorted((run["id"], run["redelivered"]) for run in self.runs.wait(4))
         self.assertEqual(runs, sorted((each, False) for each in sent))
+
+    def test_cold_shutdown_with_gevent(self) -> None:
+        """If this failed, a task that a cold shutdown interrupts would be lost, or a finished one would run again."""
+        deployment = self.deploy()
+        old = deployment.start_worker("old", "-P", "gevent", "--task-events")
+        finished = deployment.task("mark", self.runs.path).delay().id
+        self.runs.wait(1)
+        self.wait_until_acknowledged()
+        interrupted = deployment.task("hold", self.runs.path).delay().id
+        self.runs.wait(2)
+        old.send_signal(signal.SIGQUIT)
+        old.wait(TIMEOUT_S)
+        self.runs.release()
+        deployment.start_worker("new", "-P", "solo")
+        self.wait_until_acknowledged()
+        runs = [(run["id"], run["worker"]) for run in self.runs.read()]
+        self.assertEqual(runs, [(finished, "old@test"), (interrupted, "old@test"), (interrupted, "new@test")])
 
     def test_broadcast_and_revoke(self) -> None:
         """If this failed, a broadcast would reach only one worker, a revoked task would run, or a new worker would not ask for those."""

@@ -8,7 +8,8 @@ kombu expects the model of AMQP: messages go to exchanges, and bindings route th
 - The bindings are the records of a compacted topic (`bindings`), so a sender need not know the workers' queues.
 
 `transport` implements kombu's interfaces, `namespace` has what the connections of a process share, `topics` names and creates the topics,
-and `messages` defines the records. The client's thread fetches and renews locks, so a task may block the worker for any time.
+`messages` defines the records, and `cancellation` keeps interrupted tasks. The client's thread fetches and renews locks, so a task may
+block the worker for any time, except with gevent, where that thread is a greenlet.
 """
 
 from importlib.util import find_spec
@@ -18,8 +19,10 @@ from nebula.errors.extras import install_hint
 if find_spec("celery") is None:
     raise ModuleNotFoundError(f"Celery is not installed (to install it: {install_hint('celery')})", name="celery")
 
-from celery.signals import worker_init
+from celery.signals import task_received, worker_init
 from kombu.transport import TRANSPORT_ALIASES
+
+from nebula.celery.cancellation import watch_request
 
 
 def _enable_mingle(**_signal: object) -> None:
@@ -31,3 +34,4 @@ def _enable_mingle(**_signal: object) -> None:
 
 TRANSPORT_ALIASES["nebula"] = "nebula.celery.transport:KombuTransport"
 worker_init.connect(_enable_mingle)
+task_received.connect(watch_request)

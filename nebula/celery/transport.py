@@ -66,6 +66,8 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
         self._task_readers: list[TaskReader] = []
         """The group members that `close` waits for, including cancelled ones."""
         self._unacknowledged: dict[str, tuple[SettleFunction, WorkItem]] = {}
+        self._interrupted: set[str] = set()
+        """The tags of the unacknowledged messages whose tasks Celery has cancelled."""
         self._temporary: dict[str, bool] = {}
         """For each exclusive or auto-delete queue, whether it is durable. Its exchange may decide whether it is private."""
 
@@ -213,8 +215,16 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
         for tag in reversed(list(self._unacknowledged)):
             self._settle(tag, "return")
 
+    def interrupt(self, delivery_tag: str) -> None:
+        """Note that a message's task will not finish. However Celery settles the message, it returns to its queue."""
+        if delivery_tag in self._unacknowledged:
+            self._interrupted.add(delivery_tag)
+
     def _settle(self, tag: str, how: Settlement) -> None:
         if delivery := self._unacknowledged.pop(tag, None):
+            if tag in self._interrupted:
+                self._interrupted.remove(tag)
+                how = "return"
             settle, item = delivery
             settle(item, how)
             if any(consumer.reader.has_records for consumer in list(self._by_tag.values())):
