@@ -176,6 +176,8 @@ class HandlerPool:
         """`publish` sends a dead letter, and takes the topic of its record too."""
         if host.core.producer.transactions is not None:
             raise TransactionMisuse("a worker uses no transactions: call run on a client without transactional_id")
+        if host.core.settings.acks == 0 and rules.errors:
+            raise InvalidArgument("with acks=0, a refused dead letter would be lost: call run on a client without it")
         self._host = host
         self._handler = handler
         self._rules = rules

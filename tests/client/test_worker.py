@@ -288,6 +288,19 @@ class MistakeTests(WithBroker, SynchronousTestCase):
         self.assertRaises(TransactionMisuse, self.broker.client(transactional_id="t").run, print, "in", group="g")
         self.assertEqual((self.lag(), self.letters()), (1, []))
 
+    def test_unacknowledged_dead_letters(self):
+        """If this failed, a worker with acks=0 would commit a record whose dead letter the cluster has refused."""
+        self.other.publish("in", "k", "x" * 30_000)
+        client, seen = self.broker.client(acks=0, **SETTINGS), []
+
+        def handle(record):
+            seen.append(record.offset)
+            self.stop.set()
+
+        self.assertRaisesRegex(InvalidArgument, "acks=0", client.run, handle, "in", group="g", stop=self.stop)
+        client.run(handle, "in", group="g", stop=self.stop, errors=())
+        self.assertEqual(seen, [0])
+
     def test_unknown_arguments(self):
         """If this failed, the error for a misspelt argument would list those of `consume`, which `run` does not take."""
         for name, said in (
