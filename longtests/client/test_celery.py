@@ -224,9 +224,16 @@ class WorkerTests(CeleryCase):
         self.assertEqual(runs, sorted((each, False) for each in sent))
 
     def test_cold_shutdown_with_gevent(self) -> None:
-        """If this failed, a task that a cold shutdown interrupts would be lost, or a finished one would run again."""
+        """If this failed, a task that a cold shutdown kills would be lost, or a finished one would run again."""
+        self.check_cold_shutdown("gevent")
+
+    def test_cold_shutdown_with_solo(self) -> None:
+        """If this failed, a task in which the handler of SIGQUIT raises an error would count as finished."""
+        self.check_cold_shutdown("solo")
+
+    def check_cold_shutdown(self, pool: str) -> None:
         deployment = self.deploy()
-        old = deployment.start_worker("old", "-P", "gevent", "--task-events")
+        old = deployment.start_worker("old", "-P", pool, "--task-events")
         finished = deployment.task("mark", self.runs.path).delay().id
         self.runs.wait(1)
         self.wait_until_acknowledged()
