@@ -32,6 +32,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.group_configs import in_effect, share_settings
 from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.shares import SharePartition
+from nebula.cluster.shares.partition import ShareRefused
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
 from nebula.levels import SHARE_SPANS
 from nebula.model import Buffer, InvalidBatch, NebulaError, NodeName, Offset, TopicPartition
@@ -168,7 +169,11 @@ class LagWatch:
         async for partition, commit in pace.through(list(group.offsets.items()), 2):
             if commit.offset >= 0 and self._cluster.is_current_topic(partition[0], commit):
                 offsets[partition] = commit.offset
-        wanted = [*await self._starts(keys), *((group.name, *each, offset) for each, offset in offsets.items())]
+        try:
+            starts = await self._starts(keys, strict=True)
+        except ShareRefused:
+            return None
+        wanted = [*starts, *((group.name, *each, offset) for each, offset in offsets.items())]
         rows = await self._measure(self._group_by_leader(wanted), pace)
         is_complete = len(rows) == len(wanted) < MAX_GROUP_PARTITIONS
         return await self._with_states(rows, keys, pace) if is_complete else None
@@ -228,9 +233,9 @@ class LagWatch:
         )
         return dict(islice(partitions, MAX_GROUP_PARTITIONS))
 
-    async def _starts(self, keys: Mapping[tuple[str, str, int], ShareKey]) -> list[GroupPosition]:
-        """The positions of share groups in the partitions that they have begun to read."""
-        states = await self._states.describe([(key, 0) for key in keys.values()], 0.0) if keys else []
+    async def _starts(self, keys: Mapping[tuple[str, str, int], ShareKey], strict: bool = False) -> list[GroupPosition]:
+        """The positions of share groups in the partitions that they have begun to read. `strict` is that of `ShareStates.describe`."""
+        states = await self._states.describe([(key, 0) for key in keys.values()], 0.0, strict=strict) if keys else []
         return [
             (*partition, state.start)
             for partition, state in zip(keys, states, strict=True)

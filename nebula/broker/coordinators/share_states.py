@@ -293,14 +293,21 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
                 done.callback(code)
 
     async def describe(
-        self, rows: Sequence[tuple[ShareKey, Offset]], patience_s: float = RETRY_TIMEOUT_S, with_spans: bool = False
+        self,
+        rows: Sequence[tuple[ShareKey, Offset]],
+        patience_s: float = RETRY_TIMEOUT_S,
+        with_spans: bool = False,
+        strict: bool = False,
     ) -> list[ShareState | None]:
         """The state of each partition in `rows`, given with its log start offset; None if it has none or the state is unavailable.
 
         :param with_spans: needs level 5.
+        :raises ShareRefused: with `strict`, if a state is unavailable.
         """
         more = [True] if with_spans else []
         responses = await self.ask("look", [[*key, log_start, *more] for key, log_start in rows], patience_s)
+        if strict and self._cluster.topic(TOPIC) is not None and any(code in AGAIN for code, _fields in responses):
+            raise ShareRefused(errors.COORDINATOR_NOT_AVAILABLE, f"A partition of {TOPIC} is unavailable.")
         return [_state(state) if not code else None for code, state in responses]
 
     async def ask(self, what: str, rows: Sequence[StateRow], patience_s: float = RETRY_TIMEOUT_S) -> list[StateResult]:

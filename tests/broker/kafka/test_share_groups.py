@@ -302,6 +302,21 @@ class CallsTests(ShareGroupTestCase):
         self.beat("a", 0, ["t"])
         self.assertEqual(len(self.got(self.fetch("a", 0))), 3)
 
+    def test_an_unavailable_state_is_not_an_unread_partition(self) -> None:
+        """Broken: `group lag` omits some of a queue's partitions, and reports too small a backlog with status 0."""
+        node, states = self.node, self.node.shares.states
+        lag = LagWatch(node.groups, states, node.cluster, node.replicas, node, node.clock)
+        self.beat("a", 0, ["t"])
+        self.publish("one")
+        self.fetch("a", 0)
+        self.assertEqual(self.offsets("t"), [("t", 0, 1)])
+
+        async def without_leader(_what: str, rows: Any, _patience_s: float) -> Any:
+            return [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)
+
+        self.patch(states, "ask", without_leader)
+        self.assertIsNone(self.successResultOf(lag.of_group(node.groups.shard("g").groups["g"], ())))
+
     def test_seen_by_people(self) -> None:
         """Broken: nobody notices that a queue grows, that its members are too slow, or that they give records up."""
         node = self.node
