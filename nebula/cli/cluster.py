@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
     from nebula.client import NebulaClient
     from nebula.client.core.client import Node
+    from nebula.client.core.groups import GroupRow
     from nebula.errors import ClientError
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -306,6 +307,25 @@ def fetch_report_rows(client: NebulaClient, path: str) -> tuple[float, list[dict
         if len(response["rows"]) < PAGE:
             break
     return at, rows
+
+
+def list_groups(client: NebulaClient) -> tuple[list[GroupRow], str | None]:
+    """Return the groups, and the reason why some may be missing; None if every coordinator has responded."""
+    from nebula.backup.cluster_access import ClusterAccess, is_transient
+    from nebula.client.core.groups import GROUP_TOPICS
+    from nebula.errors import ClientError
+
+    try:
+        if GROUP_TOPICS[0] in client.topics(internal=True):
+            return ClusterAccess(client).all_groups(), None
+        # The topic may be hidden from this user. Then only the state of the nodes shows that a partition may have no quorum.
+        client.leader(timeout=ELECTION_S)
+        down = sum(not node.running for node in client.nodes())
+        return client.groups(), f"{down} nodes are down" if down > 1 else None
+    except ClientError as error:
+        if not is_transient(error):
+            raise
+        return client.groups(), error.text or error.what
 
 
 def parse_partition(client: NebulaClient, text: str, partition: int | None = None) -> tuple[str, int | None]:

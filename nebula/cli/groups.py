@@ -9,15 +9,13 @@ from typing import Any
 import click
 
 from nebula.cli import names
-from nebula.cli.cluster import brokers_option, connect, fetch_report_rows
+from nebula.cli.cluster import brokers_option, connect, fetch_report_rows, list_groups
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.group_life import describe_problems, rebalances
 from nebula.cli.health import group_lag, total_lag
 from nebula.cli.output import counted, output_option, show
 from nebula.cli.running import UNHEALTHY
 
-OFFSETS = "__consumer_offsets"
-"""The leaders of this topic's partitions coordinate the groups."""
 WATCH_S = 2.0
 ASKED = 20
 """The maximum number of groups whose current lag is fetched individually."""
@@ -46,17 +44,17 @@ def group() -> None:
 def list_(brokers: Any, output: str) -> int:
     """List the groups and their states. Exits with status 10 if the list may be incomplete because a coordinator is unavailable."""
     with connect(brokers) as client:
-        rows = [
-            {"group": g.name, "state": g.state or None, "kind": g.kind, "protocol": g.protocol or None}
-            for g in client.groups()
-        ]
-        lost = OFFSETS in client.topics(internal=True) and sum(
-            each.leader < 0 for each in client.describe_topic(OFFSETS, offsets=False).partitions
-        )
-    show(rows, output, "no groups" if lost else "no groups yet; a group is created when its first consumer joins")
-    if lost:
-        click.echo(f"groups may be missing: {counted(lost, 'partition')} of {OFFSETS} without a leader", err=True)
-    return UNHEALTHY if lost else 0
+        found, doubt = list_groups(client)
+    rows = [{"group": g.name, "state": g.state or None, "kind": g.kind, "protocol": g.protocol or None} for g in found]
+    show(rows, output, "no groups" if doubt else "no groups yet; a group is created when its first consumer joins")
+    return _warn_if_incomplete(doubt)
+
+
+def _warn_if_incomplete(doubt: str | None) -> int:
+    """Print the reason why groups may be missing from a list, if there is one. Returns the exit status."""
+    if doubt:
+        click.echo(f"groups may be missing: {doubt}", err=True)
+    return UNHEALTHY if doubt else 0
 
 
 @click.command()
@@ -122,30 +120,29 @@ def alter(name: str | None, configs: tuple[str, ...], unset: tuple[str, ...], de
 @click.option("-w", "--watch", is_flag=True, help="Refresh every two seconds until Ctrl-C.")
 @brokers_option
 @output_option
-def lag(name: str | None, watch: bool, brokers: Any, output: str) -> None:
+def lag(name: str | None, watch: bool, brokers: Any, output: str) -> int:
     """Show the lag of the group NAME in each partition: in records, and as the age in seconds of the next record to consume.
 
     Without NAME, show the total lag of every group. With more than 20 groups, these totals may be up to ten seconds old. A consumer
-    that has caught up can still show a small lag, because most clients commit every 5 s.
+    that has caught up can still show a small lag, because most clients commit every 5 s. Exits with status 10 if groups may be
+    missing because a coordinator is unavailable.
     """
     with connect(brokers) as client:
         while True:
-            rows = _lags(client, name) if name else sums(client)
+            found, doubt = ([], None) if name else list_groups(client)
+            rows = _lags(client, name) if name else sums(client, [each.name for each in found])
             if watch and sys.stdout.isatty():
                 click.clear()
-            show(
-                rows,
-                output,
-                f"group {name} has no committed offsets and no assigned partitions" if name else "no groups yet",
-            )
+            none = "no groups" if doubt else "no groups yet"
+            show(rows, output, f"group {name} has no committed offsets and no assigned partitions" if name else none)
+            status = _warn_if_incomplete(doubt)
             if not watch:
-                return
+                return status
             time.sleep(WATCH_S)
 
 
-def sums(client: Any) -> list[dict[str, Any]]:
+def sums(client: Any, names: list[str]) -> list[dict[str, Any]]:
     """The lag of each group. With many groups, measuring each would take minutes, so the coordinators' latest round is used."""
-    names = [each.name for each in client.groups()]
     known = {row["group"]: row for row in _measured(client, len(names))} if len(names) > ASKED else {}
     return [known.get(name) or _sum(client, name) for name in names]
 

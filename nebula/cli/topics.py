@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from nebula.cli import names, replica_moves
-from nebula.cli.cluster import brokers_option, cluster_report, connect, fetch_report_rows, parse_partition
+from nebula.cli.cluster import brokers_option, cluster_report, connect, fetch_report_rows, list_groups, parse_partition
 from nebula.cli.health import node_names, out_of_sync, with_reported_isr
 from nebula.cli.output import counted, output_option, show, show_one
 from nebula.cli.running import FAILED, UNHEALTHY
@@ -337,6 +337,8 @@ def recreate(name: str, yes: bool, brokers: Any) -> int:
     Their nodes must be running with new disks. Offsets begin at 0 again, so consumer groups are reset to the beginning of these
     partitions. Other partitions of the topic are not affected. Exits with status 1 if a group could not be reset.
     """
+    from nebula.client.core.groups import GROUP_TOPICS
+
     with connect(brokers) as client:
         topic, partition = parse_partition(client, name)
         numbers = [each.partition for each in client.describe_topic(topic, offsets=False).partitions]
@@ -354,8 +356,26 @@ def recreate(name: str, yes: bool, brokers: Any) -> int:
         for number in lost:
             replica_moves.order(client, known, "recreate", f"{topic}-{number}")
         click.echo(f"recreated {shown} without records", err=True)
-        rewound = [_rewind(client, group.name, topic, lost) for group in client.groups()]
-    return 0 if all(rewound) else FAILED
+        return 0 if topic in GROUP_TOPICS or _rewind_all(client, topic, lost) else FAILED
+
+
+def _rewind_all(client: Any, topic: str, partitions: list[int]) -> bool:
+    """Reset all groups in recreated partitions. Return False if a group was not reset, or may not have been listed."""
+    groups, doubt = list_groups(client)
+    rewound = [_rewind(client, group.name, topic, partitions) for group in groups]
+    if doubt:
+        click.echo(
+            f"some groups may not have been reset, and may skip new records: {doubt}. When all nodes are running, and before "
+            f"you publish to {topic}, run this for each group that reads it: {_reset_command('GROUP', topic, partitions)}",
+            err=True,
+        )
+    return all(rewound) and not doubt
+
+
+def _reset_command(group: str, topic: str, partitions: list[int]) -> str:
+    """The command that resets a group to the beginning of these partitions."""
+    chosen = (f"-p{number}" for number in partitions)
+    return shlex.join(["nebula", "group", "reset", group, "-t", topic, *chosen, "--to", "earliest", "--yes"])
 
 
 def _rewind(client: Any, group: str, topic: str, partitions: list[int]) -> bool:
@@ -367,20 +387,9 @@ def _rewind(client: Any, group: str, topic: str, partitions: list[int]) -> bool:
             client.reset_group(group, topic, "earliest", partitions)
             click.echo(f"reset group {group} to the beginning", err=True)
     except ClientError as error:
-        command = [
-            "nebula",
-            "group",
-            "reset",
-            group,
-            "-t",
-            topic,
-            *(f"-p{number}" for number in partitions),
-            "--to",
-            "earliest",
-            "--yes",
-        ]
+        command = _reset_command(group, topic, partitions)
         click.echo(
-            f"group {group} was not reset, and may skip new records: {error.text}. Stop its members, then: {shlex.join(command)}",
+            f"group {group} was not reset, and may skip new records: {error.text}. Stop its members, then: {command}",
             err=True,
         )
         return False

@@ -9,9 +9,11 @@ from typing import Any
 from click.testing import CliRunner
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import groups
+from nebula.cli import groups, topics
+from nebula.cli.cluster import list_groups
 from nebula.cli.groups import ASKED, sums
-from nebula.errors import InvalidConfig
+from nebula.client.core.groups import GroupCalls
+from nebula.errors import InvalidConfig, NotLeader
 from nebula.testing import Broker
 
 
@@ -21,9 +23,6 @@ class Cluster:
     def __init__(self, number: int) -> None:
         self.names = [f"g{each:04}" for each in range(number)]
         self.asked: list[str] = []
-
-    def groups(self) -> list[Any]:
-        return [SimpleNamespace(name=name) for name in self.names]
 
     def report(self, path: str, **_more: object) -> Any:
         if path.startswith("groups/"):
@@ -50,7 +49,7 @@ class UnknownLagTests(SynchronousTestCase):
             cluster.group_lag = lambda *_, rows=partitions, **__: [
                 SimpleNamespace(lag=lag, seconds=age) for lag, age in rows
             ]
-            (row,) = sums(cluster)
+            (row,) = sums(cluster, cluster.names)
             self.assertEqual((row["lag"], row["seconds"]), expected)
 
 
@@ -89,7 +88,7 @@ class GroupLagTests(SynchronousTestCase):
         """Broken: the lag of a thousand groups takes minutes, for each is asked about by itself."""
         self.patch(groups, "MEASURED_S", 0.0)
         cluster = Cluster(1001)
-        rows = sums(cluster)
+        rows = sums(cluster, cluster.names)
         self.assertEqual([row["group"] for row in rows], cluster.names)
         self.assertEqual(rows[0], {"group": "g0000", "lag": 5, "seconds": 1.5, "partitions": 3})
         self.assertEqual((rows[-1]["lag"], cluster.asked), (7, ["g1000"]))
@@ -97,5 +96,61 @@ class GroupLagTests(SynchronousTestCase):
     def test_few_groups_are_measured_now(self) -> None:
         """Broken: a script that waits until all is read sees a lag of some seconds ago."""
         cluster = Cluster(ASKED)
-        self.assertEqual({row["lag"] for row in sums(cluster)}, {7})
+        self.assertEqual({row["lag"] for row in sums(cluster, cluster.names)}, {7})
         self.assertEqual(cluster.asked, cluster.names)
+
+
+class IncompleteListTests(SynchronousTestCase):
+    """Commands that need all groups, while a coordinator is unavailable."""
+
+    def setUp(self) -> None:
+        self.broker = Broker().__enter__()
+        self.addCleanup(self.broker.__exit__, None, None, None)
+        self.client = self.broker.client()
+        self.client.create_topic("t", 1)
+        self.client.publish("t", None, "one")
+        self.client.reset_group("g", "t", "latest")
+
+    def lose_a_coordinator(self) -> None:
+        async def fail(*_args: object) -> None:
+            raise NotLeader("__consumer_offsets-1: no leader")
+
+        self.patch(GroupCalls, "of_all_coordinators", fail)
+
+    def test_listings(self) -> None:
+        """Broken: a monitoring script gets status 0, and concludes that no group lags."""
+
+        def run(command: str) -> tuple[int, bool, list[str]]:
+            words = [command, "-o", "json", "-b", self.broker.bootstrap]
+            result = CliRunner().invoke(groups.group, words, standalone_mode=False)
+            listed = [row["group"] for row in json.loads(result.stdout)]
+            return result.return_value, "groups may be missing" in result.stderr, listed
+
+        self.assertEqual([run("list"), run("lag")], [(0, False, ["g"])] * 2)
+        self.lose_a_coordinator()
+        self.assertEqual([run("list"), run("lag")], [(10, True, ["g"])] * 2)
+
+    def test_a_user_who_cannot_see_the_coordinators(self) -> None:
+        """Broken: a monitoring user without ACLs for `__consumer_offsets` is told that there are no groups during an outage."""
+
+        def no_controller(timeout: float) -> None:
+            raise NotLeader("no controller")
+
+        def doubt(running: list[bool], leader: Any = lambda timeout: None) -> str | None:
+            nodes = [SimpleNamespace(running=each) for each in running]
+            client: Any = SimpleNamespace(topics=lambda internal: [], groups=list, nodes=lambda: nodes, leader=leader)
+            return list_groups(client)[1]
+
+        self.assertIsNone(doubt([True, True, False]))
+        self.assertEqual(doubt([True, True, True, False, False]), "2 nodes are down")
+        self.assertEqual(doubt([True] * 3, no_controller), "no controller")
+
+    def test_recreated_partitions(self) -> None:
+        """Broken: `topic recreate` succeeds, and a group that it could not list skips the partition's new records."""
+        said: list[str] = []
+        self.patch(topics.click, "echo", lambda text, err: said.append(text))
+        self.assertTrue(topics._rewind_all(self.client, "other", [0]))
+        self.lose_a_coordinator()
+        self.assertFalse(topics._rewind_all(self.client, "t", [0]))
+        self.assertEqual(self.client.group_offsets("g"), {("t", 0): 0})
+        self.assertIn("nebula group reset GROUP -t t -p0 --to earliest --yes", said[-1])
