@@ -315,6 +315,7 @@ class CallsTests(ShareGroupTestCase):
             return [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)
 
         self.patch(states, "ask", without_leader)
+        self.assertEqual([self.offsets("t"), self.offsets()], [errors.COORDINATOR_NOT_AVAILABLE] * 2)
         self.assertIsNone(self.successResultOf(lag.of_group(node.groups.shard("g").groups["g"], ())))
 
     def test_seen_by_people(self) -> None:

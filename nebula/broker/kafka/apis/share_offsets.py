@@ -22,7 +22,7 @@ from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.share import NewState, ShareGroup
-from nebula.cluster.shares.partition import OffsetRange, StoredSpan
+from nebula.cluster.shares.partition import OffsetRange, ShareRefused, StoredSpan
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState, pack_spans, spans_before, unpack_spans
 from nebula.cluster.topics import Topic
 from nebula.levels import SHARE_GROUPS, SHARE_SPANS
@@ -53,7 +53,10 @@ class ShareOffsetApi:
     async def describe_share_group_offsets(
         self, body: bodies.DescribeShareGroupOffsetsRequest, version: int, caller: Caller
     ) -> bodies.DescribeShareGroupOffsetsResponse:
-        """Handle DescribeShareGroupOffsets. A partition that the group has not read has start offset -1."""
+        """Handle DescribeShareGroupOffsets. A partition that the group has not read has start offset -1.
+
+        If a partition's state is unavailable, the group gets a retriable error, because clients would take -1 for "not read".
+        """
         return {"groups": [await self._described(asked, caller) for asked in body["groups"]]}
 
     async def _described(
@@ -71,10 +74,10 @@ class ShareOffsetApi:
                 ]
             else:
                 wanted = [(topic["topic_name"], topic["partitions"]) for topic in topics]
-        except GroupError as refused:
+            with_spans = bool(asked.get("with_spans")) and self.cluster.finalized(SHARE_SPANS)
+            rows = [await self._topic(name, topic, numbers, caller, with_spans) for topic, numbers in wanted]
+        except (GroupError, ShareRefused) as refused:
             return {"group_id": name, "topics": [], "error_code": code_of(refused), "error_message": str(refused)}
-        with_spans = bool(asked.get("with_spans")) and self.cluster.finalized(SHARE_SPANS)
-        rows = [await self._topic(name, topic, numbers, caller, with_spans) for topic, numbers in wanted]
         return {"group_id": name, "topics": rows, "error_code": 0, "error_message": None, "with_spans": with_spans}
 
     async def _topic(self, group: str, name: str, numbers: Sequence[int], caller: Caller, with_spans: bool) -> Any:
@@ -92,7 +95,7 @@ class ShareOffsetApi:
         logs = await self._logs(topic, numbers)
         keys = [ShareKey(group, topic.topic_id, number) for number in numbers]
         firsts = [(key, log.first) for key, log in zip(keys, logs, strict=True)]
-        states = await self.shares.states.describe(firsts, with_spans=with_spans)
+        states = await self.shares.states.describe(firsts, with_spans=with_spans, strict=True)
         rows = [_row(number, state, log.end) for number, state, log in zip(numbers, states, logs, strict=True)]
         return {"topic_name": name, "topic_id": bytes.fromhex(topic.topic_id), "partitions": rows}
 
