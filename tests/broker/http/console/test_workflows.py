@@ -133,7 +133,7 @@ class WorkflowTests(SynchronousTestCase):
             self.assertIn("was not aborted", response["error"]["text"])
         with producer.transaction():
             producer.publish("paid", None, "not fenced")
-        self.assertEqual([value for _key, value, _headers in self.records("paid")], [b"committed", b"not fenced"])
+        eventually("both commits", lambda: [row[1] for row in self.records("paid")] == [b"committed", b"not fenced"])
 
     def test_transactions(self) -> None:
         """Broken: an open or a hanging transaction cannot be aborted, or a young one is ended behind its coordinator's back."""
