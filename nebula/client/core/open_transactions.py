@@ -139,7 +139,7 @@ async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadlin
 
 
 async def _still_open(cluster: Cluster, listed: list[OpenTransaction], deadline: float) -> list[OpenTransaction]:
-    """Those of these transactions that are still open at the same offsets, each with only the partitions where it is."""
+    """Return the listed transactions that are still open at the same offsets, each with only those partitions."""
     if not listed:
         return []
     topics = {tp.topic for each in listed for tp in each.partitions}

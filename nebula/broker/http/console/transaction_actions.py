@@ -67,7 +67,7 @@ class TransactionAborter:
         """Take the transactional id over. That succeeds after a commit too, so the coordinator must first report the abort."""
         request = {"transactional_id": name, "producer_id": -1, "producer_epoch": -1, "transaction_timeout_ms": 60_000}
         run, coordinator = self._internal_calls.run, partial(self._internal_calls.coordinator, name, TRANSACTIONS_TOPIC)
-        needs_proof = self._snapshot.state.level >= CHECKED_ABORTS
+        needs_proof = self._snapshot.state.finalized(CHECKED_ABORTS)
 
         async def check_state() -> NodeName:
             """Precede each attempt. The one that begins the abort gets a retriable error."""
