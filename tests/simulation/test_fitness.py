@@ -302,6 +302,17 @@ class DiagnosisTests(SynchronousTestCase):
             self.assertEqual(scene.ask(others(scene, hung)[0], "ready")["missing"], [])
             self.assertLess(scene.clock.now - began, 2.5)
 
+    def test_an_isolated_node_fails_its_readiness_check_promptly(self) -> None:
+        """If this failed, `/readyz` of an isolated node would respond only after its calls to the leaders had timed out."""
+        with PartialFailureWorld(1) as scene:
+            scene.create("t", 3)
+            scene.run_for(3.0)
+            alone = controller_of(scene)
+            scene.isolation(alone, alone)
+            began = scene.clock.now
+            self.assertIn("cut off from the majority", scene.ask(alone, "ready")["missing"][-1])
+            self.assertLess(scene.clock.now - began, 2.5)
+
     def test_a_group_without_a_coordinator_is_not_called_missing(self) -> None:
         """If this failed, the console would say during an outage that a group does not exist."""
         with PartialFailureWorld(1) as scene:

@@ -34,6 +34,7 @@ UNITS = 1
 """The work units of checking one replica. It really takes longer, but a starting node has few reactor turns to spare."""
 LOST_DISK = "its disk is new, and the vote belongs to the old disk"
 REPLACED = "it no longer leads them"
+ISOLATED = "this node is cut off from the majority"
 FIRST_WARNING_S = 5.0
 WARN_EVERY_S = 60.0
 SHOWN = 5
@@ -295,20 +296,22 @@ class Health:
             except NebulaError as gone:
                 silent[leader] = str(gone)
             except CancelledError:
-                silent[leader] = REPLACED
+                silent[leader] = ISOLATED if self._is_isolated_from(leader) else REPLACED
             else:
                 goals.update({int(group): int(end) for group, end in response})
         return silent
 
     async def _while_leading(self, leader: NodeName, groups: list[GroupID], call: Deferred[Any]) -> Any:
-        """Wait for a call's result, and cancel that when `leader` leads none of the groups. A call to a hung node takes ten seconds."""
+        """Wait for a call's result, and cancel that when `leader` leads none of the groups, or when this node is isolated and so
+        misses the elections. A call to a hung or unreachable node takes ten seconds.
+        """
         led, waiting = list(groups), Deferred[Any]()
         call.chainDeferred(waiting)
 
         def check(_late: float) -> None:
             while led and self._cluster.live_leader(led[-1])[0] != leader:
                 led.pop()
-            if not led:
+            if not led or self._is_isolated_from(leader):
                 waiting.cancel()
 
         timer = Repeated(self._clock, check, lambda: STEP_S)
@@ -317,6 +320,9 @@ class Health:
             return await waiting
         finally:
             timer.stop()
+
+    def _is_isolated_from(self, leader: NodeName) -> bool:
+        return not self._cluster.is_there(leader) and self._cluster.is_isolated
 
     def _absent(self, replica: Replica) -> dict[str, str]:
         """The missing voters and the reason for each: the node must be started, or its old disk put back."""
