@@ -27,6 +27,8 @@ Responses are JSON. Times are in seconds since the Unix epoch, and the suffixes 
 {"error": {"code": "NEB-2401", "text": "There is no topic 'ordres'.", "todo": "Did you mean 'orders'?"}}
 ```
 
+Until a node has caught up with its cluster after a start, it serves only the paths about nodes, replicas and events. The others get 503.
+
 If authentication is enabled, use HTTP Basic authentication with a cluster user: `curl -u alice localhost:8001/api/topics`. Responses
 include only what that user's ACLs allow. See [access control](console.md#access-control) for the other protections.
 

@@ -89,6 +89,8 @@ PEER_TIMEOUT_S = 2.0
 LONG_S = 5.0
 """Seconds that a question about the past may take: a node reads its files for it."""
 MAX_SEARCHES = 4
+EARLY_PATHS = frozenset(("cluster", "me", "stop", "nodes", "raft", "map", "events", "history", "timeline", "chaos"))
+"""The paths that a node serves before it has caught up, because they help to find out why it has not."""
 MirrorStatuses = Callable[[], Awaitable[list[MirrorStatus]]]
 AskNode = Callable[[NodeName, str, object], Awaitable[Any]]
 """Makes a call to a node, which may be this one."""
@@ -267,8 +269,15 @@ class Console:
 
     async def _answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         self._readers.check_path(reader, path)
+        if path[0] not in EARLY_PATHS:
+            self._check_caught_up()
         with self._readers.without_suggestions(reader):
             return await self._answers.answer(path, query, reader)
+
+    def _check_caught_up(self) -> None:
+        """:raises BadRequest: this node has not caught up since its start, so it may lack topics, groups and ACLs."""
+        if not self._cluster.caught_up:
+            raise BadRequest("This node has not caught up with its cluster yet.", "Run `nebula doctor`.", 503)
 
     def follow(self, query: Query, after: str, reader: Caller) -> Callable[[Tell], Callable[[], None]]:
         """Return a function that starts a stream of events and watched responses. It takes the receiver, and returns a
@@ -296,6 +305,7 @@ class Console:
         """
         name = one(query, "topic")
         self._readers.check(reader, Operation.READ, Resource.TOPIC, name)
+        self._check_caught_up()
         topic = self._cluster.topic(name)
         if topic is None:
             with self._readers.without_suggestions(reader):
@@ -338,6 +348,8 @@ class Console:
                 "The parameters are not a JSON object with valid Unicode strings and finite numbers.",
                 'Send an object such as {"topic": "orders"}.',
             )
+        if name != "chaos":
+            self._check_caught_up()
         await self._rounds.fresh()
         with self._readers.without_suggestions(reader):
             response = await self._actions.act(name, body, reader)

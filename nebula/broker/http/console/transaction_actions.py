@@ -45,12 +45,12 @@ class TransactionAborter:
                 await self._fence(name, reader)
         else:
             self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
-            rows = [row for report in reports.values() for row in report["held"] if str(row[1]) == name]
             # A transaction that any coordinator may still commit must not be ended behind its back.
-            if not rows or rows[0][1] in coordinated.values() or max(row[0] for row in rows) < HANGS_S:
-                raise BadRequest(f"There is no open or hanging transaction {name!r}.", "It may have ended.", 404)
             if not self._all_coordinators_in(reports):
                 raise BadRequest("A transaction coordinator is not responding.", "Retry when it is available.", 503)
+            rows = [row for report in reports.values() for row in report["held"] if str(row[1]) == name]
+            if not rows or rows[0][1] in coordinated.values() or max(row[0] for row in rows) < HANGS_S:
+                raise BadRequest(f"There is no open or hanging transaction {name!r}.", "It may have ended.", 404)
             for _seconds, producer, topic, partition in rows if doing else ():
                 await self._write_marker(producer, topic, partition, reader)
         return ActionOutcome(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import shlex
 import time
@@ -159,3 +160,41 @@ class WorkflowTests(SynchronousTestCase):
         self.patch(transaction_actions, "HANGS_S", 0)
         eventually("the abort", lambda: self.broker.act("transaction-abort", transaction="77").get("done"))
         self.assertEqual(self.records("bills"), [(None, b"visible", ())])
+
+    def test_an_abort_without_the_coordinator(self) -> None:
+        """If this failed, the console would say that an open transaction has ended while its coordinator is unavailable."""
+        self.client.create_topic("due", 1)
+        producer = self.broker.client(transactional_id="due-1")
+
+        async def no_reports(*_arguments: object) -> Any:
+            return {}
+
+        self.patch(transaction_actions, "open_everywhere", no_reports)
+        with producer.transaction():
+            producer.publish("due", None, "open")
+            eventually(
+                "the refusal",
+                lambda: "not responding" in self.broker.act("transaction-abort", transaction="due-1")["error"]["text"],
+            )
+
+
+class OneNodeTests(SynchronousTestCase):
+    """Requests that the console must refuse, and its previews."""
+
+    def setUp(self) -> None:
+        self.broker = self.enterContext(ConsoleBroker(1))
+        self.client = self.broker.client()
+        self.client.create_topic("jobs", 1)
+
+    def test_a_node_that_has_not_caught_up(self) -> None:
+        """If this failed, a node that restarts without its peers would report that there are no topics, groups or transactions."""
+        node = self.broker.cluster.node
+        view = copy.copy(node.broker.cluster)
+        view.caught_up = False
+        self.patch(node.console, "_cluster", view)
+        paths = "topics", "topics/jobs", "groups", "transactions", "schedules", "mirrors", "records?topic=jobs"
+        responses = [self.broker.request(f"/api/{path}") for path in paths]
+        responses.append(self.broker.act("transaction-abort", transaction="x"))
+        for response in responses:
+            self.assertIn("has not caught up", json.dumps(response.get("error")))
+        self.assertIn("verdict", self.broker.request("/api/cluster"))
