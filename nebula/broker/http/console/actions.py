@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
 
 from attrs import define
@@ -15,6 +15,7 @@ from nebula.broker.http.console.groups import GroupDetails
 from nebula.broker.http.console.internal_calls import TIMEOUT_MS, InternalCalls, offsets_of
 from nebula.broker.http.console.node_actions import NodeRemoval
 from nebula.broker.http.console.record_actions import RecordActions
+from nebula.broker.http.console.responses.access import UsedRuleRow
 from nebula.broker.http.console.responses.changes import ActionResponse, ChangedValue
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, near, text, whole
 from nebula.broker.http.console.topics import existing_topic
@@ -34,6 +35,14 @@ TOPICS, GROUPS = 2, 32
 MAX_COUNTED_PARTITIONS = 200
 SHOWN = 500
 """The maximum number of changes listed in one response."""
+PARAMETERS: Mapping[str, Collection[str]] = {
+    "publish": ("topic", "key", "value", "headers", "partition"), "topic-resend": ("topic",), "transaction-abort": ("transaction",),
+    "topic-create": ("topic", "partitions", "replicas", "configs"), "topic-configure": ("topic", "configs"), "topic-delete": ("topic",),
+    "group-reset": ("group", "topic", "to", "partition"), "group-configure": ("group", "configs"), "group-delete": ("group",),
+    "node-yield": ("node",), "node-drain": ("node", "fewer"), "node-remove": ("node",), "chaos": ("do", "node", "other", "seconds"),
+    "right-add": UsedRuleRow.__required_keys__, "right-remove": UsedRuleRow.__required_keys__,
+}  # fmt: skip
+"""The parameters of each action, besides `preview`. Others are refused: a misspelt `preview` or `partition` could discard records."""
 AskSpan = Callable[[str, int, int, int], Awaitable[tuple[Offset, Offset, int]]]
 """Asks where the records of a time range are: topic, partition, from and to in milliseconds."""
 
@@ -66,6 +75,10 @@ class Actions:
         """Execute or preview an action. :raises BadRequest: it is not possible."""
         if name not in self._all:
             raise BadRequest(f"There is no action {name!r}.", near(name, self._all), 404)
+        known = ["preview", *PARAMETERS[name]]
+        if unknown := sorted(body.keys() - known):
+            remedy = near(unknown[0], known) or f"Its parameters are {', '.join(sorted(known))}."
+            raise BadRequest(f"{name} has no parameter {unknown[0]!r}.", remedy)
         doing = not body.get("preview")
         done = await self._all[name](body, reader, doing)
         changes = list(done.changes[:SHOWN])

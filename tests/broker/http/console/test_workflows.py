@@ -12,7 +12,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console import record_actions, transaction_actions
+from nebula.broker.http.console import actions, record_actions, transaction_actions
+from nebula.broker.http.console.responses.changes import ACTIONS
 from nebula.cli.main import root
 from nebula.cli.running import run
 from nebula.errors.client import ProducerFenced, TransactionAborted
@@ -198,3 +199,10 @@ class OneNodeTests(SynchronousTestCase):
         for response in responses:
             self.assertIn("has not caught up", json.dumps(response.get("error")))
         self.assertIn("verdict", self.broker.request("/api/cluster"))
+
+    def test_an_unknown_parameter(self) -> None:
+        """If this failed, an action with a misspelt `preview` would be executed, and a reset of one partition would reset all."""
+        refused = self.broker.act("topic-delete", topic="jobs", preveiw=True)
+        self.assertEqual(refused["error"]["todo"], "Did you mean 'preview'?")
+        self.assertIn("error", self.broker.act("group-reset", group="g", topic="jobs", to="latest", partitions=[0]))
+        self.assertEqual(actions.PARAMETERS.keys(), ACTIONS.keys())
