@@ -28,6 +28,7 @@ from nebula.cluster.config_units import plain_number
 from nebula.cluster.configs import DEFINITIONS, BadConfig
 from nebula.cluster.topics import Topic
 from nebula.errors.words import counted
+from nebula.levels import CURRENT_LAG
 from nebula.model import Offset
 
 TOPICS, GROUPS = 2, 32
@@ -189,6 +190,9 @@ class Actions:
             raise BadRequest(said, f"Its partitions are 0 to {len(known.partitions) - 1}.")
         only = whole(body, "partition", -1, len(known.partitions) - 1)
         described = await self._internal_calls.group(group)
+        is_share = described is not None and described.get("protocol") == "share"
+        if is_share and self._snapshot.state.finalized(CURRENT_LAG):  # its offsets are known only from a measurement
+            described = await self._internal_calls.group(group, current=True)
         before = offsets_of(described, topic)
         indices = range(len(known.partitions)) if only < 0 or isinstance(to, Mapping) else [only]
         targets = {index: await self._target(topic, index, to) for index in indices}
@@ -197,7 +201,7 @@ class Actions:
             {"what": f"{topic}-{index}", "from": before.get(index), "to": offset} for index, offset in after.items()
         )
         again = sum(before[index] - offset for index, offset in after.items() if index in before)
-        if doing and described is not None and described.get("protocol") == "share":
+        if doing and is_share:
             rows = [{"partition_index": index, "start_offset": offset} for index, offset in after.items()]
             request = {"group_id": group, "topics": [{"topic_name": topic, "partitions": rows}]}
             coordinator = partial(self._internal_calls.coordinator, group)

@@ -125,11 +125,12 @@ class InternalCalls:
         request = {"group_id": group, "generation_id_or_member_epoch": -1, "member_id": "", "topics": topics}
         await self.run("OffsetCommit", request, reader, "topics.partitions", partial(self.coordinator, group))
 
-    async def group(self, name: str) -> GroupPortrait | None:
-        """Fetch a group's description from its coordinator."""
+    async def group(self, name: str, current: bool = False) -> GroupPortrait | None:
+        """Fetch a group's description from its coordinator. With `current`, the coordinator measures the lag now."""
+        call = "current_group" if current else "group"
 
         async def attempt() -> GroupPortrait | None:
-            return await self._ask(await self.coordinator(name), "group", name)
+            return await self._ask(await self.coordinator(name), call, name)
 
         return await with_retries(self._reactor, attempt)
 

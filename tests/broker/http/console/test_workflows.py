@@ -8,12 +8,14 @@ import shlex
 import time
 import urllib.error
 import urllib.request
+from functools import partial
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.console import actions, record_actions, transaction_actions
 from nebula.broker.http.console.responses.changes import ACTIONS
+from nebula.broker.monitoring.group_reports import GroupReports
 from nebula.cli.main import root
 from nebula.cli.running import run
 from nebula.errors.client import ProducerFenced, TransactionAborted
@@ -206,3 +208,15 @@ class OneNodeTests(SynchronousTestCase):
         self.assertEqual(refused["error"]["todo"], "Did you mean 'preview'?")
         self.assertIn("error", self.broker.act("group-reset", group="g", topic="jobs", to="latest", partitions=[0]))
         self.assertEqual(actions.PARAMETERS.keys(), ACTIONS.keys())
+
+    def test_a_reset_counts_from_the_current_offsets_of_a_queue(self) -> None:
+        """If this failed, the preview of a reset that skips jobs could say that the queue reads 0 records again."""
+        self.patch(GroupReports, "tick", lambda _self: None)  # the periodic measurement never arrives
+        self.client.publish_many("jobs", [(None, "job")] * 3)
+        with self.client.consume("jobs", group="q", protocol="share", commit_on_close=True) as jobs:
+            eventually("a job", lambda: jobs.poll(timeout=1))
+        reset = partial(self.broker.act, "group-reset", group="q", topic="jobs")
+        eventually("the reset", lambda: reset(to={"0": 1}).get("done"))
+        eventually(
+            "the count", lambda: reset(to="latest", preview=True).get("text") == "q would skip 2 records of jobs."
+        )
