@@ -111,8 +111,25 @@ def alter(name: str | None, configs: tuple[str, ...], unset: tuple[str, ...], de
     if not changes:
         raise click.UsageError("nothing to change: give -c NAME=VALUE or --unset NAME")
     with connect(brokers) as client:
+        _check_unset(client, name, unset)
         client.alter_group_configs(name, changes)
     click.echo("changed the defaults of share groups" if defaults else f"changed {name}", err=True)
+
+
+def _check_unset(client: Any, name: str | None, unset: tuple[str, ...]) -> None:
+    """:raises click.UsageError: a name is unknown. Kafka's protocol accepts the deletion of any name."""
+    from nebula.cluster.config_edits import CLUSTER
+    from nebula.cluster.configs import BadConfig, find
+    from nebula.cluster.group_configs import GROUPS
+
+    try:
+        for key in unset:
+            if name is None:
+                find("group." + key.removeprefix("group."), CLUSTER)
+            elif key not in GROUPS and key not in client.group_configs(name):  # another broker may have more configs
+                find(key, GROUPS)
+    except BadConfig as wrong:
+        raise click.UsageError(f"--unset: {wrong}") from None
 
 
 @click.command()

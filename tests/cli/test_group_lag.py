@@ -79,6 +79,8 @@ class AlterTests(SynchronousTestCase):
                 self.assertEqual(run("alter", *words).exit_code, 2)
             run("alter", "g", "--unset", limit)
             self.assertEqual(client.group_configs("g")[limit][1:3], ("5", True))
+            for target in ("g", "--defaults"):
+                self.assertEqual([run("alter", target, "--unset", key).exit_code for key in (lock, lock[:-1])], [0, 2])
 
 
 class GroupLagTests(SynchronousTestCase):

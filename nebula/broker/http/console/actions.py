@@ -112,6 +112,7 @@ class Actions:
         await self._alter_configs(TOPICS, name, configs, reader, doing=False)  # validates them
         defaults = {key: each.default for key, each in DEFINITIONS.items()} | dict(self._snapshot.state.topics.defaults)
         before = defaults | dict(topic.own)
+        _check_names(configs, before)
         after = defaults | _edited(topic.own, configs)
         expiring = (
             await self._older(topic, int(after["retention.ms"])) if "retention.ms" in lowered(before, after) else ""
@@ -163,6 +164,7 @@ class Actions:
         own = self._snapshot.state.group_configs.get(group, {})
         before = self._group_details.in_effect(own)
         await self._alter_configs(GROUPS, group, configs, reader, doing=False)  # validates them
+        _check_names(configs, before)
         after = self._group_details.in_effect(_edited(own, configs))
         if doing:
             await self._alter_configs(GROUPS, group, configs, reader, doing)
@@ -254,6 +256,12 @@ def _plain(body: ActionBody) -> dict[str, str | None]:
         return {name: None if value is None else plain_number(name, str(value)) for name, value in configs.items()}
     except BadConfig as wrong:
         raise BadRequest(f"{wrong}.") from wrong
+
+
+def _check_names(configs: Mapping[str, str | None], known: Mapping[str, str]) -> None:
+    """:raises BadRequest: a name is unknown. Kafka's protocol accepts the deletion of any name."""
+    if unknown := sorted(configs.keys() - known.keys()):
+        raise BadRequest(f"There is no config {unknown[0]!r}.", near(unknown[0], known))
 
 
 def _edited(own: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:

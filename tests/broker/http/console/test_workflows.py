@@ -220,3 +220,10 @@ class OneNodeTests(SynchronousTestCase):
         eventually(
             "the count", lambda: reset(to="latest", preview=True).get("text") == "q would skip 2 records of jobs."
         )
+
+    def test_the_default_of_an_unknown_config(self) -> None:
+        """If this failed, the console would report a misspelt config as reset, while the intended one keeps its value."""
+        for kind, key in (("topic", "retention.ms"), ("group", "share.isolation.level")):
+            self.assertTrue(self.broker.act(f"{kind}-configure", **{kind: "jobs"}, configs={key: None})["done"])
+            refused = self.broker.act(f"{kind}-configure", **{kind: "jobs"}, configs={key[:-1]: None})
+            self.assertEqual(refused["error"]["todo"], f"Did you mean {key!r}?")
