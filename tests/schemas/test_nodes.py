@@ -14,9 +14,11 @@ from typing import Any
 from unittest import mock
 from urllib.request import urlopen
 
+from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient, __version__
+from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.client.core.acls import Acl
 from nebula.errors import ClientError
 from nebula.model import StartRefused
@@ -195,6 +197,21 @@ class BrokerForTestsTests(SynchronousTestCase):
                 self.assertIn(b"_schemas", answer.read())
         self.assertRaises(OSError, urlopen, url)
         self.assertRaises(StartRefused, lambda: broker.registry_url)
+
+
+class OutdatedCopyTests(SynchronousTestCase):
+    def test_a_check_needs_a_current_copy(self) -> None:
+        """If this failed, `nebula schema check` at an isolated node would approve a schema that the newest version forbids."""
+        broker = self.enterContext(Broker())
+        path = Path(self.mktemp())
+        path.write_text('"int"')
+
+        def status(*words: str) -> int:
+            return nebula("schema", *words, "--registry", broker.registry_url).code
+
+        self.assertEqual([status(verb, "s", str(path)) for verb in ("register", "check")], [0, 0])
+        self.patch(SchemaTopic, "catch_up", lambda *_arguments: succeed(False))
+        self.assertEqual((status("check", "s", str(path)), status("show", "s")), (1, 0))
 
 
 class LoginTests(SynchronousTestCase):

@@ -1,6 +1,7 @@
 """Serves Confluent's schema registry API on any node. `nebula.schemas.api` defines the requests.
 
-1. Reads are served locally, once this node's copy is current. Only a lookup by a known ID needs no leader.
+1. Reads are served locally, once this node's copy is current. Without a leader, they are served from the copy as it
+   is, except for compatibility checks.
 2. Changes go to the leader of `_schemas`. It decides one at a time, and appends only if the log still ends where its
    copy ended when it began to decide. So no ID is assigned twice, despite leader changes and other writers to the
    topic.
@@ -217,7 +218,7 @@ class SchemaRegistry:
             with suppress(RegistryRefusal):
                 return await self._call(request, caller).answer()
         current = await self._schemas.catch_up()
-        if not current and not self._schemas.offset:
+        if not current and (name == "check" or not self._schemas.offset):  # an outdated copy could approve a schema
             raise RegistryRefusal(50301, NO_LEADER)
         try:
             return await self._call(request, caller).answer()
