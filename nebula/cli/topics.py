@@ -16,7 +16,7 @@ from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cli.tier import COLUMNS, tier_columns
 from nebula.cluster.config_deletions import deletion_warning
 from nebula.cluster.config_units import in_words, plain_number
-from nebula.cluster.configs import BadConfig
+from nebula.cluster.configs import BadConfig, find
 from nebula.errors.client import ClientError, OffsetOutOfRange
 from nebula.errors.words import span
 
@@ -202,6 +202,11 @@ def alter(name: str, partitions: int | None, configs: tuple[str, ...], unset: tu
 def _alter_configs(client: Any, name: str, changes: Mapping[str, str | None]) -> None:
     """Change configs. If that deletes records, say so, and how to undo it."""
     before = client.topic_configs(name)
+    try:  # Kafka's protocol accepts the deletion of any name
+        for key in (key for key, value in changes.items() if value is None and key not in before):
+            find(key)
+    except BadConfig as wrong:
+        raise click.UsageError(f"--unset: {wrong}") from None
     client.alter_topic_configs(name, changes)
     old = {key: each.value for key, each in before.items() if each.value is not None}
     # Only the cluster knows the default to which a config returns.

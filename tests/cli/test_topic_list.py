@@ -59,3 +59,5 @@ class TopicAlterTests(SynchronousTestCase):
         self.assertIn("nebula topic alter orders --unset retention.ms", said)
         self.assertEqual(alter("-c", "retention.ms=-1"), "changed orders\n")
         self.assertIn("nebula topic alter orders -c retention.ms=-1", alter("--unset", "retention.ms"))
+        misspelt = nebula("topic", "alter", "orders", "--unset", "retention.m", "-b", broker.bootstrap)
+        self.assertEqual((misspelt.code, "did you mean retention.ms" in misspelt.err), (2, True))
