@@ -43,7 +43,9 @@ PARAMETERS: Mapping[str, Collection[str]] = {
     "node-yield": ("node",), "node-drain": ("node", "fewer"), "node-remove": ("node",), "chaos": ("do", "node", "other", "seconds"),
     "right-add": UsedRuleRow.__required_keys__, "right-remove": UsedRuleRow.__required_keys__,
 }  # fmt: skip
-"""The parameters of each action, besides `preview`. Others are refused: a misspelt `preview` or `partition` could discard records."""
+"""The parameters of each action, besides `preview`. A misspelt one is refused, because the action could discard records without it.
+Other names are ignored, as in all releases.
+"""
 AskSpan = Callable[[str, int, int, int], Awaitable[tuple[Offset, Offset, int]]]
 """Asks where the records of a time range are: topic, partition, from and to in milliseconds."""
 
@@ -76,10 +78,10 @@ class Actions:
         """Execute or preview an action. :raises BadRequest: it is not possible."""
         if name not in self._all:
             raise BadRequest(f"There is no action {name!r}.", near(name, self._all), 404)
-        known = ["preview", *PARAMETERS[name]]
-        if unknown := sorted(body.keys() - known):
-            remedy = near(unknown[0], known) or f"Its parameters are {', '.join(sorted(known))}."
-            raise BadRequest(f"{name} has no parameter {unknown[0]!r}.", remedy)
+        known = {"preview", *PARAMETERS[name]}
+        for unknown in sorted(body.keys() - known):
+            if remedy := near(unknown, sorted(known - body.keys())):
+                raise BadRequest(f"{name} has no parameter {unknown!r}.", remedy)
         doing = not body.get("preview")
         done = await self._all[name](body, reader, doing)
         changes = list(done.changes[:SHOWN])

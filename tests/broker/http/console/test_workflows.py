@@ -208,6 +208,7 @@ class OneNodeTests(SynchronousTestCase):
         self.assertEqual(refused["error"]["todo"], "Did you mean 'preview'?")
         self.assertIn("error", self.broker.act("group-reset", group="g", topic="jobs", to="latest", partitions=[0]))
         self.assertEqual(actions.PARAMETERS.keys(), ACTIONS.keys())
+        self.assertTrue(self.broker.act("topic-delete", topic="jobs", comment="unused")["done"])
 
     def test_a_reset_counts_from_the_current_offsets_of_a_queue(self) -> None:
         """If this failed, the preview of a reset that skips jobs could say that the queue reads 0 records again."""
