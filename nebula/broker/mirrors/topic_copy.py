@@ -140,7 +140,7 @@ class TopicCopy:
         if promoted:
             text = "topics were promoted earlier, and stay open unless the mirror is created with --readopt"
             found.notes.append(f"{text}: {some(promoted)}")
-        if found.is_complete and not matching and not mirrored_topics(self._cluster.state.topics, self._name):
+        if not matching and not mirrored_topics(self._cluster.state.topics, self._name):
             found.add("topics", f"no topic that the mirror may read at the source matches {self._mirror.topics!r}")
         sources = self._mirrored(listing)
         self._compare_topics(listing, sources, found)

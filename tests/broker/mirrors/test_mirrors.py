@@ -232,6 +232,13 @@ class FollowingTests(SynchronousTestCase):
             ClientError, "records of orders", new.set_configs, None, {"log.cleanup.policy": "compact"}
         )
 
+    def test_no_topic_matches(self) -> None:
+        """If this failed, the status would call a mirror ready that copies nothing, as with a user who may see no topic."""
+        pair = self.enterContext(Pair()).start()
+        pair.new.mirror("create", "old", "--topics", "odrers")
+        eventually("the source is examined", lambda: pair.new.status("old")["report"])
+        self.assertRegex(pair.new.mirror("status", "old"), r"would wait: no topic .* matches 'odrers' \[topics\]")
+
     def test_a_topic_is_deleted_during_a_round(self) -> None:
         """If this failed, groups and the status would stand still while a round waits for a topic that no longer exists."""
         pair = self.enterContext(Pair()).start()
