@@ -184,8 +184,8 @@ def _by_topic(partitions: list[dict[str, Any]]) -> list[dict[str, Any]]:
 def _last_known_lag(found: dict[str, Any]) -> str:
     lags = [max(0, row["source_end"] - row["end"]) for row in found["partitions"] if row["source_end"] is not None]
     unknown = len(found["partitions"]) - len(lags)
-    if unknown and not lags:
-        return f"last known lag: unknown for {counted(unknown, 'partition')}"
+    if not lags:
+        return f"last known lag: unknown for {counted(unknown, 'partition')}" if unknown else "last known lag: unknown"
     text = f"last known lag: {counted(sum(lags), 'record')}, {found['lag_seconds']:.0f} s"
     return f"{text}; unknown for {counted(unknown, 'partition')}" if unknown else text
 

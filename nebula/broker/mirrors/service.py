@@ -209,7 +209,8 @@ class Mirrors:
         self.tick()
 
     async def _promote_now(self, name: str) -> None:
-        """Promote a mirror without its source. The promotion keeps the losses that are known."""
+        """Promote a mirror without its source. The promotion keeps the losses that are known, and the notes on what was left out."""
+        notes = [f"note: {note}" for each in await self.status() if each["name"] == name for note in each["notes"]]
         found = Comparison(self._clock.seconds(), is_complete=False, compared=["nothing, because of --now"])
         state = self._cluster.state
         for group, losses in sorted(state.mirrors.losses.items()):
@@ -218,7 +219,7 @@ class Mirrors:
                 found.add_losses(tp, losses)
                 if losses.diverged:
                     found.add_partition("stopped", "diverged from the source", tp, losses.diverged)
-        recorded = RecordPromotion(name, report=tuple(found.report(ACCEPTABLE)))
+        recorded = RecordPromotion(name, report=(*found.report(ACCEPTABLE), *notes))
         is_recorded = self._cluster.finalized(CHECKED_MIRRORS)
         result_or_raise(await self._cluster.submit(recorded if is_recorded else PromoteMirror(name)))
 

@@ -239,6 +239,23 @@ class FollowingTests(SynchronousTestCase):
         eventually("the source is examined", lambda: pair.new.status("old")["report"])
         self.assertRegex(pair.new.mirror("status", "old"), r"would wait: no topic .* matches 'odrers' \[topics\]")
 
+    def test_a_failover_names_what_was_left_out(self) -> None:
+        """If this failed, `promote --now` would report no loss and no lag, although a matching topic was never copied."""
+        pair = self.enterContext(Pair())
+        pair.new.start()
+        self.addCleanup(pair.new.stop)
+        with contextlib.ExitStack() as source:
+            pair.old.start()
+            source.callback(pair.old.stop)
+            pair.old.client.create_topic("orders", 1)
+            pair.new.client.create_topic("orders", 2)
+            pair.new.mirror("create", "old")
+            eventually("the topic is left out", lambda: "more partitions here" in pair.new.mirror("status", "old"))
+        promoted = pair.new.mirror("promote", "old", "--now")
+        self.assertIn("0 topics open to producers; last known lag: unknown", promoted)
+        for output in (promoted, pair.new.mirror("status", "old")):
+            self.assertIn("note: topic orders is not mirrored", output)
+
     def test_a_topic_is_deleted_during_a_round(self) -> None:
         """If this failed, groups and the status would stand still while a round waits for a topic that no longer exists."""
         pair = self.enterContext(Pair()).start()
