@@ -48,9 +48,8 @@ def _report(client: Any, path: str, feature: str) -> Any:
         raise click.ClickException("this cluster is not Nebula. Pass the address of the cluster that follows, with -b")
     if "error" in report:
         is_older = report["error"]["code"] == "NEB-2401"
-        raise click.ClickException(
-            f"this node runs a release without {feature}. Upgrade it first" if is_older else report["error"]["text"]
-        )
+        advice = f"the node that answered runs a release without {feature}. Upgrade the cluster first"
+        raise click.ClickException(advice if is_older else report["error"]["text"])
     return report
 
 

@@ -120,7 +120,7 @@ class MirroredOffsets:
         for group, rows in groups:
             mirror = self._cluster.state.mirrors.active.get(name)
             if mirror is None:
-                raise NotLeading(f"the mirror {name} is not active on this node")
+                raise NotLeading(f"the mirror {name} is not active on {self._cluster.me.node}")
             offsets = [SourceOffset._make(row) for row in rows]
             commits[group] = Deferred.fromCoroutine(self._apply(mirror, group, offsets, findings))
             if pace.spend(OFFSET_UNITS * (2 + len(rows))):

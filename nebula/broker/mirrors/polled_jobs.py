@@ -38,7 +38,7 @@ class PolledJobs:
         job = self._jobs.get(key)
         if job is None:
             if len(self._jobs) >= MAX_JOBS:
-                raise MirrorRefused(f"{MAX_JOBS} comparisons are in progress on this node. Try again later")
+                raise MirrorRefused(f"{MAX_JOBS} comparisons are in progress on one node. Try again later")
             job = self._jobs[key] = PolledJob(Deferred.fromCoroutine(start()), 0.0)
             job.running.addBoth(job.outcome.append)
         job.polled_at = self._clock.seconds()
