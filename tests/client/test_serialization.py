@@ -285,6 +285,17 @@ class RegistryRequestTests(SynchronousTestCase):
         self.assertTrue(outage.retriable)
         self.assertNotIn("hidden", f"{outage} {invalid} {client._core.settings}")
 
+    def test_token_failures(self) -> None:
+        """If this failed, valid records would become dead letters while no token is available, or their headers would show the token."""
+        for token in (lambda: {"error": "unavailable"}["access_token"], "hidden\nhidden", "hidden\u2026"):
+            client = self.client(f"http://{self.address}", registry_token=token)
+            outage = str(self.assertRaises(RegistryUnavailable, client.decode, self.record, timeout=0.05))
+            self.assertIn("registry_token", outage)
+            self.assertNotIn("hidden", outage)
+        self.responses.append((200, {"schema": '"long"'}))
+        self.assertEqual(self.client(f"http://{self.address}", registry_token="t\n").decode(self.record), 42)
+        self.assertEqual(self.requests, [("/schemas/ids/7", "Bearer t")])
+
     def test_bad_responses(self) -> None:
         """If this failed, a wrong URL would look like a bad record, a redirect would be followed, or a reference would loop."""
         client = self.client(f"http://{self.address}")

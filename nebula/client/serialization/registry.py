@@ -6,7 +6,7 @@ import base64
 import json
 import ssl
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from itertools import count
 from typing import Any
@@ -137,7 +137,7 @@ class RegistryClient:
         )
         headers = {"Accept": MEDIA_TYPE, "Content-Type": MEDIA_TYPE}
         if token := settings.registry_token:
-            headers["Authorization"] = f"Bearer {token() if callable(token) else token}"
+            headers["Authorization"] = f"Bearer {_current_token(token)}"
         elif url.username:
             credentials = f"{unquote(url.username)}:{unquote(url.password or '')}"
             headers["Authorization"] = f"Basic {base64.b64encode(credentials.encode()).decode()}"
@@ -149,6 +149,20 @@ class RegistryClient:
             return response.status, response.read(MAX_RESPONSE_BYTES)
         finally:
             connection.close()
+
+
+def _current_token(source: str | Callable[[], str]) -> str:
+    """The token of `registry_token`, without the line break that ends a token's file.
+
+    :raises OSError: no valid token is available. The request is retried as in an outage, because the record is not at fault.
+    """
+    try:
+        token = str(source() if callable(source) else source).strip()
+    except Exception as error:
+        raise OSError(f"registry_token raised {type(error).__name__}: {error}") from error
+    if not (token.isascii() and token.isprintable()):  # the error of http.client would quote the token
+        raise OSError("registry_token has characters that a bearer token cannot have")
+    return token
 
 
 def _result(request: str, status: int, content: bytes) -> Mapping[str, Any]:
