@@ -69,6 +69,14 @@ def test_misspelled_topic(nebula):
 @pytest.mark.nebula_replay
 def test_empty_marker(nebula):
     pass
+
+@pytest.mark.nebula_replay("")
+def test_marker_without_faults(nebula):
+    pass
+
+@pytest.mark.nebula_replay('lose_ack("t")')
+def test_marker_without_the_fixture():
+    pass
 """
 
 
@@ -116,6 +124,8 @@ class FailureTests(SynchronousTestCase):
             "Produce of topic t never arrives\nRepeat it:\n    pytest test_styles.py::test_no_retry --nebula-replay",
             "received 0 Produce requests for topic odrers",
             "the marker nebula_replay: pass one string",
+            "the marker nebula_replay: name at least one fault",
+            "the marker nebula_replay has injected no fault",
             " 3 passed",
         ):
             self.assertIn(expected, printed)

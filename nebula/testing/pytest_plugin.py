@@ -31,6 +31,10 @@ RUNS = "nebula-fault-runs"
 """The name under which `FaultRuns` is registered."""
 REPLAY_MARKER = "nebula_replay"
 NEEDS_OWN_BROKER = "faults need a broker in the test's process; unset NEBULA_TEST_BROKERS"
+NEEDS_FIXTURE = (
+    f"the marker {REPLAY_MARKER} has injected no fault, because the test does not use Nebula's fixture `nebula`. "
+    "Request the fixture, or call the fault methods of your own Broker"
+)
 BROKER: pytest.StashKey[Broker] = pytest.StashKey()
 
 
@@ -62,6 +66,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
     __tracebackhide__ = True
     result = yield
     broker = item.stash.get(BROKER, None)
+    if broker is None and item.get_closest_marker(REPLAY_MARKER):
+        pytest.fail(NEEDS_FIXTURE, pytrace=False)
     if broker is not None and not broker._has_drawn_faults:
         broker._check_faults(with_plugins=True)
     return result
@@ -76,6 +82,8 @@ def _add_marked_faults(item: pytest.Item, broker: Broker) -> None:
             if marker.kwargs or len(marker.args) != 1 or not isinstance(marker.args[0], str):
                 raise ValueError("pass one string, as for --nebula-replay")
             faults = parse_faults(marker.args[0])
+            if not faults:
+                raise ValueError("name at least one fault")
         except ValueError as error:
             raise pytest.fail.Exception(f"the marker {REPLAY_MARKER}: {error}", pytrace=False) from None
         for fault in faults:
