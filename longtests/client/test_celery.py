@@ -365,6 +365,7 @@ class ErrorTests(CeleryCase):
         url = broker_url(self.cluster, "")
         self.assertRaises(InvalidArgument, Connection(broker_url(self.cluster, "a.b")).connect)
         self.assertRaises(InvalidArgument, Connection(url, ssl={"cert_reqs": 0}).connect)
+        self.assertRaises(InvalidArgument, Connection(url, ssl={"keyfile": "client.key"}).connect)
         self.assertRaises(TypeError, Connection(url, transport_options={"client": {"timeuot": 1}}).connect)
 
     def test_tls_in_the_url(self) -> None:

@@ -122,6 +122,8 @@ def tls_context(use_ssl: Any) -> ssl.SSLContext | None:
             "broker_use_ssl must be True, or a dict of ca_certs, certfile and keyfile. "
             "For other options, set broker_transport_options = {'client': {'ssl_context': ...}}"
         )
+    if options.get("keyfile") and not options.get("certfile"):
+        raise InvalidArgument("broker_use_ssl has a keyfile but no certfile. Add the client's certificate as certfile")
     context = ssl.create_default_context(cafile=options.get("ca_certs"))
     if options.get("certfile"):
         context.load_cert_chain(options["certfile"], options.get("keyfile"))
