@@ -78,6 +78,22 @@ class LoginTests(SynchronousTestCase):
         self.assertEqual(self.outcome(Guarded()), "AuthenticationRequired")
         self.assertEqual(self.outcome(World(**alice)), "AuthenticationDisabled")
 
+    def test_a_lost_connection_with_a_certificate(self) -> None:
+        """Broken: a client with a certificate stops for lack of credentials when it loses a new connection."""
+        anonymous, certified = Guarded(), Guarded()
+        anonymous.secure = certified.secure = True
+        probed: set[object] = set()
+
+        def lose_the_first_request(link: FakeLink, request: wire.Request) -> bool:
+            if request.api_key == 17:
+                probed.add(link.address)
+            if link.address in probed:
+                certified.welcome[link] = 1
+            return certified._guard(link, request)
+
+        certified.on_request = lose_the_first_request
+        self.assertEqual((self.outcome(anonymous), self.outcome(certified)), ("AuthenticationRequired", "well"))
+
     def test_wrong_while_a_node_is_down(self) -> None:
         """Broken: a program tries its wrong password until all programs of its user on that machine have to wait."""
         world = Guarded(user="alice", password="wrong")

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Generator
 from typing import Any, NamedTuple
 
 from nebula import __version__
-from nebula.client.core.apis import HIGHEST, SASL_AUTHENTICATE, SASL_HANDSHAKE
+from nebula.client.core.apis import HIGHEST, METADATA, SASL_AUTHENTICATE, SASL_HANDSHAKE
 from nebula.client.core.loop import Loop, LoopTimer, Promise
 from nebula.client.core.network import Address, Link, Network
 from nebula.client.core.settings import Settings
@@ -497,12 +497,17 @@ class TLSProbe:
 
 
 class AuthenticationProbe:
-    """Detects whether a node requires authentication, by offering a nonexistent mechanism on a new connection."""
+    """Detects whether a node requires authentication, by offering a nonexistent mechanism on a new connection.
+
+    With TLS, a certificate may have authenticated the client already. So the node must also refuse an ordinary request.
+    """
 
     def __init__(self, loop: Loop, network: Network, address: Address) -> None:
         self.answer: Promise[bool] = loop.promise()
         """Resolves to whether clients must authenticate."""
         self._wire = ClientConnection("nebula-client", "nebula", __version__)
+        self._secure = network.secure
+        self._has_sasl = False
         self._timer = loop.at(loop.now + PROBE_TIMEOUT_S, self._end, False)
         self._link: Link = network.connect(address, self, PROBE_TIMEOUT_S)
 
@@ -517,13 +522,19 @@ class AuthenticationProbe:
                     self._link.write(result)
                 elif result is None:
                     self._link.write(self._wire.send(SASL_HANDSHAKE, 1, {"mechanism": "none"}, None))
+                elif self._has_sasl or result[2]["error_code"] == errors.ILLEGAL_SASL_STATE:
+                    self._end(False)
+                elif self._secure:
+                    self._has_sasl = True
+                    body = {"topics": [], "allow_auto_topic_creation": False}
+                    self._link.write(self._wire.send(METADATA, 4, body, None))
                 else:
-                    self._end(result[2]["error_code"] != errors.ILLEGAL_SASL_STATE)
+                    self._end(True)
         except DecodeError:
             self._end(False)
 
     def lost(self, _error: Exception) -> None:
-        self._end(False)
+        self._end(self._has_sasl)
 
     def _end(self, wants: bool) -> None:
         if not self.answer.done:
