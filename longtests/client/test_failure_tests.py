@@ -70,6 +70,14 @@ def test_misspelled_topic(nebula):
 def test_empty_marker(nebula):
     pass
 
+@pytest.fixture
+def closing(nebula):
+    yield
+    nebula.lose_ack("at-close")
+
+def test_fault_in_teardown(closing):
+    pass
+
 @pytest.mark.nebula_replay("")
 def test_marker_without_faults(nebula):
     pass
@@ -126,7 +134,8 @@ class FailureTests(SynchronousTestCase):
             "the marker nebula_replay: pass one string",
             "the marker nebula_replay: name at least one fault",
             "the marker nebula_replay has injected no fault",
-            " 3 passed",
+            "received 0 Produce requests for topic at-close",
+            " 4 passed",
         ):
             self.assertIn(expected, printed)
 

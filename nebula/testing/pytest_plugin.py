@@ -36,6 +36,8 @@ NEEDS_FIXTURE = (
     "Request the fixture, or call the fault methods of your own Broker"
 )
 BROKER: pytest.StashKey[Broker] = pytest.StashKey()
+CHECKED: pytest.StashKey[Broker] = pytest.StashKey()
+"""The broker of a run that has passed the check of its faults. Its fixtures can ask for further faults in their teardown."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -70,6 +72,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
         pytest.fail(NEEDS_FIXTURE, pytrace=False)
     if broker is not None and not broker._has_drawn_faults:
         broker._check_faults(with_plugins=True)
+        item.stash[CHECKED] = broker
     return result
 
 
@@ -116,6 +119,9 @@ def nebula(request: pytest.FixtureRequest) -> Iterator[Broker | ExternalBroker]:
         with runs.injecting(broker) if runs else nullcontext():
             _add_marked_faults(request.node, broker)
             yield broker
+        if request.node.stash.get(CHECKED, None) is broker:
+            del request.node.stash[CHECKED]
+            broker.check_faults()
     finally:
         del request.node.stash[BROKER]
         broker.stop()
