@@ -254,6 +254,11 @@ class Authenticator(ClusterListener):
         )
         return SetCredential(user, mechanism, ITERATIONS, salt.hex(), stored.hex(), server.hex())
 
+    @property
+    def lacks_acls(self) -> bool:
+        """Whether ACLs are enforced, but this node has not yet applied those that were committed before its start."""
+        return self._authorizer.enabled and not self._cluster.caught_up
+
     async def informed(self) -> bool:
         """Wait until this node knows every user that its clients may know, so that a user just created through another
         node is not rejected. Return False if the node has not caught up.
@@ -484,6 +489,9 @@ class AuthenticationSession:
             self._refuse(f"cannot authenticate: {nobody}")
             return False
         if proved is not None:
+            if self._authenticator.lacks_acls:
+                self._refuse("presented a certificate, but this node has just started and has not loaded the ACLs yet")
+                return False
             self._begin_session(proved, CERTIFICATE, MAX_SESSION_S)
         return True
 

@@ -23,6 +23,7 @@ from nebula.broker.http.server import HttpServer
 from nebula.broker.kafka.auth.bearer import RENEWED_S
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.trust.secret import Secret
+from nebula.client.core.apis import FIND_COORDINATOR
 from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
 from nebula.cluster.access.users import DropCredential
 from tests.broker.http.test_server import FakeNode, Socket
@@ -196,6 +197,14 @@ class RevocationTests(SynchronousTestCase):
             change.apply(deployment)
             refused = [key for key, probe in probes.items() if not probe()]
             self.assertEqual(refused, [key for key in probes if key[0] in change.revokes], change.name)
+
+    def test_a_certificate_at_a_starting_node(self) -> None:
+        """If this failed, a node would authorize a client with a certificate by outdated ACLs, and its denial would stop the client."""
+        deployment = Deployment(self.keys)
+        for caught_up in (False, True):
+            deployment.node.cluster.caught_up = caught_up
+            response = deployment.connect("certificate").ask(FIND_COORDINATOR, 3, {"key_type": 0, "key": "g"})
+            self.assertEqual(bool(response), caught_up)
 
     def test_revoked_during_authentication(self) -> None:
         """If this failed, a client that delays its last message, or its first, would get a session with a revoked credential."""
