@@ -144,6 +144,8 @@ class BackupWriter:
         self._chunks = chunks(names)
         self._copies = {folder[:ID_DIGITS]: folder for folder, _number in sorted(self._chunks)}
         """The folder of each topic's newest chunks, by topic ID."""
+        self._extended: set[str] = set()
+        """The folders to which this backup has added chunks."""
         self._were_compacted: set[str] = set()
         self._unread: set[TopicPartition] = set()
         """Partitions that stay as the previous backup has them."""
@@ -550,10 +552,14 @@ class BackupWriter:
                         self._partition(topic, tp, on_progress)
                 if target_of(name):
                     self._check_uncompacted(name, topic)
+                if not self._is_recreated(name, topic):
+                    continue
+                self.catalog.incomplete.append(["", f"topic {name} (it was recreated during the backup)"])
             except NoSuchTopic:
                 self.notes.append(f"{name} was deleted during the backup, and is skipped")
-                del self.catalog.topics[name]
-                self.catalog.tier_ends.pop(name, None)
+            del self.catalog.topics[name]
+            self.catalog.tier_ends.pop(name, None)
+        self._check_cluster()
         self._store.write(f"catalogs/{self._made}.json", self.catalog.encode())
 
     def _sealed_from(self, topic: CatalogTopic, tp: TopicPartition) -> Offset:
@@ -641,6 +647,7 @@ class BackupWriter:
             except ClientError as failed:
                 self._keep(ChunkName(topic.id, tp.partition, begun, at), data)
                 return at, failed
+            self._check_cluster()
             size, behind = whole(fetched.data)
             for _header, batch in kept(fetched.data[:size], fetched.aborted, at, end):
                 data += batch
@@ -657,7 +664,24 @@ class BackupWriter:
     def _keep(self, chunk: ChunkName, data: bytearray) -> None:
         if chunk.end > chunk.first:
             self._store.write(chunk.name, sealed(bytes(data), chunk.end))
+            self._extended.add(chunk.topic)
         data.clear()
+
+    def _is_recreated(self, name: str, topic: CatalogTopic) -> bool:
+        """Whether new chunks of a topic may have the records of another one. Records are fetched by name, not by topic ID."""
+        if topic.id in self._extended:
+            with suppress(NoSuchTopic):
+                return self._client.describe_topic(name, offsets=False).id.hex() != topic.id[:ID_DIGITS]
+        return False
+
+    def _check_cluster(self) -> None:
+        """:raises BackupFailed: the client has failed over to another cluster. Later backups would reuse chunks with its records."""
+        current = self._client.cluster_id()
+        if current and self.catalog.cluster and current != self.catalog.cluster:
+            raise BackupFailed(
+                f"the backup began with the cluster {self.catalog.cluster}, but an address now belongs to the cluster {current}. "
+                "Give -b the addresses of one cluster, and rerun the command"
+            )
 
 
 def thin_out(store: Place, most: int) -> int:

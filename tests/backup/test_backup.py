@@ -99,6 +99,33 @@ class BackupTests(BackupCase):
         self.assertIn("quotas are not backed up", " ".join(making.notes))
         self.assertEqual(chosen(self.place, None).records, 100)
 
+    def test_a_topic_is_recreated(self):
+        """Broken: a backup would have records of the new topic, with the configs and group offsets of the deleted one."""
+        self.fill("orders", 100)
+        self.fill("payments", 100)
+        making = BackupWriter(ClusterAccess(self.client), self.place)
+        making.read_metadata()
+        self.client.delete_topic("orders")
+        self.fill("orders", 200)
+        making.read(unheard)
+        catalog = chosen(self.place, None)
+        self.assertEqual(list(catalog.topics), ["payments"])
+        self.assertEqual(catalog.incomplete, [["", "topic orders (it was recreated during the backup)"]])
+        self.assertEqual(back_up(self.client, self.place).catalog.records, 300)
+
+    def test_a_failover_to_another_cluster(self):
+        """Broken: this backup and all later ones would have the records of a namesake in the other cluster."""
+        self.fill("orders", 100)
+        self.other.create_topic("orders", 2, 1)
+        self.other.publish_many("orders", [(f"k{n}", "other") for n in range(200)])
+        cluster = ClusterAccess(self.client)
+        making = BackupWriter(cluster, self.place)
+        making.read_metadata()
+        with mock.patch.object(cluster, "fetch", ClusterAccess(self.other).fetch):
+            with mock.patch.object(self.client, "cluster_id", self.other.cluster_id):
+                self.assertRaises(BackupFailed, making.read, unheard)
+        self.assertEqual(list(self.place.names()), [])
+
     def test_hidden_topics(self):
         """Broken: a backup would seem to have the whole cluster, although ACLs hide topics from its user."""
         password = Path(self.directory, "password")
