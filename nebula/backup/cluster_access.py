@@ -23,7 +23,7 @@ from nebula.cluster.shares.records import pack_spans, unpack_spans
 from nebula.errors.client import ClientError, ConnectError, TimedOut, UnsupportedByBroker, from_kafka
 from nebula.model import InvalidBatch, Offset, TopicPartition
 from nebula.records.legacy import in_format_v2
-from nebula.wire.errors import NONE, TOPIC_AUTHORIZATION_FAILED
+from nebula.wire.errors import CLUSTER_AUTHORIZATION_FAILED, NONE, TOPIC_AUTHORIZATION_FAILED
 
 S = TypeVar("S")
 T = TypeVar("T")
@@ -365,6 +365,14 @@ class ClusterAccess:
             return any(name in known and known[name].error == TOPIC_AUTHORIZATION_FAILED for name in names)
 
         return self._run(lambda deadline: cluster.retried("checking the access to topics", ask, deadline))
+
+    def may_hide_groups(self) -> bool:
+        """Whether this user lacks DESCRIBE on the cluster. Listings then leave out the groups that it may not describe."""
+        try:
+            self.client.acls()  # it needs the same permission
+        except ClientError as failed:
+            return failed.kafka_code == CLUSTER_AUTHORIZATION_FAILED
+        return False
 
     def configured_groups(self) -> list[str] | None:
         """The groups that have configs, whether they exist or not. None: the cluster cannot list them (KIP-1142)."""

@@ -389,6 +389,10 @@ class BackupWriter:
             dead = True
             groups = self._client.groups()
             self.catalog.incomplete.append(["", f"some groups ({failed.text or failed.what})"])
+        if self._cluster.may_hide_groups():
+            self.notes.append(
+                "this user may not describe the cluster, so any groups that it cannot see are not backed up. See `nebula acl list`"
+            )
         read = side_by_side(lambda group: self._look_at_group(group, topics), groups)
         stale = {group.name for group, done in zip(groups, read, strict=True) if not done}
         for name, commits in self._previous.groups.items():

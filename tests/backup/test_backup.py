@@ -126,8 +126,8 @@ class BackupTests(BackupCase):
                 self.assertRaises(BackupFailed, making.read, unheard)
         self.assertEqual(list(self.place.names()), [])
 
-    def test_hidden_topics(self):
-        """Broken: a backup would seem to have the whole cluster, although ACLs hide topics from its user."""
+    def admin_and_bob(self):
+        """Clients of a broker that has ACLs and the topic `orders`."""
         password = Path(self.directory, "password")
         password.write_text("password of admin")
         password.chmod(0o600)
@@ -135,7 +135,21 @@ class BackupTests(BackupCase):
         admin = broker.client(user="admin", password="password of admin")
         admin.set_password("bob", "password of bob")
         admin.create_topic("orders", 1, 1)
-        bob = broker.client(user="bob", password="password of bob")
+        return admin, broker.client(user="bob", password="password of bob")
+
+    def test_hidden_groups(self):
+        """Broken: a backup of one topic would seem to have its groups' offsets, although ACLs hide the groups from its user."""
+        admin, bob = self.admin_and_bob()
+        for rule, is_warned in (
+            (Acl("User:bob", "all", "topic", "orders"), True),
+            (Acl("User:bob", "describe", "cluster"), False),
+        ):
+            admin.add_acls([rule])
+            self.assertEqual("groups that it cannot see" in " ".join(back_up(bob, self.place, ["orders"]).notes), is_warned)
+
+    def test_hidden_topics(self):
+        """Broken: a backup would seem to have the whole cluster, although ACLs hide topics from its user."""
+        admin, bob = self.admin_and_bob()
         for rule, topics, is_warned in (
             (Acl("User:bob", "all", "cluster"), [], True),
             (Acl("User:bob", "all", "topic", "*"), ["orders"], False),
