@@ -77,6 +77,14 @@ class TheStore(RepairCase):
         state = self.leader.node.view.state
         self.assertEqual(ClusterState.decode(state.encode()).tier_store, state.tier_store)
 
+    def test_an_invalid_keys_file_before_the_first_topic(self):
+        """The check would pass with the previous keys, although the node could not restart with its keys file."""
+        tiers = self.members[0].node.tiers
+        self.assertEqual(self.do(tiers.check())[0], [])
+        tiers._context.store.bucket.keys_error = "s3.env has no secret key"
+        (problem,) = self.do(tiers.check())[0]
+        self.assertIn("still uses its previous keys: s3.env has no secret key", problem)
+
     def test_one_node_with_another_endpoint(self):
         """That node would upload to its own store, and all replicas would delete their files."""
         other = self.other_store(URL, self.members[:1])

@@ -91,8 +91,7 @@ class TierHealth:
         if differing := self._differing():
             text = f"The bucket of {me}, {self.url}, is not that of {', '.join(differing)}, so nothing is uploaded."
             yield TierProblem(me, text, same)
-        if keys_error := getattr(self._store.bucket, "keys_error", None):
-            yield TierProblem(me, f"{me} still uses its previous keys: {keys_error}.", "Correct the keys file.")
+        yield from self.keys_problems()
         for partition in self._led.values():
             yield from self._of_partition(partition)
         for folder in sorted(self.unknown - state.tiered):
@@ -101,6 +100,12 @@ class TierHealth:
                 f"Nebula never deletes it. Read it with {self._restore(folder)}, or delete it if you do not need it."
             )
             yield TierProblem(folder, text, action)
+
+    def keys_problems(self) -> Iterator[TierProblem]:
+        """A problem if the latest request has found the keys file or its CA bundle unusable."""
+        me = self._view.me.node
+        if self._store is not None and (keys_error := getattr(self._store.bucket, "keys_error", None)):
+            yield TierProblem(me, f"{me} still uses its previous keys: {keys_error}.", "Correct the keys file.")
 
     def _restore(self, topic_id: str) -> str:
         return f"`nebula backup restore {self.url} --tier-only -t {topic_id}=NEW_NAME`"

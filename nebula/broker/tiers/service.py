@@ -371,11 +371,14 @@ class Tiers(ReplicaListener):
                 with suppress(NebulaError):  # a refusal is among the health problems
                     await self._context.marker.record(is_ordered=False)
         except StoreError as error:
-            return [f"{self._view.me.node} cannot use the object store: {error}"]
+            keys = (f"{problem.text} {problem.action}" for problem in self.health.keys_problems())
+            return [*keys, f"{self._view.me.node} cannot use the object store: {error}"]
         if path not in paths or not is_same:
             return [f"{self.health.url} does not list and return an object as it was written. Use another store."]
         failed = await self._check_partitions()
-        return failed + [f"{problem.text} {problem.action}" for problem in self.health.problems()]
+        # Without a tiered topic, `problems` has none.
+        problems = dict.fromkeys([*self.health.keys_problems(), *self.health.problems()])
+        return failed + [f"{problem.text} {problem.action}" for problem in problems]
 
     async def _check_partitions(self) -> list[str]:
         """List all partitions, repeat what has failed, and download some objects. Return the errors that are no health problems yet."""
