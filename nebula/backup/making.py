@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from hashlib import sha256
 from itertools import islice
 from typing import TypeVar
 
@@ -126,6 +127,11 @@ def _without(span: OffsetSpan, others: Iterable[OffsetSpan]) -> list[OffsetSpan]
     return [part for part in (*parts, (at, end)) if part[0] < part[1]]
 
 
+def _topic_id(name: str, reported: bytes = b"") -> str:
+    """A topic's ID in a backup. Kafka before 2.8 reports none, or zeros; the ID is then derived from the name."""
+    return reported.hex() if any(reported) else sha256(name.encode()).hexdigest()[:ID_DIGITS]
+
+
 def _set_at(configs: Mapping[str, Config], source: int) -> dict[str, str]:
     """The configs whose values come from one source."""
     return {each.name: each.value for each in configs.values() if each.source == source and each.value is not None}
@@ -192,6 +198,11 @@ class BackupWriter:
                     " --keep deletes them. Use another location for each selection of topics"
                 )
         found = {name: known for name, known in zip(names, side_by_side(self._topic, names), strict=True) if known}
+        if any(topic.id == _topic_id(name) and topic.id in self._copies for name, (topic, _configs) in found.items()):
+            self.notes.append(
+                "not verified: that no topic was recreated since the previous backup, because Kafka before 2.8 has no topic IDs."
+                " If one was, use a new location"
+            )
         partitions = {
             name: [TopicPartition(name, number) for number in range(len(topic.partitions))]
             for name, (topic, _configs) in found.items()
@@ -515,7 +526,7 @@ class BackupWriter:
             self.notes.append(f"{name} is skipped: it is being restored from a backup")
             return None
         replicas = max(len(part.replicas) for part in info.partitions)
-        return CatalogTopic(info.id.hex(), replicas, own, [(0, 0)] * len(info.partitions)), configs
+        return CatalogTopic(_topic_id(name, info.id), replicas, own, [(0, 0)] * len(info.partitions)), configs
 
     def _folder(self, name: str, topic: CatalogTopic, configs: Mapping[str, Config]) -> str:
         """Under which name a topic's chunks are filed: that of its earlier ones, unless it has to be copied afresh.
@@ -675,7 +686,7 @@ class BackupWriter:
         """Whether new chunks of a topic may have the records of another one. Records are fetched by name, not by topic ID."""
         if topic.id in self._extended:
             with suppress(NoSuchTopic):
-                return self._client.describe_topic(name, offsets=False).id.hex() != topic.id[:ID_DIGITS]
+                return _topic_id(name, self._client.describe_topic(name, offsets=False).id) != topic.id[:ID_DIGITS]
         return False
 
     def _check_cluster(self) -> None:

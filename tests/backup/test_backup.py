@@ -161,6 +161,27 @@ class BackupTests(BackupCase):
             self.assertEqual(list(making.catalog.topics), topics)
             self.assertEqual("may not describe all topics" in " ".join(making.notes), is_warned, rule)
 
+    def test_topics_without_ids(self):
+        """Broken: a backup of Kafka before 2.8 would put the records of all topics into one folder, and could not be restored."""
+        describe = self.client.describe_topic
+        for reported in (b"", bytes(16)):
+            place = BackupDirectory(self.mktemp())
+
+            def without_id(name, reported=reported, **options):
+                return describe(name, **options)._replace(id=reported)
+
+            with mock.patch.object(self.client, "describe_topic", without_id):
+                for is_continued in (False, True):
+                    self.fill("orders", 100, **{"retention.ms": -1})
+                    self.fill("payments", 200, **{"retention.ms": -1})
+                    making = back_up(self.client, place)
+                    self.assertEqual("no topic IDs" in " ".join(making.notes), is_continued)
+            self.assertEqual((making.left, making.catalog.incomplete), (300, []))
+            self.assertEqual(put_back(self.other, place).missing, {})
+            for topic in ("orders", "payments"):
+                self.assertEqual(records(self.other, topic), records(self.client, topic))
+                self.other.delete_topic(topic)
+
     def test_old_message_formats(self):
         """Broken: a topic with records from before Kafka 0.11 would end the backup, with an error that does not name it."""
         self.client.create_topic("old", 1, 1, {"retention.ms": -1})
