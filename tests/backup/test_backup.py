@@ -121,9 +121,9 @@ class BackupTests(BackupCase):
         cluster = ClusterAccess(self.client)
         making = BackupWriter(cluster, self.place)
         making.read_metadata()
-        with mock.patch.object(cluster, "fetch", ClusterAccess(self.other).fetch):
-            with mock.patch.object(self.client, "cluster_id", self.other.cluster_id):
-                self.assertRaises(BackupFailed, making.read, unheard)
+        self.patch(cluster, "fetch", ClusterAccess(self.other).fetch)
+        self.patch(self.client, "cluster_id", self.other.cluster_id)
+        self.assertRaises(BackupFailed, making.read, unheard)
         self.assertEqual(list(self.place.names()), [])
 
     def admin_and_bob(self):
@@ -145,7 +145,9 @@ class BackupTests(BackupCase):
             (Acl("User:bob", "describe", "cluster"), False),
         ):
             admin.add_acls([rule])
-            self.assertEqual("groups that it cannot see" in " ".join(back_up(bob, self.place, ["orders"]).notes), is_warned)
+            self.assertEqual(
+                "groups that it cannot see" in " ".join(back_up(bob, self.place, ["orders"]).notes), is_warned
+            )
 
     def test_hidden_topics(self):
         """Broken: a backup would seem to have the whole cluster, although ACLs hide topics from its user."""
