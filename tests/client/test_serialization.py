@@ -158,6 +158,17 @@ class ValueTests(SynchronousTestCase):
         ):
             self.assertIn(said, str(self.assertRaises(InvalidRecord, codec.encode, value)))
 
+    def test_two_spellings_of_a_key(self) -> None:
+        """If this failed, one of two values would be lost without an error, or a value that loses nothing would be refused."""
+        fields = "map<string, int32> s = 1; map<int32, int32> i = 2; int32 a_b = 3;"
+        proto = Codec("PROTOBUF", f'syntax = "proto3"; message M {{ {fields} }}')
+        avro = Codec("AVRO", {"type": "map", "values": "int"})
+        for value in ({"s": {1: 1, "1": 2}}, {"i": {1: 1, "01": 2}}, {"i": {1: 1, "1.0": 2}}, {"a_b": 1, "aB": 2}):
+            self.assertRaisesRegex(InvalidRecord, "has two values for", proto.encode, value)
+        self.assertRaisesRegex(InvalidRecord, "has two values for", avro.encode, {Status.NEW: 1, "new": 2})
+        self.assertEqual(proto.round_trip({"s": {1: 1, "1": 1, "01": 2}})["s"], {"1": 1, "01": 2})
+        self.assertEqual(avro.round_trip({Status.NEW: 1, "new": 1, "paid": 2}), {"new": 1, "paid": 2})
+
     def test_avro_unions_and_defaults(self) -> None:
         """If this failed, a value would go to a branch that changes it, or a missing field would not get its default."""
         for schema, value in (

@@ -271,6 +271,16 @@ def _array(schema: Any, put: Write) -> Write:
 def _map(schema: Any, put: Write) -> Write:
     put_key = _string({"type": "string"})
 
+    def refuse_conflicts(value: Any) -> None:
+        """Keys of different types can have the same text, and a reader would keep only the last value."""
+        seen: dict[bytes, bytearray] = {}
+        for key, each in value.items():
+            text, data = bytearray(), bytearray()
+            put_key(key, text)
+            put(each, data)
+            if seen.setdefault(bytes(text), data) != data:
+                raise AvroMismatch(f" has two values for {key!r:.60}")
+
     def write(value: Any, out: bytearray) -> None:
         if not isinstance(value, dict | Mapping):
             raise _wrong_type(schema, value)
@@ -285,6 +295,8 @@ def _map(schema: Any, put: Write) -> Write:
                     put(each, out)
                 except AvroMismatch as wrong:
                     raise wrong.within(f"[{key!r}]") from None
+            if len(set(map(type, value))) > 1:
+                refuse_conflicts(value)
         out.append(0)
 
     return write

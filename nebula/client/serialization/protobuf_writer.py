@@ -6,7 +6,8 @@ A value that is not a generated message is converted to Protobuf's JSON mapping,
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -87,16 +88,27 @@ def _message(descriptor: Any, value: Any, path: str) -> Any:
     known = {name: field for field in descriptor.fields for name in (field.json_name, field.name)}
     if unknown := members.keys() - known.keys():
         raise ValueError(f"{path} has fields that {descriptor.full_name} lacks: {', '.join(sorted(map(str, unknown)))}")
-    return {name: _field(known[name], each, f"{path}.{name}") for name, each in members.items() if each is not None}
+    given = {name: _field(known[name], each, f"{path}.{name}") for name, each in members.items() if each is not None}
+    _refuse_conflicts(((known[name].name, each) for name, each in given.items()), path)
+    return given
+
+
+def _refuse_conflicts(entries: Iterable[tuple[Any, Any]], path: str) -> None:
+    """A field or a key can be spelled in several ways, and Google's library would keep only the last value."""
+    seen: dict[Any, Any] = {}
+    for key, each in entries:
+        if key in seen and seen[key] != each:
+            raise ValueError(f"{path} has two values for {key!r:.60}")
+        seen[key] = each
 
 
 def _field(field: Any, value: Any, path: str) -> Any:
     entry = field.message_type
     if entry is not None and entry.GetOptions().map_entry and isinstance(value, Mapping):
-        return {
-            _map_key(key): _value(entry.fields_by_name["value"], each, f"{path}[{key!r}]")
-            for key, each in value.items()
-        }
+        keys, values = entry.fields_by_name["key"], entry.fields_by_name["value"]
+        entries = [(_map_key(key), _value(values, each, f"{path}[{key!r}]")) for key, each in value.items()]
+        _refuse_conflicts(((_stored_key(keys, key), each) for key, each in entries), path)
+        return dict(entries)
     if isinstance(value, list | tuple | set | frozenset):
         return [_value(field, each, f"{path}[{index}]") for index, each in enumerate(value)]
     return _value(field, value, path)
@@ -104,6 +116,14 @@ def _field(field: Any, value: Any, path: str) -> Any:
 
 def _map_key(key: Any) -> str:
     return str(key).lower() if isinstance(key, bool) else str(_scalar(key))
+
+
+def _stored_key(field: Any, text: str) -> str | float:
+    if field.type != field.TYPE_STRING:
+        for number in (int, float):
+            with suppress(ValueError):
+                return number(text)
+    return text
 
 
 def _value(field: Any, value: Any, path: str) -> Any:
