@@ -91,7 +91,7 @@ def test_marker_without_the_fixture():
 def pytest(folder, *arguments):
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--show-capture=no", *arguments]
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=1200)
-    return done.stdout + done.stderr
+    return f"{done.stdout}{done.stderr}exit status {done.returncode}"
 
 
 class FailureTests(SynchronousTestCase):
@@ -138,6 +138,19 @@ class FailureTests(SynchronousTestCase):
             " 4 passed",
         ):
             self.assertIn(expected, printed)
+
+    def test_options_without_an_effect(self):
+        """If this failed, a run without any fault would look like proof that the application tolerates the faults."""
+        tests = "def test_plain(): pass\ndef test_uses(nebula): nebula.client().publish('t', 'k', 'v')"
+        folder, replay = self.folder_with("test_options.py", tests), '--nebula-replay=lose_ack("t")'
+        for workers in ("-n0", "-n1"):
+            printed = pytest(folder, workers, replay, "-k", "plain")
+            self.assertIn("no test has used the fixture", printed)
+            self.assertIn("exit status 1", printed)
+            self.assertIn("exit status 0", pytest(folder, workers, replay))
+        printed = pytest(folder, "--nebula-seed=3", "-k", "plain")
+        self.assertIn("--nebula-seed has no effect", printed)
+        self.assertIn("exit status 0", printed)
 
     def test_the_manual(self):
         """If this failed, a reader of the page would not find the bug, or its correction would not work."""

@@ -8,7 +8,7 @@ from collections.abc import Generator, Iterator, Sequence
 from contextlib import nullcontext
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -60,6 +60,11 @@ def pytest_configure(config: pytest.Config) -> None:
         if os.environ.get("NEBULA_TEST_BROKERS"):
             raise pytest.UsageError(NEEDS_OWN_BROKER)
         config.pluginmanager.register(FaultRuns(config), RUNS)
+
+
+def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
+    if config.getoption("nebula_seed") and not config.getoption("nebula_faults"):
+        terminalreporter.write_line("nebula: --nebula-seed has no effect without --nebula-faults", yellow=True)
 
 
 @pytest.hookimpl(wrapper=True)

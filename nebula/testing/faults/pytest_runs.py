@@ -59,6 +59,8 @@ class FaultRuns:
         """The tests that request the fixture only while they run."""
         self._totals = Counter[str]()
         self._without_faults: list[str] = []
+        self._had_fixture: set[bool] = set()
+        """For the tests that have run, whether they had the fixture's broker."""
 
     @contextmanager
     def injecting(self, broker: Broker) -> Iterator[None]:
@@ -82,6 +84,7 @@ class FaultRuns:
         run = self.current
         if self._injector is None:
             return report
+        vars(report)["nebula_had_fixture"] = True
         if run is None:
             vars(report)["nebula_unsearched"] = bool(self._count and _kinds(item))
         elif report.when == "setup":
@@ -168,6 +171,8 @@ class FaultRuns:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if self.current is not None:  # only subtests are reported during a run
             self.current.failed_subtests += report.failed
+        if report.when == "call":
+            self._had_fixture.add(getattr(report, "nebula_had_fixture", False))
         if getattr(report, "nebula_unsearched", False):
             self._unsearched.add(report.nodeid)
         if counts := getattr(report, "nebula_faults", None):
@@ -175,7 +180,18 @@ class FaultRuns:
             if not counts["faults"]:
                 self._without_faults.append(report.nodeid)
 
+    @property
+    def _replayed_nothing(self) -> bool:
+        return bool(self._replayed) and self._had_fixture == {False}
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        if self._replayed_nothing and session.exitstatus == pytest.ExitCode.OK:
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
     def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+        if self._replayed_nothing:
+            text = "nebula: --nebula-replay has injected no fault, because no test has used the fixture `nebula`"
+            terminalreporter.write_line(text, red=True)
         if self._count:
             text = "nebula: {faults} faults injected in {runs} runs of {tests} tests"
             terminalreporter.write_line(text.format_map(self._totals))
