@@ -118,10 +118,13 @@ class ConsoleUsers:
         """The user whose name and password are in an HTTP request's `Authorization` header; in an open cluster the anonymous one.
 
         :raises CredentialsRequired: authentication is required and the credentials are invalid, or `prove` was not called.
+        :raises BadRequest: this node has just started, so it may not know the user yet.
         """
         if not self._authorizer.enabled:
             return caller(ANONYMOUS, host)
         proved = self._who(authorization)
+        if proved is None and authorization and self._authenticator.lacks_acls:
+            raise BadRequest("This node has not caught up with its cluster yet.", "Run `nebula doctor`.", 503)
         if proved is None:
             raise CredentialsRequired(
                 "Sign in as a user of this cluster.", "`nebula user` adds users and sets passwords.", 401

@@ -206,6 +206,14 @@ class RevocationTests(SynchronousTestCase):
             response = deployment.connect("certificate").ask(FIND_COORDINATOR, 3, {"key_type": 0, "key": "g"})
             self.assertEqual(bool(response), caught_up)
 
+    def test_an_unknown_password_at_a_starting_node(self) -> None:
+        """If this failed, a node that has not loaded its users would reject a correct password, which stops the registry's clients."""
+        deployment = Deployment(self.keys)
+        for caught_up, status in ((False, b"503"), (True, b"401")):
+            deployment.node.cluster.caught_up = caught_up
+            response = deployment.get("/metrics", "Basic " + b64encode(b"bob:secret").decode())
+            self.assertEqual(response.value().split()[1], status)
+
     def test_revoked_during_authentication(self) -> None:
         """If this failed, a client that delays its last message, or its first, would get a session with a revoked credential."""
         deployment = Deployment(self.keys)
