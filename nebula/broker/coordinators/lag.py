@@ -50,7 +50,7 @@ ASKED = 500
 MAX_PARSED_RECORDS, MAX_PARSED_BYTES = 5_000, 4 << 20
 """The records that one request may parse to find timestamps within batches, and the size of such a batch when it is decompressed."""
 MAX_MARKERS = 16
-"""Transaction markers that are skipped on the way to the next record."""
+"""Transaction markers and batches without records that are skipped on the way to the next record."""
 
 NO_COMMIT = 1 << 62
 """The offset that stands for a missing commit. It is beyond every log, so the leader reports its end and reads nothing."""
@@ -120,6 +120,8 @@ class LagWatch:
         """The time of the latest round, in milliseconds since 1970."""
         self._timestamps: dict[tuple[Offset, int], int] = {}
         """The timestamps that were found within batches, by offset and by the batch's checksum."""
+        self._first_seen_ms: dict[tuple[str, int, Offset], int] = {}
+        """When each position without a known timestamp was first measured."""
         self._parsed = 0
         self._going = False
         """Whether a measurement is in progress."""
@@ -331,17 +333,29 @@ class LagWatch:
             if replica is None or not replica.serving:
                 responses.append(None)
                 continue
+            offset = max(committed, replica.log_start)
             try:
-                seconds = self._age(replica, max(committed, replica.log_start))
+                age = self._age(replica, offset)
             except (CorruptLog, OSError) as error:
                 replica.read_failed(error)
                 responses.append(None)
             else:
+                seconds = self._since_first_seen((topic, index, offset)) if age is None else age
                 responses.append((replica.records_end, seconds, replica.log_start))
         return responses
 
-    def _age(self, replica: Replica, offset: Offset) -> float:
-        """Seconds since the record at `offset` was written; 0 if none is there yet. :raises CorruptLog, OSError: it cannot be read."""
+    def _since_first_seen(self, position: tuple[str, int, Offset]) -> float:
+        """A lower bound for the age of a record without a timestamp. It grows, so a group that is stuck there is still noticed."""
+        if position not in self._first_seen_ms and len(self._first_seen_ms) >= MAX_GROUP_PARTITIONS:
+            self._first_seen_ms.clear()
+        now_ms = self._clock.wall_ms()
+        return max(0.0, (now_ms - self._first_seen_ms.setdefault(position, now_ms)) / 1000)
+
+    def _age(self, replica: Replica, offset: Offset) -> float | None:
+        """Seconds since the first record from `offset` on was written; 0 if none is there yet, and None if no timestamp is found.
+
+        :raises CorruptLog, OSError: it cannot be read.
+        """
         if offset < replica.local_start:  # an object's name has a timestamp, so nothing is downloaded
             newest_ms = replica.tier.newest_ms_at(offset) if replica.tier is not None else -1
             if newest_ms >= 0:
@@ -352,10 +366,11 @@ class LagWatch:
             if not chunks:
                 return 0.0
             header = read_header(chunks[0])
-            if not header.is_control:
+            if header.count and not header.is_control:
                 break
             offset = header.end_offset  # a consumer that has read everything may commit the offset of the last marker
-        return max(0.0, (self._clock.wall_ms() - self._timestamp(chunks[0], header, offset)) / 1000)
+        written_ms = self._timestamp(chunks[0], header, offset)
+        return max(0.0, (self._clock.wall_ms() - written_ms) / 1000) if written_ms >= 0 else None
 
     def _timestamp(self, batch: Buffer, header: Header, offset: Offset) -> int:
         """The timestamp of a batch's record at or after `offset`.

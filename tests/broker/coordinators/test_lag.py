@@ -7,11 +7,12 @@ from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed
 
-from nebula.broker.coordinators.lag import ROUND_S, LagWatch
+from nebula.broker.coordinators.lag import MAX_MARKERS, ROUND_S, LagWatch
 from nebula.broker.monitoring.group_reports import _held_up
 from nebula.broker.network.outgoing_calls import PeerGone
 from nebula.cluster.groups import Committed
 from nebula.records.batch import CONTROL
+from nebula.records.compaction import filler
 from nebula.records.record import build_batch
 from nebula.storage import CorruptLog
 from tests.broker.monitoring import test_health
@@ -54,6 +55,29 @@ class LagTests(test_health.StandIn):
         self.assertEqual([row[1] for row in self.watch.here([("t", 0, at) for at in range(3)])], [90.0, 60.0, 1.0])
         batch = (9).to_bytes(8) + bytes(build_batch([(bytes(4), b"", (), 0)], attributes=CONTROL))[8:]
         self.assertEqual(self.watch.here([("t", 0, 9)])[0][1], 0.0)
+
+    def test_an_offset_in_a_gap(self) -> None:
+        """If this failed, a group in a gap of a mirrored or compacted topic would seem to be behind since 1970."""
+        record = (5).to_bytes(8) + bytes(build_batch([(None, b"", (), 70_000)]))[8:]
+        batches = [filler(0, 4, 1)] * 4 + [filler(4, 5, 1), record] + [filler(6, 10, 1)] * 4
+        self.replicas[1].log = SimpleNamespace(read_records_at=lambda offset, *_: [batches[offset]])
+        self.assertEqual([row[1] for row in self.watch.here([("t", 0, at) for at in (2, 4, 6)])], [30.0, 30.0, 0.0])
+
+    def test_no_timestamp(self) -> None:
+        """If this failed, a record without a timestamp would seem to date from 1970, or a group that is stuck on it would look healthy."""
+        self.clock.wall_ms = lambda: 100_000 + round(self.clock.seconds() * 1000)
+        replica: Any = self.replicas[1]
+        replica.records_end = 3 * MAX_MARKERS
+        reads = [
+            lambda *_: [bytes(build_batch([(None, b"", (), -1)]))],
+            lambda *_: [bytes(build_batch([(None, b"", (), stamp) for stamp in (5, -1)]))],
+            lambda offset, *_: [filler(offset, offset + 1, 1)],
+        ]
+        for offset, read in enumerate(reads):
+            replica.log = SimpleNamespace(read_records_at=read)
+            for expected in (0.0, 7.0):
+                self.assertEqual(self.watch.here([("t", 0, offset)])[0][1], expected)
+                self.clock.advance(7)
 
     def test_an_offset_that_does_not_move(self) -> None:
         """If this failed, a consumer that is stuck on one record would look healthy, or one that works would look stuck."""
