@@ -25,7 +25,7 @@ from twisted.logger import Logger
 
 from nebula.broker.process.clock import pause
 from nebula.broker.settings import NAME
-from nebula.broker.trust.certificate_files import read_file
+from nebula.broker.trust.certificate_files import ENCRYPTED, read_file
 from nebula.broker.trust.watched_files import WatchedFiles
 from nebula.client.core.cluster import brief
 from nebula.client.core.connection import OPEN
@@ -45,6 +45,7 @@ FILE_KEYS = ("password_file", "token_file", "ca", "certificate", "key")
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN")
 SYSTEM = "system"
 """The value of `ca` that stands for the machine's trusted certificates."""
+ENCRYPTED_KEY = "its private key is encrypted, which a source does not support. Decrypt it: openssl pkey -in FILE -out NEW"
 TIMEOUT_S = 10.0
 """The timeout of a call to a source, with its retries."""
 AFTER_BUG_S = 5.0
@@ -177,7 +178,8 @@ def _tls(given: Mapping[str, str]) -> TLSCreator:
         try:
             found: list[Any] = getattr(read_file(path), part)
         except ValueError as error:
-            raise ValueError(f"{path}: {error}") from None
+            why = ENCRYPTED_KEY if str(error) == ENCRYPTED else error
+            raise ValueError(f"{path}: {why}") from None
         if not found:
             raise ValueError(f"{path} has no {part}")
         return found

@@ -41,6 +41,7 @@ REFUSED = {
     f'{BROKERS}ca = "empty"': "empty",
     f'{BROKERS}ca = "system"\ncertificate = "ca.pem"': "has no keys",
     f'{BROKERS}ca = "ca.pem"\ncertificate = "ca.pem"\nkey = "other.key"': "does not belong",
+    f'{BROKERS}ca = "ca.pem"\ncertificate = "ca.pem"\nkey = "encrypted.key"': "a source does not support",
 }
 
 
@@ -70,12 +71,13 @@ class SourcesFileTests(SynchronousTestCase):
         self.write("empty", b"")
         self.write("ca.pem", pem(sign(["an authority"])))
         self.write("other.key", sign(["another"]).key_as())
+        self.write("encrypted.key", sign(["another"]).key_as(password=SECRET.encode()))
         for text, expected in REFUSED.items():
             refused = str(self.assertRaises(StartRefused, SourcesFile, self.write("sources.toml", text.encode())))
             self.assertIn(expected, refused)
             self.assertNotIn(SECRET, refused)
         config = self.write("node.toml", f'id = "n1"\nsources_file = "{self.path}"'.encode())
-        self.assertIn("does not belong", nebula("config", "check", config).err)
+        self.assertIn("a source does not support", nebula("config", "check", config).err)
         source = SourcesFile(
             self.write("sources.toml", USER.replace('"old1:9092"', '["a:1", "b:2"]').encode())
         ).sources["old"]
