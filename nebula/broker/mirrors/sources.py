@@ -45,7 +45,9 @@ FILE_KEYS = ("password_file", "token_file", "ca", "certificate", "key")
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN")
 SYSTEM = "system"
 """The value of `ca` that stands for the machine's trusted certificates."""
-ENCRYPTED_KEY = "its private key is encrypted, which a source does not support. Decrypt it: openssl pkey -in FILE -out NEW"
+ENCRYPTED_KEY = (
+    "its private key is encrypted, which a source does not support. Decrypt it: openssl pkey -in FILE -out NEW"
+)
 TIMEOUT_S = 10.0
 """The timeout of a call to a source, with its retries."""
 AFTER_BUG_S = 5.0

@@ -140,11 +140,26 @@ class TopicCopy:
         if promoted:
             text = "topics were promoted earlier, and stay open unless the mirror is created with --readopt"
             found.notes.append(f"{text}: {some(promoted)}")
-        if not matching and not mirrored_topics(self._cluster.state.topics, self._name):
-            found.add("topics", f"no topic that the mirror may read at the source matches {self._mirror.topics!r}")
+            await self._compare_promoted(promoted, found)
+        if promoted.issuperset(matching) and not mirrored_topics(self._cluster.state.topics, self._name):
+            nothing = f"no topic that the mirror may read at the source matches {self._mirror.topics!r}"
+            found.add(
+                "topics", "every matching topic was promoted earlier, so none is mirrored" if promoted else nothing
+            )
         sources = self._mirrored(listing)
         self._compare_topics(listing, sources, found)
         return sources
+
+    async def _compare_promoted(self, promoted: set[str], found: Comparison) -> None:
+        """Report the promoted topics that the source has taken over again. Their newer records are there, and are not copied."""
+        names = sorted(promoted)[: None if found.is_complete else CONFIGS_PER_ROUND]
+        describe = self._client.core.admin.configs
+        outcomes = await concurrently([partial(self._client.call, partial(describe, name)) for name in names])
+        for name, described in zip(names, outcomes, strict=True):
+            if isinstance(described, Exception):
+                found.add("topics", f"promoted earlier, and not compared ({describe_error(described)})", name)
+            elif PROMOTED in described and described[PROMOTED].value == self._peers.cluster_id:
+                found.add("topics", "switched back to the source, and not mirrored without --readopt", name)
 
     def _filled_by(self, name: str) -> str:
         """The mirror that fills a topic; empty if there is none."""

@@ -232,6 +232,33 @@ class FollowingTests(SynchronousTestCase):
             ClientError, "records of orders", new.set_configs, None, {"log.cleanup.policy": "compact"}
         )
 
+    def test_a_second_switch_without_readopt(self) -> None:
+        """If this failed, a promotion would send the clients to topics that lack the records since the switch back."""
+        pair = self.enterContext(Pair()).start()
+        old = pair.old.client
+
+        def check_refused(obstacle: str) -> None:
+            eventually("the status says so", lambda: f"{obstacle} [topics]" in pair.new.mirror("status", "old"))
+            ran = pair.new.run("mirror", "verify", "old")
+            self.assertEqual(ran.code, 1)
+            self.assertIn(f"{obstacle} [topics]", ran.out)
+
+        old.create_topic("orders", 1)
+        publish(old, "orders", 3)
+        pair.new.mirror("create", "old")
+        pair.new.mirror("promote", "old")
+        pair.new.mirror("create", "old")
+        check_refused("promoted earlier, so none is mirrored")
+        pair.old.mirror("create", "new")
+        pair.old.mirror("promote", "new")
+        publish(old, "orders", 3)
+        old.create_topic("payments", 1)
+        pair.wait_for_copy("payments")
+        check_refused("not mirrored without --readopt: orders")
+        pair.new.mirror("create", "old", "--readopt")
+        pair.new.mirror("promote", "old")
+        self.assertEqual(pair.new.client.offsets("orders"), {0: (0, 6)})
+
     def test_no_topic_matches(self) -> None:
         """If this failed, the status would call a mirror ready that copies nothing, as with a user who may see no topic."""
         pair = self.enterContext(Pair()).start()
