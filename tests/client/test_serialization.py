@@ -169,6 +169,14 @@ class ValueTests(SynchronousTestCase):
         self.assertEqual(proto.round_trip({"s": {1: 1, "1": 1, "01": 2}})["s"], {"1": 1, "01": 2})
         self.assertEqual(avro.round_trip({Status.NEW: 1, "new": 1, "paid": 2}), {"new": 1, "paid": 2})
 
+    def test_protobuf_keys_without_a_text(self) -> None:
+        """If this failed, the key None would come back as "None" and bytes in base64, or a key that is kept would be refused."""
+        codec = Codec("PROTOBUF", 'syntax = "proto3"; message M { map<string, int32> s = 1; }')
+        for key in (None, b"a", (1, 2), frozenset({1})):
+            self.assertRaisesRegex(InvalidRecord, "value.s has the key", codec.encode, {"s": {key: 1}})
+        kept = {Status.NEW: 1, 2: 2, True: 3, 1.5: 4}
+        self.assertEqual(codec.round_trip({"s": kept})["s"], {"new": 1, "2": 2, "true": 3, "1.5": 4})
+
     def test_avro_unions_and_defaults(self) -> None:
         """If this failed, a value would go to a branch that changes it, or a missing field would not get its default."""
         for schema, value in (

@@ -11,6 +11,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
+from types import NoneType
 from typing import Any
 
 from google.protobuf import json_format, message_factory
@@ -106,7 +107,7 @@ def _field(field: Any, value: Any, path: str) -> Any:
     entry = field.message_type
     if entry is not None and entry.GetOptions().map_entry and isinstance(value, Mapping):
         keys, values = entry.fields_by_name["key"], entry.fields_by_name["value"]
-        entries = [(_map_key(key), _value(values, each, f"{path}[{key!r}]")) for key, each in value.items()]
+        entries = [(_map_key(key, path), _value(values, each, f"{path}[{key!r}]")) for key, each in value.items()]
         _refuse_conflicts(((_stored_key(keys, key), each) for key, each in entries), path)
         return dict(entries)
     if isinstance(value, list | tuple | set | frozenset):
@@ -114,7 +115,10 @@ def _field(field: Any, value: Any, path: str) -> Any:
     return _value(field, value, path)
 
 
-def _map_key(key: Any) -> str:
+def _map_key(key: Any, path: str) -> str:
+    """The text of a key. None, bytes and collections have none from which a reader could get them back."""
+    if isinstance(key.value if isinstance(key, Enum) else key, NoneType | bytes | tuple | frozenset):
+        raise ValueError(f"{path} has the key {key!r:.60}, which should be a string, a number or a bool")
     return str(key).lower() if isinstance(key, bool) else str(_scalar(key))
 
 
