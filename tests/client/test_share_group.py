@@ -12,7 +12,7 @@ from nebula.client.core.client import Consume
 from nebula.client.core.consumer import one_by_one
 from nebula.client.core.dead_letters import Rules
 from nebula.client.core.share_group import ShareGroupConsumer
-from nebula.errors.client import CommitFailed, InvalidArgument, UnsupportedByBroker
+from nebula.errors.client import CommitFailed, InvalidArgument, NotLeader, UnsupportedByBroker
 from nebula.records.record import build_batch
 from tests.client import sharing_leaders
 from tests.client.sharing_leaders import SharingLeaders
@@ -166,6 +166,25 @@ class ShareGroupTests(SynchronousTestCase):
         with self.assertRaisesRegex(CommitFailed, "other members"):
             self.world.call(member.commit(self.world.core.deadline(None)))
         self.assertEqual(self.left, 30)
+
+    def test_a_partition_without_a_leader_is_an_outage(self) -> None:
+        """Broken: a loop with a timeout would end as if the queue were empty, although jobs wait in that partition."""
+        log = self.world.logs["stars", 2]
+        leader, log.leader = log.leader, -1
+        member = self.member()
+        self.assertEqual(len(self.work(member)), 20)
+        self.assertIsInstance(member.outage.error, NotLeader)
+        log.leader = leader
+        self.assertEqual(len(self.work(member)), 10)
+        self.assertIsNone(member.outage.error)
+
+    def test_an_outage_ends_without_new_jobs(self) -> None:
+        """Broken: on an empty queue, a loop with a timeout would raise the error of an outage that is over."""
+        member = self.member()
+        self.assertEqual(len(self.work(member)), 30)
+        self.world.loop.at(self.world.loop.now + 1.0, lambda: self.world.kill(3))
+        self.assertEqual(self.world.call(member.records(4, 10.0)), [])
+        self.assertIsNone(member.outage.error)
 
     def test_partitions_that_others_read_now(self) -> None:
         """Broken: records that a member had when a partition was taken from it would lie still until its time is over, or come twice."""

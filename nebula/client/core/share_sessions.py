@@ -241,6 +241,13 @@ class ShareFetcher:
             await self._cluster.refresh({tp.topic for tp in self.positions})
         except ClientError as failed:
             self._outage.failed(f"group {self._group}", failed)
+        else:
+            metadata = self._cluster.metadata
+            for tp in list(self.positions):
+                known = metadata.topics.get(tp.topic)
+                deleted = known is None or known.error == errors.UNKNOWN_TOPIC_OR_PARTITION
+                if not deleted and metadata.leader(tp) < 0:
+                    self._outage.failed(tp, from_kafka(errors.LEADER_NOT_AVAILABLE, f"{tp} has no leader right now"))
         await self._loop.sleep(self._cluster.settings.retry_first * 5)
         self._refreshing = False
         self.pump_soon()
@@ -299,9 +306,11 @@ class ShareFetcher:
         self._lock_s = response["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
         for topic in response["responses"]:
             for row in topic["partitions"]:
-                each = here.get(IdentifiedPartition(bytes(topic["topic_id"]), row["partition_index"]))
+                each = here.pop(IdentifiedPartition(bytes(topic["topic_id"]), row["partition_index"]), None)
                 if each is not None and each is self.positions.get(each.tp):
                     self._take(each, row)
+        for each in here.values():  # a response omits the partitions that have neither records nor an error
+            self._outage.answers(each.tp)
         return response
 
     def _take(self, each: SharePosition, row: dict[str, Any]) -> None:
