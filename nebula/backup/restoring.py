@@ -83,6 +83,7 @@ class Restorer:
         """`configs` replace those that the topics had. With `latest`, records that reached the tier after the backup are included."""
         self._cluster = cluster
         self._client = cluster.client
+        self._cluster_id = self._client.cluster_id()
         self._store = store
         self._catalog = replace(catalog, topics=dict(catalog.topics))
         self._latest = latest
@@ -111,6 +112,20 @@ class Restorer:
         """Sentences about what the backup should have brought back, and has not."""
         if latest and isinstance(store, BackupFile) and (why := store.corruption(f"catalogs/{catalog.made}.json")):
             self.missing[f"any newer restore point ({why})"] = None
+
+    def check_cluster(self, refresh: bool = True) -> None:
+        """Check that the client still uses the cluster with which the restore began. Without `refresh`, no request is sent.
+
+        :raises BackupFailed: it has failed over to another one, whose topics of the same names would pass for the restored ones.
+        """
+        if refresh:
+            self._client.topics()
+        current = self._client.cluster_id()
+        if current and self._cluster_id and current != self._cluster_id:
+            raise BackupFailed(
+                f"the restore began with the cluster {self._cluster_id}, but an address now belongs to the cluster {current}. "
+                "Give -b the addresses of one cluster, and rerun the command"
+            )
 
     def without_defaults(self) -> None:
         """The cluster's configs will not be restored, so topics get the values that they have inherited from them as their own."""
@@ -251,6 +266,7 @@ class Restorer:
     def topics(self, wishes: list[TopicToRestore], on_progress: Callable[[int], object]) -> None:
         """Create the topics and fill them. `on_progress` is called with the number of offsets just covered."""
         there, nodes = set(self._client.topics()), len(self._client.nodes())
+        self.check_cluster(refresh=False)
 
         def prepare(wish: TopicToRestore) -> None:
             topic = self._catalog.topics[wish.name]
@@ -353,6 +369,7 @@ class Restorer:
         :raises BackupFailed: the partition has other records.
         """
         low, at = self._cluster.offsets([tp])[tp]
+        self.check_cluster(refresh=False)
         begin = max(first, low, at - COMPARED)
         if begin >= at or tp.topic in self._opened:
             return at
@@ -419,6 +436,7 @@ class Restorer:
 
     def open(self, wishes: list[TopicToRestore]) -> None:
         """Give the topics their own configs: from now on they take records."""
+        self.check_cluster()
         closed = [wish for wish in wishes if wish.into not in self._opened | self._refused]
         side_by_side(lambda wish: self._writer.open_topic(wish.into, self._own(wish), WHILE_FILLED), closed)
 
@@ -439,6 +457,7 @@ class Restorer:
 
         If topics are open already, positions may have been set before and have moved on. Only the missing ones are set then.
         """
+        self.check_cluster()
         self._writer.configs(self._catalog)
         if self._catalog.is_before_0_3 and self._catalog.share_groups:
             self.notes.append(
@@ -468,10 +487,12 @@ class Restorer:
 
     def access(self) -> None:
         """Put back users, ACLs and quotas. What the cluster has beside them stays."""
+        self.check_cluster()
         self._writer.access(self._catalog)
 
     def mirrors(self) -> None:
         """Create the mirrors again. They adopt the restored topics, which must be open."""
+        self.check_cluster()
         self._mirrored = [mirror["topics"] for mirror in self._catalog.mirrors if self._writer.mirror(mirror)]
 
     def reconcile_schedules(self) -> None:
@@ -481,6 +502,7 @@ class Restorer:
             was_mirrored = self._catalog.topics[name].configs.get(UNRECONCILED) == WAS_MIRRORED
             return was_mirrored and any(re.fullmatch(pattern, target_of(name)) for pattern in self._mirrored)
 
+        self.check_cluster()
         names = [into for name, into in self._unreconciled if into not in self._refused and not is_mirrored(name)]
         notes, failures = reconcile(self._client, map(target_of, names))
         self.notes += notes

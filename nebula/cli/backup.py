@@ -215,6 +215,7 @@ def restore(
             if not topics:
                 restoring.mirrors()
             restoring.reconcile_schedules()
+        restoring.check_cluster(refresh=False)
     for note in restoring.notes:
         click.echo(note, err=True)
     closed = ", closed to producers until a restore without --keep-closed" if keep_closed else ""

@@ -149,6 +149,20 @@ class BackupTests(BackupCase):
                 "groups that it cannot see" in " ".join(back_up(bob, self.place, ["orders"]).notes), is_warned
             )
 
+    def test_a_restore_fails_over_to_another_cluster(self):
+        """Broken: the restore would report success, and would reset the configs and group offsets of the other cluster."""
+        self.fill("orders", 100)
+        back_up(self.client, self.place)
+        restoring = Restorer(ClusterAccess(self.other), self.place, chosen(self.place, None))
+        wishes = [TopicToRestore("orders", "orders")]
+        restoring.check_topics(wishes)
+        restoring.topics(wishes, unheard)
+        with mock.patch.object(self.other, "cluster_id", self.client.cluster_id):
+            self.assertRaises(BackupFailed, restoring.topics, wishes, unheard)
+            self.assertRaises(BackupFailed, restoring.open, wishes)
+            for step in (restoring.groups, restoring.access, restoring.mirrors, restoring.reconcile_schedules):
+                self.assertRaises(BackupFailed, step)
+
     def test_hidden_topics(self):
         """Broken: a backup would seem to have the whole cluster, although ACLs hide topics from its user."""
         admin, bob = self.admin_and_bob()
