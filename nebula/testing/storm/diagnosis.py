@@ -142,21 +142,25 @@ class Diagnosis:
                     "false health",
                     f"{findings[0]['text']} Clients had failed for {failing_s:.0f} s: {self._probe.error}",
                 )
-            seen = {
-                "clients make progress": self._probe.began_at >= self._began,
-                "doctor names the fault": self._naming(findings),
-                "/readyz fails": "/readyz fails" in waiting and self._unready(),
-            }
-            for what in sorted(each for each in waiting if seen[each]):
-                waiting.remove(what)
-                detail = "" if seen[what] is True else f": {seen[what]}"
-                self._world.timeline.note(f"   within {time.monotonic() - self._began:.1f} s, {what}{detail}")
+            self._note(waiting, "clients make progress", self._probe.began_at >= self._began)
+            self._note(waiting, "doctor names the fault", self._naming(findings))
+            # A hung node does not respond to `/readyz`, and that wait must not count towards the time of `doctor`.
+            is_due = "doctor names the fault" not in waiting or asked > self._began + NOTICED_S
+            if is_due and "/readyz fails" in waiting:
+                self._note(waiting, "/readyz fails", self._unready())
         if "doctor names the fault" in waiting:
             said = [f"{row['node'] or row['check']}: {row['text']}" for row in findings[:1] + _problems(findings[1:])]
             self._violation("not diagnosed", f"doctor said: {' | '.join(said) or 'nothing'}")
         if "/readyz fails" in waiting:
             self._violation("not diagnosed", f"/readyz of {self._names[0]} succeeds")
         return findings
+
+    def _note(self, waiting: set[str], what: str, seen: bool | str) -> None:
+        """If an awaited observation has been made, note its time and stop waiting for it."""
+        if seen and what in waiting:
+            waiting.remove(what)
+            detail = "" if seen is True else f": {seen}"
+            self._world.timeline.note(f"   within {time.monotonic() - self._began:.1f} s, {what}{detail}")
 
     def _doctor(self) -> list[dict[str, Any]]:
         """The findings of `nebula doctor`, the verdict first. Empty if it gives none."""
