@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.fitness.checks import DEAD_DISK_S
 from tests.simulation.test_fitness import RowCase, cut, failed, others
+from tests.simulator.cluster import cluster
 from tests.simulator.cluster.member import NEVER
 from tests.simulator.cluster.partial import PartialFailureWorld, Prober
 from tests.simulator.cluster.scene import Scene
@@ -62,6 +65,21 @@ class RowTests(RowCase):
             scene.run_for(10.0)
             self.assertEqual([failed(each) for each in scene.members.values()], [[], [], []])
             self.assertIn("is slow", scene.ask(scene.members["n1"], "cluster")["verdict"]["text"])
+            for member in scene.members.values():
+                member.machine.files.latency_s = 0.0
+
+    def test_a_longer_election_timeout_suits_disks_that_are_all_slow(self) -> None:
+        """If this failed, the manual's remedy would leave partitions without a leader while all syncs take a second."""
+        self.patch(cluster, "NodeSettings", partial(cluster.NodeSettings, election_timeout=4.0))
+        with PartialFailureWorld(1) as scene:
+            topic = scene.create("t")
+            leader = scene.leader_of(topic)
+            for member in scene.members.values():
+                member.machine.files.latency_s = 1.0
+            scene.run_for(12.0)
+            leader.machine.process.stand_still()
+            replicas = [scene.replica(each.name, topic) for each in others(scene, leader)]
+            scene.wait("another node leads", lambda: any(each.serving for each in replicas), 30.0, every=20)
             for member in scene.members.values():
                 member.machine.files.latency_s = 0.0
 
