@@ -173,7 +173,7 @@ class PartitionSearcher:
         for chunk in chunks:
             for at, header in walk(chunk):
                 nbytes += header.size
-                if header.is_control:
+                if header.is_control or not header.count:  # a gap has no timestamp
                     continue
                 state = uncommitted.state(header)
                 for record in self._wanted(tp.topic, chunk, at, header, wanted) if marked or state is None else ():

@@ -41,6 +41,7 @@ from nebula.broker.schedules.service import Schedules
 from nebula.cluster.access.acls import CLUSTER_NAME, AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
+from nebula.records.compaction import filler
 from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.record import build_batch
 from nebula.storage.background import ImmediateBackground
@@ -312,6 +313,15 @@ class SearchTests(ConsoleCase):
         self.assertEqual((found, last["why"], last["records"]), (list(range(59, -1, -1)), "end", 60))
         self.assertEqual(self.find(order="oldest", limit="3")[0], [0, 1, 2])
         self.assertEqual(self.find(offset="19")[0], [57, 58, 59])
+
+    def test_order_with_gaps(self) -> None:
+        """Broken: the records before a gap, as in a mirrored or compacted topic, are missing from the newest ones."""
+        self.append(100)
+        gap = bytearray(filler(0, 3, 0))
+        self.node.replicas.by_name[TopicPartition("orders", 0)].append(gap, read_header(gap))
+        self.append(101)
+        with mock.patch.object(search, "PIECE_BYTES", 1):
+            self.assertEqual(self.find(limit="4")[0], [101, 100, 59, 58])
 
     def test_filters(self) -> None:
         """Broken: a record is there, and nobody finds it."""
