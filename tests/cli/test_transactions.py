@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from typing import Any
+from unittest import mock
 
+from click.testing import CliRunner
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.cli import transactions
 from nebula.cli.explain import _held_up
 from nebula.client import NebulaClient, aio, deferred
+from nebula.client.core.open_transactions import OpenTransaction
 from nebula.errors.client import NodeSilent, ProducerFenced
 from nebula.model import TopicPartition
 from tests.cli.live import Live
@@ -27,6 +32,18 @@ class SilentNodeTests(SynchronousTestCase):
 
         said = list(_held_up(Client(), TopicPartition("orders", 0)))
         self.assertEqual(said, ["Open transactions could not be checked: n2 is silent."])
+
+
+class AgeTests(SynchronousTestCase):
+    """A hanging transaction whose last record has no timestamp."""
+
+    def test_unknown(self) -> None:
+        """Broken: `nebula txn list` would say that it has been open since 1970."""
+        hanging = OpenTransaction("", "Hanging", 7, 0, -1, -1, {TopicPartition("orders", 0): 3})
+        with mock.patch.object(transactions, "connect") as connect:
+            connect.return_value.__enter__.return_value.open_transactions.return_value = [hanging]
+            result = CliRunner().invoke(transactions.list_, ["-b", "127.0.0.1:1", "-o", "json"])
+        self.assertEqual([row["open_s"] for row in json.loads(result.stdout)], [None])
 
 
 class TransactionTests(Live):
