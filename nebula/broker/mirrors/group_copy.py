@@ -23,6 +23,7 @@ from nebula.cluster.mirrors import SetMirror
 from nebula.errors.words import counted
 from nebula.levels import CHECKED_MIRRORS
 from nebula.model import GroupID, NebulaError, Offset, TopicPartition
+from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED
 
 IDLE_STATES = ("Empty", "Dead")
 OFFSETS_PER_CALL = 2000
@@ -104,6 +105,7 @@ class GroupCopy:
     async def _read(self, ends: Mapping[TopicPartition, Offset], found: Comparison) -> set[str]:
         """Read the offsets of all matching groups, and find the active ones. Return the groups that could not be read."""
         listing = await self._client.call(self._client.core.groups.of_all_coordinators)
+        self._check_listing(found)
         matching = [group for group in listing if self._matches(group.name)]
         if shared := [group.name for group in matching if group.kind == "share"]:
             found.notes.append(f"share groups are not mirrored: {some(shared)}")
@@ -130,6 +132,20 @@ class GroupCopy:
         values: dict[str, Hashable] = {name: frozenset(offsets.items()) for name, offsets in current.items()}
         self._stillness.observe(values, self._clock.seconds(), found)
         return failed
+
+    def _check_listing(self, found: Comparison) -> None:
+        """Report that groups may be missing. A broker that is down lists none, and only the offsets topic shows whether it has any."""
+        metadata = self._client.cluster.metadata
+        known = metadata.topics.get(OFFSETS_TOPIC)
+        if known is None or known.error != TOPIC_AUTHORIZATION_FAILED:
+            return
+        reason = f"the source's user lacks `describe` on {OFFSETS_TOPIC}"
+        holders = {node for topic in metadata.topics.values() for row in topic.replicas for node in row}
+        if down := holders - metadata.nodes.keys():
+            text = f"groups may be missing, because {reason}, and brokers are down there"
+            found.add("offsets", text, OFFSETS_TOPIC, some(down))
+        else:
+            found.notes.append(f"groups without a coordinator would not be noticed, because {reason}")
 
     async def _read_group(self, group: GroupRow, stable: bool) -> tuple[str, SourceOffsets]:
         """A group's state, and its offsets. The state is read first, so that the offsets include the last commit of a member."""

@@ -16,6 +16,7 @@ from nebula.backup.cluster_access import ClusterAccess
 from nebula.broker.mirrors.sources import SourceClient
 from nebula.client import NebulaClient
 from nebula.client.core.acls import Acl, AclFilter
+from nebula.client.core.cluster import Metadata
 from nebula.client.core.commits import CommittedOffset
 from nebula.client.core.committed_batches import placed
 from nebula.cluster.groups.records import OffsetWriter
@@ -24,6 +25,7 @@ from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
+from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED
 from tests.backup.test_backup import records
 from tests.backup.test_state import PASSWORD, SUBJECT, registry
 from tests.broker.mirrors.pair import Pair
@@ -350,6 +352,27 @@ class AccessTests(SynchronousTestCase):
         )
         self.assertIn(b"SetMirror", stored)
         self.assertNotIn(PASSWORD.encode(), stored)
+
+    def test_hidden_coordinators(self) -> None:
+        """If this failed, a mirror would be promoted without the groups of a broker that is down at the source."""
+        pair = self.enterContext(Pair()).start()
+        pair.old.client.create_topic("orders", 1)
+        take, down = Metadata.take, list[int]()
+
+        def restricted(metadata: Metadata, body: dict[str, Any]) -> None:
+            take(metadata, body)
+            if hidden := metadata.topics.get("__consumer_offsets"):
+                hidden.error, hidden.leaders = TOPIC_AUTHORIZATION_FAILED, []
+            if orders := metadata.topics.get("orders"):
+                orders.replicas = [[*row, *down] for row in orders.replicas]
+
+        self.enterContext(mock.patch.object(Metadata, "take", restricted))
+        pair.new.mirror("create", "old")
+        eventually("the note", lambda: "lacks `describe` on __consumer_offsets" in pair.new.mirror("status", "old"))
+        down.append(77)
+        eventually("the obstacle", lambda: "are down there: 77 [offsets]" in pair.new.mirror("status", "old"))
+        self.assertEqual(pair.new.run("mirror", "promote", "old", "--wait", "1").code, 1)
+        pair.new.mirror("promote", "old", "--accept", "offsets:__consumer_offsets")
 
     def test_bad_commands(self) -> None:
         """If this failed, a mistake in a command would create a mirror that never copies, or end without a usable message."""
