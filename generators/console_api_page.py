@@ -47,7 +47,7 @@ CHANGES = """A node with the setting `console = "write"` accepts actions. The he
     curl localhost:8001/api/actions/topic-create -H 'x-nebula-console: 1' \\\n        --json '{"topic": "orders", "partitions": 6}'
 
 With `"preview": true`, nothing is changed, and the response describes what would happen. Every change emits an event of the kind
-`console`, and is written to the audit log. An action with an unknown parameter is refused.
+`console`, and is written to the audit log. An unknown parameter is refused if it resembles one that is absent, and otherwise ignored.
 
 """
 DECODERS = """## Decoders
