@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any
+from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
-from nebula.client.core.commits import NonMemberCoordinator
+from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_committed
 from nebula.client.core.consumer import one_by_one
 from nebula.client.core.group import GroupConsumer
-from nebula.errors import OffsetOutOfRange
+from nebula.errors import NotAuthorised, OffsetOutOfRange
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL
 from nebula.records.record import build_batch
@@ -369,6 +370,22 @@ class OutsiderTests(SynchronousTestCase):
         }
         found[0].close()
         self.assertEqual([each.closed for each in used], [None])
+
+    def test_missing_topic_permission(self) -> None:
+        """Broken: a user who lacks a topic's permission is told to add the group's, which does not help."""
+        world, _coordinator = world_of(user="al", password="secret")
+        found, tp = NonMemberCoordinator(world.core.cluster, "g"), TopicPartition("stars", 0)
+        code, deadline = errors.TOPIC_AUTHORIZATION_FAILED, world.core.deadline(None)
+        response = {"topics": [{"name": "stars", "partitions": [{"partition_index": 0, "error_code": code}]}]}
+        self.patch(found, "call", mock.AsyncMock(return_value=response))
+        with self.assertRaisesRegex(NotAuthorised, "acl add al read topic stars"):
+            world.call(commit(found, {tp: CommittedOffset(1)}, deadline))
+        with self.assertRaisesRegex(NotAuthorised, "acl add al read topic stars"):
+            world.call(fetch_committed(found, [tp], deadline))
+        with self.assertRaisesRegex(NotAuthorised, "the broker's reason"):
+            found.refused(code, ": the broker's reason")
+        with self.assertRaisesRegex(NotAuthorised, "acl add al read group g"):
+            found.refused(errors.GROUP_AUTHORIZATION_FAILED, topic="stars")
 
 
 class HandOverTests(SynchronousTestCase):

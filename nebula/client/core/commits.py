@@ -9,8 +9,9 @@ from nebula.client.core import apis
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.connection import Connection
 from nebula.client.core.network import Address
-from nebula.errors.client import ClientError
+from nebula.errors.client import ClientError, from_kafka
 from nebula.model import TopicPartition
+from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED
 
 NOBODY = -1, ""
 """Generation and member id in requests from outside the group."""
@@ -77,9 +78,15 @@ class Coordinator:
                 self.forget()
             raise
 
-    def refused(self, code: int, what: str = "") -> None:
-        """Raise the exception for an error code in a response. :raises ClientError: always."""
-        error = self.cluster.refusal(code, f"{self.kind[1]} {self.group!r}{what}", *self.kind[2:], self.group)
+    def refused(self, code: int, what: str = "", topic: str = "") -> None:
+        """Raise the exception for an error code in a response. :raises ClientError: always.
+
+        :param topic: the topic whose offset the code is about.
+        """
+        text = f"{self.kind[1]} {self.group!r}{what}"
+        if code == TOPIC_AUTHORIZATION_FAILED:
+            raise self.cluster.refusal(code, text, "READ", "TOPIC", topic) if topic else from_kafka(code, text)
+        error = self.cluster.refusal(code, text, *self.kind[2:], self.group)
         if type(error).__name__ == "NotCoordinator":
             self.forget()
         raise error
@@ -123,7 +130,7 @@ async def fetch_offset_rows(
             for row in topic["partitions"]:
                 tp = TopicPartition(topic["name"], row["partition_index"])
                 if row["error_code"]:
-                    coordinator.refused(row["error_code"], f", {tp}")
+                    coordinator.refused(row["error_code"], f", {tp}", tp.topic)
                 found[tp] = row
         return found
 
@@ -166,4 +173,4 @@ async def commit(
     for topic in response["topics"]:
         for row in topic["partitions"]:
             if row["error_code"]:
-                coordinator.refused(row["error_code"], f", {topic['name']}-{row['partition_index']}")
+                coordinator.refused(row["error_code"], f", {topic['name']}-{row['partition_index']}", topic["name"])
