@@ -14,6 +14,7 @@ from nebula.cluster.access.quotas import AlterQuotas, plain_entity
 from nebula.cluster.commands import Command
 from nebula.cluster.mirrors import CopyMirrorAcls
 from nebula.errors.client import ClientError, UnsupportedByBroker
+from nebula.errors.words import counted
 from nebula.model import NebulaError
 from nebula.wire import errors
 
@@ -36,7 +37,10 @@ async def copy_quotas(client: SourceClient, cluster: ClusterView) -> list[str]:
 async def copy_acls(
     name: str, client: SourceClient, cluster: ClusterView, submit: Callable[[Command], Awaitable[None]]
 ) -> list[str]:
-    """Make the ACLs that the mirror `name` has added equal to the source's. Return notes on what is left out."""
+    """Make the ACLs that the mirror `name` has added equal to the source's. Return notes on what is left out.
+
+    Other ACLs stay. They may be earlier copies, as after a restore, so a note reports those that the source does not have.
+    """
     try:
         acls = await client.call(partial(client.core.acls.listed, AclFilter()))
     except ClientError as failed:
@@ -51,6 +55,10 @@ async def copy_acls(
             wanted.add(parse_rule(acl_fields(acl)))
         except NebulaError as error:
             notes.append(f"the ACL {' '.join(map(str, acl))} is not copied: {error}")
+    if extra := access.acls.rules - wanted - cluster.state.mirrors.acls.get(name, set()):
+        owners = ", ".join(sorted({rule.principal.removeprefix("User:") for rule in extra}))
+        text = f"this cluster keeps {counted(len(extra), 'ACL')} that the source does not have"
+        notes.append(f"{text}. Check these users in `nebula acl list`: {owners}")
     # A denial is added before, and removed after, the permissions that it restricts.
     added = sorted(wanted - access.acls.rules, key=lambda rule: rule.allow)
     removed = sorted(cluster.state.mirrors.acls.get(name, set()) - wanted, key=lambda rule: not rule.allow)

@@ -311,7 +311,7 @@ class FollowingTests(SynchronousTestCase):
 
 class AccessTests(SynchronousTestCase):
     def test_acls_follow_and_guard(self) -> None:
-        """If this failed, a mirror would keep revoked ACLs, remove local ones, obey any user, or store its source's password."""
+        """If this failed, a mirror would keep revoked ACLs, remove or hide local ones, obey any user, or store a password."""
         pair = self.enterContext(Pair(auth="on", admin_password_file=(password := self.mktemp())))
         with open(password, "w", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             file.write(PASSWORD)
@@ -337,6 +337,9 @@ class AccessTests(SynchronousTestCase):
         for user in ("alice", "carol"):
             old.remove_acls(AclFilter(f"User:{user}"))
         eventually("the revocation follows", lambda: new.acls() == [kept, local])
+        note = "keeps 1 ACL that the source does not have. Check these users in `nebula acl list`: carol\n"
+        with mock.patch.dict(os.environ, NEBULA_USER="admin", NEBULA_PASSWORD_FILE=password):
+            eventually("the ACL that stays is reported", lambda: note in pair.new.mirror("status", "old"))
 
         new.add_acls([Acl("User:carol", "all", "topic", "*"), Acl("User:carol", "describe-configs", "cluster")])
         carol = pair.new.broker.client(user="carol", password=PASSWORD)
