@@ -412,8 +412,8 @@ def resend(topic: str, yes: bool, brokers: list[tuple[str, int]]) -> None:
     """Republish the dead letters in TOPIC, each to its original topic and partition.
 
     A consumer that uses `dead_letters` moves failed records to a dead-letter topic, such as orders-dead for orders. Fix the cause of
-    the failures first. Each record is resent once: the group TOPIC-resent tracks the progress, and `nebula group lag TOPIC-resent`
-    shows how many records remain.
+    the failures first. The group TOPIC-resent tracks the progress, and `nebula group lag TOPIC-resent` shows how many records remain.
+    Records can be resent twice if two of these commands run at the same time, or after one has failed or was interrupted.
     """
     with connect(brokers) as client:
         done = client.resend_dead_letters(topic, dry_run=not yes)

@@ -86,8 +86,9 @@ class Administration:
     async def resend_dead_letters(self, topic: str, *, dry_run: bool = False, timeout: float | None = None) -> Resent:
         """Republish the dead letters in `topic`, each to its original topic and partition.
 
-        Each is resent once: the group `TOPIC-resent` tracks the progress. `timeout` applies to each step. Returns the
-        number of records resent per topic or, with `dry_run`, the number that would be.
+        The group `TOPIC-resent` tracks the progress. Records can be resent twice if two calls run at the same time, or
+        after one has failed or was interrupted. `timeout` applies to each step. Returns the number of records resent
+        per topic or, with `dry_run`, the number that would be.
         """
         seconds = self._core.settings.timeout if timeout is None else timeout
         return await self._ask(lambda _deadline: resend(self._core, topic, seconds, dry_run), MAX_TIMEOUT_S)

@@ -145,7 +145,7 @@ class Resent(NamedTuple):
 
 async def resend(core: Core, topic: str, seconds: float, dry: bool) -> Resent:
     """Publish the dead letters in `topic` to where they came from. A group keeps in mind how far this has come, so none goes twice, unless
-    a call fails in the middle.
+    a call fails in the middle or two calls overlap.
 
     :param seconds: the timeout of each step. :param dry: only count them.
     """
