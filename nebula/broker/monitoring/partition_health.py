@@ -82,6 +82,11 @@ class PartitionHealth(NamedTuple):
         return self._replace(failures=worst).has_quorum_without(names)
 
     @property
+    def involved(self) -> frozenset[NodeName]:
+        """The nodes that the partition may depend on. One that is not in sync is needed as long as the others have no quorum."""
+        return self.isr.union(self.expected.hosts, [self.leader] if self.leader else [])
+
+    @property
     def is_strict(self) -> bool:
         """Whether the topic's min.insync.replicas exceeds a majority."""
         return self.expected.min_isr > majority(self.voters)
@@ -142,7 +147,7 @@ class Totals:
             return
         self.leads[health.leader] += counts
         if health.spare <= 0 or health.failures.cuts or health.failures.suspected_cuts:
-            needed = [name for name in {health.leader, *health.isr} if not health.is_safe_without([name])]
+            needed = [name for name in health.involved if not health.is_safe_without([name])]
             for name in needed:
                 self.needed[name] += times
             if times > 0 and not all(health.has_quorum_without([name]) for name in needed):

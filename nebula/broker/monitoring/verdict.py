@@ -250,7 +250,7 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
     """Check whether these nodes can all be stopped now."""
     stopped = []
     for each in health:
-        is_involved = each.leader is None or each.leader in names or not each.isr.isdisjoint(names)
+        is_involved = each.leader is None or not each.involved.isdisjoint(names)
         if is_involved and not each.is_safe_without(names):
             stopped.append(each)
     stopped.sort(key=lambda each: each.internal)

@@ -109,6 +109,19 @@ class TotalsTests(SynchronousTestCase):
         totals.count(health(n1=None, n2=None), 1)
         self.assertEqual((totals.needed["n3"], totals.needed["n4"]), (1, 0))
 
+    def test_a_replica_that_is_not_in_sync(self) -> None:
+        """If this failed, a lagging or full node would be called safe to stop, although the others have no quorum without it."""
+        leader = replica("leader", matches=(("n1", 40), ("n3", 100)))
+        for found, is_safe in (
+            (health(n2=leader), True),
+            (health(n2=leader, n3=None), False),
+            (health(HERE._replace(min_isr=3), n2=leader), False),
+        ):
+            totals = Totals()
+            totals.count(found, 1)
+            self.assertEqual([not totals.needed["n1"], may_stop(["n1"], UP, [found])["ok"]], [is_safe, is_safe])
+            self.assertEqual([totals.needed["n4"], may_stop(["n4"], UP, [found])["ok"]], [0, True])
+
     def test_a_suspected_cut_raises_no_alarm(self) -> None:
         """If this failed, one late probe would turn the verdict into a warning, or the only bridge would be safe to stop."""
         totals, failures = Totals(), PartialFailures(suspected_cuts=frozenset([frozenset(("n1", "n3"))]))
