@@ -102,6 +102,9 @@ class ClusterSnapshot:
                 for name in heard
                 for peer in heard.intersection(self.news[name].now.get("overdue", ()))
             ),
+            frozenset(
+                name for name in heard if self.news[name].now.get("disk_size") and not self.news[name].now["disk_free"]
+            ),
         )
         if known != (heard, self._beyond, self._failures):
             again = set(self.state.topics.by_group) | {CONTROLLER}

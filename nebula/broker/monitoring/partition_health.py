@@ -36,6 +36,8 @@ class PartialFailures(NamedTuple):
     """The pairs of nodes that cannot exchange data."""
     suspected_cuts: frozenset[frozenset[NodeName]] = frozenset()
     """The pairs with an overdue probe. That raises no alarm yet, but no node is safe to stop if the rest would depend on such a pair."""
+    without_space: frozenset[NodeName] = frozenset()
+    """The nodes whose disks have no free space. They may still write to space that they have allocated, but not for long."""
 
     def reached_by(self, leader: NodeName, names: Iterable[NodeName]) -> frozenset[NodeName]:
         """The nodes among `names` that can store what `leader` sends."""
@@ -75,7 +77,8 @@ class PartitionHealth(NamedTuple):
         return reached >= self.required
 
     def is_safe_without(self, names: Collection[NodeName]) -> bool:
-        """Like `has_quorum_without`, if all suspected cuts are real."""
+        """Like `has_quorum_without`, if all suspected cuts are real and the disks without free space refuse the next write."""
+        names = self.failures.without_space.union(names)
         if not self.failures.suspected_cuts:
             return self.has_quorum_without(names)
         worst = self.failures._replace(cuts=self.failures.cuts | self.failures.suspected_cuts)
@@ -146,7 +149,7 @@ class Totals:
                 self.dead[group] = health
             return
         self.leads[health.leader] += counts
-        if health.spare <= 0 or health.failures.cuts or health.failures.suspected_cuts:
+        if health.spare <= 0 or health.failures.cuts or health.failures.suspected_cuts or health.failures.without_space:
             needed = [name for name in health.involved if not health.is_safe_without([name])]
             for name in needed:
                 self.needed[name] += times

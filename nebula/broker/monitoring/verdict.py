@@ -265,6 +265,8 @@ def may_stop(names: Collection[NodeName], nodes: Sequence[NodeSeen], health: Ite
         first = "Give them three replicas, or accept their downtime."
     elif all(each.needs_all for each in stopped):
         first = "Give them three replicas or more, and more than their min.insync.replicas, or accept their downtime."
+    elif full := stopped[0].failures.without_space.intersection(stopped[0].involved).difference(names):
+        first = f"Free disk space on {' and '.join(sorted(full))}."
     elif all(each.has_quorum_without(names) for each in stopped):
         first = "A link between two other nodes does not respond. Try again in a few seconds."
     elif any(len(each.isr) < each.voters for each in stopped):

@@ -122,6 +122,14 @@ class TotalsTests(SynchronousTestCase):
             self.assertEqual([not totals.needed["n1"], may_stop(["n1"], UP, [found])["ok"]], [is_safe, is_safe])
             self.assertEqual([totals.needed["n4"], may_stop(["n4"], UP, [found])["ok"]], [0, True])
 
+    def test_a_disk_without_free_space(self) -> None:
+        """If this failed, a node would be called safe to stop although an idle peer's disk will refuse the next records."""
+        totals, found = Totals(), health()._replace(failures=PartialFailures(without_space=frozenset(["n1"])))
+        totals.count(found, 1)
+        self.assertEqual((totals.needed, totals.tight), ({"n2": 1, "n3": 1}, {}))
+        self.assertEqual(may_stop(["n3"], UP, [found])["first"], "Free disk space on n1.")
+        self.assertTrue(may_stop(["n1"], UP, [found])["ok"])
+
     def test_a_suspected_cut_raises_no_alarm(self) -> None:
         """If this failed, one late probe would turn the verdict into a warning, or the only bridge would be safe to stop."""
         totals, failures = Totals(), PartialFailures(suspected_cuts=frozenset([frozenset(("n1", "n3"))]))
