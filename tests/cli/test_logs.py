@@ -15,7 +15,7 @@ from nebula.broker.disk.files import RealDisk
 from nebula.broker.disk.offline import PartitionFiles
 from nebula.model import START, Position, TopicPartition, Voter
 from nebula.records.batch import read_header, stamp
-from nebula.records.control import marker
+from nebula.records.control import ends_transaction, marker
 from nebula.records.entries import DATA, MARKER, Entry, StartRecord
 from nebula.records.record import build_batch
 from nebula.storage import NebulaLog, SyncMarks
@@ -236,3 +236,27 @@ class RescueTests(SynchronousTestCase):
                 self.assertEqual(found, ["plain", "committed", *wanted])
                 self.assertIn("skipped: 1 record of aborted transactions", ran.err)
                 self.assertEqual("Add --undecided to publish them" in ran.err, not more)
+
+    def test_a_corrupt_end_of_a_transaction(self) -> None:
+        """If this failed, a transaction would get the outcome of its producer's next one: aborted records would be rescued."""
+        disk = os.path.abspath(self.mktemp())
+        values = ["commit 0", "abort 1", "commit 2", "abort 3", "commit 4"]
+        with Broker(directory=disk) as old:
+            client, writer = old.client(), old.client(transactional_id="bills")
+            client.create_topic("bills", partitions=1)
+            for value in values:
+                with contextlib.suppress(KeyError), writer.transaction():
+                    writer.publish("bills", "k", value)
+                    if value.startswith("abort"):
+                        raise KeyError
+            self.assertEqual(len(list(islice(client.consume("bills"), 3))), 3)  # the commit has reached the partition
+        (directory,) = glob(f"{disk}/data_n1/partitions/*-bills-0")
+        (segment,) = glob(f"{directory}/*.log")
+        ends = [each for _, each in PartitionFiles.open(directory).batches(check=True) if ends_transaction(each.header)]
+        with open(segment, "r+b") as file:
+            for batch in ends[1:3]:
+                file.seek(batch.at + batch.header.size - 1)
+                file.write(b"\xff")
+        rows = map(json.loads, nebula("log", "dump", directory, "-o", "json").out.splitlines())
+        states = [None, "undecided", "undecided", "aborted", None]
+        self.assertEqual([(row["value"], row.get("state")) for row in rows], list(zip(values, states, strict=True)))

@@ -311,27 +311,44 @@ def _whole_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnly
 
 def classified_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch, str]]:
     """The batches with records from `first` on, each with what keeps consumers from it: ABORTED, UNDECIDED or nothing."""
-    ends: dict[int, list[tuple[int, bool]]] | None = None
+    ends: _TransactionEnds | None = None
     for file, batch in _whole_batches(files, first):
         header, state = batch.header, ""
         if header.is_control:
             continue
         if header.is_transactional:
-            ends = _transaction_ends(replace(files), header.base_offset) if ends is None else ends
-            own = ends.get(header.producer_id, [])
-            after = bisect_left(own, (header.base_offset, False))
-            state = UNDECIDED if after == len(own) else "" if own[after][1] else ABORTED
+            ends = _TransactionEnds(replace(files), header.base_offset) if ends is None else ends
+            state = ends.state(header.producer_id, header.base_offset)
         yield file, batch, state
 
 
-def _transaction_ends(files: PartitionFiles, first: int) -> dict[int, list[tuple[int, bool]]]:
-    """For each producer, the offsets at which its transactions end, and whether each was committed."""
-    ends: dict[int, list[tuple[int, bool]]] = {}
-    for file, batch in _whole_batches(files, first):
-        if ends_transaction(batch.header):
-            committed = read_end(batch_bytes(file, batch)).committed
-            ends.setdefault(batch.header.producer_id, []).append((batch.header.base_offset, committed))
-    return ends
+class _TransactionEnds:
+    """The outcomes of the transactions in a partition's files, from offset `first` on."""
+
+    def __init__(self, files: PartitionFiles, first: int) -> None:
+        self._ends: dict[int, list[tuple[int, bool]]] = {}
+        """For each producer, the offsets at which its transactions end, and whether each was committed."""
+        self._gaps: list[int] = []
+        """The first offset of each range that corruption has made unreadable."""
+        reached = first
+        for file, batch in _whole_batches(files, first):
+            if batch.header.base_offset > reached:
+                self._gaps.append(reached)
+            reached = batch.end.offset
+            if ends_transaction(batch.header):
+                committed = read_end(batch_bytes(file, batch)).committed
+                self._ends.setdefault(batch.header.producer_id, []).append((batch.header.base_offset, committed))
+
+    def state(self, producer_id: int, offset: int) -> str:
+        """ABORTED, UNDECIDED or nothing for a producer's batch. A marker behind a gap may be that of a later transaction."""
+        own = self._ends.get(producer_id, [])
+        after = bisect_left(own, (offset, False))
+        if after == len(own):
+            return UNDECIDED
+        end, committed = own[after]
+        if bisect_left(self._gaps, offset) < bisect_left(self._gaps, end):
+            return UNDECIDED
+        return "" if committed else ABORTED
 
 
 def classified_records(files: PartitionFiles, first: int) -> Iterator[tuple[Record, str]]:
