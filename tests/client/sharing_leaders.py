@@ -25,6 +25,8 @@ class SharingLeaders(AssigningCoordinator):
         self.links: dict[tuple[str, int], FakeLink] = {}
         """By member and node."""
         self.epochs: dict[tuple[str, int], int] = {}
+        self.named: dict[tuple[str, int], set[int]] = {}
+        """The partitions that the requests of each session have named."""
         self.assigned, self.epoch = len(world.logs), 1
         """How many of the partitions members read, and since which epoch."""
         self.delay_max_ms = MAX_DELAY_MS
@@ -73,12 +75,15 @@ class SharingLeaders(AssigningCoordinator):
     def _shared(self, link: FakeLink, api_key: int, body: dict[str, Any]) -> dict[str, Any]:
         node = link.address.port - 9000
         key, now = (body["member_id"], node), self.world.loop.now
+        if api_key == 78 and body["share_session_epoch"] == 0:  # a new session replaces the old one
+            self.epochs[key], self.named[key] = 0, set()
         if body["share_session_epoch"] != self.epochs.get(key, 0):
             return {"error_code": errors.INVALID_SHARE_SESSION_EPOCH, "error_message": None, "responses": []}
         self.links[key], self.epochs[key] = link, self.epochs.get(key, 0) + 1
         codes, rows = {}, []
         for topic in body["topics"]:
             for row in topic["partitions"]:
+                self.named[key].add(row["partition_index"])
                 answers = _acknowledgements(row["acknowledgement_batches"], True)
                 answers = [each._replace(not_started=each.not_started and self.reports_limit) for each in answers]
                 try:
@@ -88,7 +93,7 @@ class SharingLeaders(AssigningCoordinator):
         left, last_try = body.get("max_records", 0), False
         for (_topic, number), log in self.world.logs.items():
             share, given = self.shares["stars", number], []
-            portion = share.portion(SETTINGS) if log.leader == node and left else None
+            portion = share.portion(SETTINGS) if log.leader == node and left and number in self.named[key] else None
             if portion is not None and portion.first < log.end:
                 last_try = last_try or portion.last_try
                 if not portion.last_try or (body["last_tries"] == ALONE and left == body["max_records"]):

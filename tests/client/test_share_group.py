@@ -186,6 +186,24 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertEqual(self.world.call(member.records(4, 10.0)), [])
         self.assertIsNone(member.outage.error)
 
+    def test_a_fetch_behind_a_failing_request(self) -> None:
+        """Broken: the fetch would begin a session without partitions, and the member would never read that leader's jobs again."""
+        member = self.member()
+        self.assertEqual(len(self.work(member)), 30)
+        sessions = list(member._shares._sessions.values())
+        member._shares.max_records = 0
+        self.world.run(2.0)
+        for session in sessions:
+            session.running = self.world.loop.promise()  # an acknowledgement is in flight
+        self.assertEqual(self.work(member), [])
+        for session in sessions:
+            session.reset()  # it fails
+            failed, session.running = session.running, None
+            failed.resolve(None)
+        self.world.run(2.0)
+        self.world.logs["stars", 0].append(build_batch([(None, b"late", (), 0)]))
+        self.assertEqual(self.work(member), [(0, 10)])
+
     def test_partitions_that_others_read_now(self) -> None:
         """Broken: records that a member had when a partition was taken from it would lie still until its time is over, or come twice."""
         member = self.member()

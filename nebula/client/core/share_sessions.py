@@ -301,7 +301,9 @@ class ShareFetcher:
             "topics": _rows(rows), "forgotten_topics_data": _forgotten(session.known - here.keys()),
         }  # fmt: skip
         response = await self._ask(leader, session, SHARE_FETCH, body, wait_s)
-        session.known, session.last_try = set(here), response.get("last_try", False)
+        # If the request before this one has failed, this one has begun a session that has only the partitions in `rows`.
+        session.known = set(rows if session.epoch == 1 else here)
+        session.last_try = response.get("last_try", False)
         self.delay_max_ms, self.delivery_limit = response.get("delay_max_ms", 0), response.get("delivery_limit", 0)
         self._lock_s = response["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
         for topic in response["responses"]:
