@@ -303,18 +303,18 @@ def plot(title: str, unit: str, rows: tuple[tuple[str, float, float], ...], name
 def silences() -> Picture:
     """The pause that a producer sees when a leader is killed, by `benchmarks/failover.py`."""
     rows = (
-        ("confluent-kafka", 60, 110),
-        ("Java", 70, 140),
-        ("kafka-python", 90, 140),
-        ("aiokafka", 60, 80),
-        ("Nebula", 60, 70),
+        ("confluent-kafka", 94, 108),
+        ("Java", 97, 115),
+        ("kafka-python", 94, 157),
+        ("aiokafka", 95, 126),
+        ("Nebula", 94, 140),
     )
     return plot("Producer pause after kill -9 of the leader", "ms", rows, ("median", "maximum"))
 
 
 def clients() -> Picture:
     """Records of 100 bytes that Python clients publish and read, by `benchmarks/clients.py`."""
-    rows = (("nebula", 304, 639), ("confluent-kafka", 339, 475), ("aiokafka", 117, 425), ("kafka-python", 55, 70))
+    rows = (("nebula", 169, 622), ("confluent-kafka", 377, 623), ("aiokafka", 73, 353), ("kafka-python", 35, 86))
     return plot("Throughput (thousand records/s)", "k/s", rows, ("produce", "consume"))
 
 
