@@ -94,6 +94,15 @@ def side_by_side(ask: Callable[[S], T], items: Iterable[S]) -> list[T]:
         return list(pool.map(ask, items))
 
 
+def check_same_cluster(what: str, began: str | None, current: str | None) -> None:
+    """:raises BackupFailed: the cluster IDs differ, so the client of this backup or restore has failed over to another cluster."""
+    if began and current and current != began:
+        raise BackupFailed(
+            f"the {what} began with the cluster {began}, but an address now belongs to the cluster {current}. "
+            "Give -b the addresses of one cluster, and rerun the command"
+        )
+
+
 class ClusterAccess:
     """A cluster, through one client."""
 

@@ -20,6 +20,7 @@ from nebula.backup.cluster_access import (
     ClusterAccess,
     PartitionSpans,
     TierPartition,
+    check_same_cluster,
     is_transient,
     side_by_side,
 )
@@ -691,12 +692,7 @@ class BackupWriter:
 
     def _check_cluster(self) -> None:
         """:raises BackupFailed: the client has failed over to another cluster. Later backups would reuse chunks with its records."""
-        current = self._client.cluster_id()
-        if current and self.catalog.cluster and current != self.catalog.cluster:
-            raise BackupFailed(
-                f"the backup began with the cluster {self.catalog.cluster}, but an address now belongs to the cluster {current}. "
-                "Give -b the addresses of one cluster, and rerun the command"
-            )
+        check_same_cluster("backup", self.catalog.cluster, self._client.cluster_id())
 
 
 def thin_out(store: Place, most: int) -> int:

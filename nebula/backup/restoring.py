@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, GIVEN_UP, Gap, batches_between, listed, merged
 from nebula.backup.chunk_files import chunks, mark_sealed
-from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, check_same_cluster, side_by_side
 from nebula.backup.making import RESTORING, TIERED, WAS_MIRRORED
 from nebula.backup.places import BackupBucket, BackupFile, Place
 from nebula.backup.schedule_reconciliation import TargetCopy, reconcile
@@ -120,12 +120,7 @@ class Restorer:
         """
         if refresh:
             self._client.topics()
-        current = self._client.cluster_id()
-        if current and self._cluster_id and current != self._cluster_id:
-            raise BackupFailed(
-                f"the restore began with the cluster {self._cluster_id}, but an address now belongs to the cluster {current}. "
-                "Give -b the addresses of one cluster, and rerun the command"
-            )
+        check_same_cluster("restore", self._cluster_id, self._client.cluster_id())
 
     def without_defaults(self) -> None:
         """The cluster's configs will not be restored, so topics get the values that they have inherited from them as their own."""

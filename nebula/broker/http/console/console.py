@@ -53,7 +53,7 @@ from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.console.responses.topics import TopicResponse
 from nebula.broker.http.console.schedules import ScheduleHandlers
 from nebula.broker.http.console.search import Search, asked
-from nebula.broker.http.console.tables import ROWS, BadRequest, moment, near, number, one, patch, table
+from nebula.broker.http.console.tables import ROWS, BadRequest, moment, near, not_caught_up, number, one, patch, table
 from nebula.broker.http.console.tiers import CALL as TIER_CALL
 from nebula.broker.http.console.tiers import TierHandlers
 from nebula.broker.http.console.topics import TopicHandlers, no_topic
@@ -277,7 +277,7 @@ class Console:
     def _check_caught_up(self) -> None:
         """:raises BadRequest: this node has not caught up since its start, so it may lack topics, groups and ACLs."""
         if not self._cluster.caught_up:
-            raise BadRequest("This node has not caught up with its cluster yet.", "Run `nebula doctor`.", 503)
+            raise not_caught_up()
 
     def follow(self, query: Query, after: str, reader: Caller) -> Callable[[Tell], Callable[[], None]]:
         """Return a function that starts a stream of events and watched responses. It takes the receiver, and returns a

@@ -11,7 +11,7 @@ from typing import cast
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
-from nebula.broker.http.console.tables import BadRequest
+from nebula.broker.http.console.tables import BadRequest, not_caught_up
 from nebula.broker.kafka.auth.authentication import Authenticator
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
@@ -124,7 +124,7 @@ class ConsoleUsers:
             return caller(ANONYMOUS, host)
         proved = self._who(authorization)
         if proved is None and authorization and self._authenticator.lacks_acls:
-            raise BadRequest("This node has not caught up with its cluster yet.", "Run `nebula doctor`.", 503)
+            raise not_caught_up()
         if proved is None:
             raise CredentialsRequired(
                 "Sign in as a user of this cluster.", "`nebula user` adds users and sets passwords.", 401

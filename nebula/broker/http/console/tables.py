@@ -34,6 +34,11 @@ class BadRequest(NebulaError):
         self.remedy, self.status = remedy, status
 
 
+def not_caught_up() -> BadRequest:
+    """The refusal of a node that has just started, and may lack topics, users and ACLs."""
+    return BadRequest("This node has not caught up with its cluster yet.", "Run `nebula doctor`.", 503)
+
+
 def near(name: str, known: Iterable[str]) -> str:
     """A suggestion for a misspelt name; empty if no known name is similar."""
     names, name = list(known), name[:MAX_DIGITS]
