@@ -35,7 +35,9 @@ FIFTH: Level = 5
 """Version 0.3.0."""
 SIXTH: Level = 6
 """Version 0.4.0."""
-NEWEST: Level = SIXTH
+SEVENTH: Level = 7
+"""Version 0.5.0."""
+NEWEST: Level = SEVENTH
 """The highest level that this release supports."""
 CONSUMER_PROTOCOL: Level = THIRD
 """Groups with server-side assignment (KIP-848, KIP-1071), and per-group configs."""
