@@ -107,7 +107,8 @@ class CutLinkTests(SynchronousTestCase):
             cut(scene, outsider, *heirs)
             scene.run_for(8.0)
             for heir in heirs:
-                heir.node.fitness.links._known["n1"].relay = heir.node.peers.relays["n1"] = old.name
+                heir.node.fitness.links._known["n1"].relay = old.name
+                heir.node.peers.relays["n1"] = heir.node.peers.relays["n1"]._replace(through=old.name)
             old.away_s = NEVER
             old.kill()
             scene.wait("another node leads", lambda: scene.leads(topic))

@@ -502,6 +502,7 @@ class NebulaNode(MultiService):
         self.membership.tick()
         for name, node in self.view.state.nodes.items():
             self.peers.introduce(name, *node.raft_address)
+        self.peers.greet_again()
         if self.view.caught_up:
             self.replicas.checkpoint()
         self.health_checks.tick()

@@ -63,6 +63,7 @@ from tests.mutants.damage import DAMAGE
 from tests.mutants.deferred import DEFERRED
 from tests.mutants.fitness import FITNESS
 from tests.mutants.journal import JOURNAL
+from tests.mutants.late_calls import LATE_CALLS
 from tests.mutants.markers import MEMBERS_IN_MARKERS
 from tests.mutants.mutation import Mutant
 from tests.mutants.pacing import PACING
@@ -504,5 +505,6 @@ MUTANTS = (
     *GROUPS,
     *TRANSACTIONS,
     *COORDINATORS,
+    *LATE_CALLS,
     *OTHERS,
 )

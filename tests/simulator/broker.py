@@ -22,6 +22,7 @@ from nebula.broker.network.peer_calls import PeerCalls
 from nebula.broker.replicas.environment import Hello, Syncer
 from nebula.broker.settings import load_settings
 from nebula.cluster.commands import CreateTopic, RegisterNode
+from nebula.levels import NEWEST, Level
 from nebula.model import Buffer, NebulaError, NodeName, Voter
 from nebula.storage.disk import Disk
 from nebula.storage.layout import NodeLayout
@@ -181,6 +182,9 @@ class ManualBroker(ManualHost):
 
     def is_stable(self, name: NodeName, _seconds: float) -> bool:
         return name in self.others
+
+    def level_for_calls(self, _name: NodeName) -> Level:
+        return NEWEST
 
     def greet_again(self) -> None:
         """Nobody listens for it."""

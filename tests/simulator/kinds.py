@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.simulator.cluster.damage import DamagedDisks
+from tests.simulator.cluster.late_calls import LateCallWorld
 from tests.simulator.cluster.mirrors import MirrorWorld
 from tests.simulator.cluster.partial import PartialFailureWorld
 from tests.simulator.cluster.restoring import RestoringWorld
@@ -57,6 +58,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "whole nodes": lambda seed: WholeWorld(seed, 4.0),
     "transactions of whole nodes": lambda seed: WholeWorld(seed, 4.0, transacting=True),
     "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
+    "late calls": LateCallWorld,
     "busy nodes": BusyWorld,
     "busy nodes with slow disks": lambda seed: BusyWorld(seed, sync_s=0.004),
     "busy nodes with overlapped syncs": lambda seed: BusyWorld(seed, latency_s=0.001),

@@ -47,7 +47,7 @@ class LeaderAnnouncements:
 
     def _spread(self) -> None:
         news, self._news = self._news, []
-        for name in (*self._links.hellos(), *sorted(self._links.relays.keys() - self._links.hellos().keys())):
+        for name in (*self._links.hellos(), *sorted(set(self._links.relays) - self._links.hellos().keys())):
             self._announce_to(name, news)
 
     def announce_all(self, name: NodeName) -> None:

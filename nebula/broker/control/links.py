@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any, Protocol
 
 from twisted.internet.defer import Deferred, TimeoutError
@@ -12,6 +13,7 @@ from twisted.python.failure import Failure
 
 from nebula.broker.process.clock import Clock, within
 from nebula.broker.replicas.environment import Hello
+from nebula.levels import Level
 from nebula.model import NebulaError, NodeName, Voter
 
 LEADER_CALL_S = 3.0
@@ -23,8 +25,10 @@ class Links(Protocol):
 
     addresses: dict[NodeName, tuple[str, int]]
     """Where each node listens for the others."""
-    relays: dict[NodeName, NodeName]
-    """The nodes that are reached only through a third one, and that node."""
+
+    @property
+    def relays(self) -> Collection[NodeName]:
+        """The nodes that are reached only through a third one."""
 
     def hellos(self) -> dict[NodeName, Hello]:
         """The hello of each connected node."""
@@ -47,8 +51,11 @@ class Links(Protocol):
     def call(self, name: NodeName, method: str, params: Any) -> Deferred[Any]:
         """Call another node. Fires with its response, or fails with a NebulaError."""
 
+    def level_for_calls(self, name: NodeName) -> Level:
+        """A level that the process supports which a call to `name` would reach now."""
+
     def greet_again(self) -> None:
-        """Resend the hello on all connections, because its content has changed."""
+        """Send the hello to each peer whose latest one differs from it."""
 
 
 def call_leader(

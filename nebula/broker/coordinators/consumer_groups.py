@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, Shard, Shards
-from nebula.broker.coordinators.share_states import ShareGroupStates
+from nebula.broker.coordinators.share_states import ShareGroupStates, ShareStates
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import Job, JobRunner
@@ -107,7 +107,7 @@ class GroupShard(Shard):
         self.now, self.new_id, self.alarm = owner.now, owner.new_id, owner.alarm
         self.topic, self.topics_version, self.assign = owner.topics.topic, owner.topics.version, owner.topics.assign
         self.configured = owner.topics.configured
-        self.states = owner.states
+        self.states = ShareGroupStates(self, owner.states)
         self._kinds: Mapping[type[AssignedGroup[Any, Any, Any]], Callable[[str], AssignedGroup[Any, Any, Any]]] = {
             ConsumerGroup: self.consumer_group,
             ShareGroup: self.share_group,
@@ -536,7 +536,6 @@ def usual_configs(settings: NodeSettings) -> dict[str, str]:
 
 
 CONSUMER_DEFAULTS, STREAMS_DEFAULTS = ConsumerGroupSettings(), StreamsGroupSettings()
-NO_STATES = ShareGroupStates()
 
 
 class GroupShards(Shards[GroupShard]):
@@ -552,7 +551,7 @@ class GroupShards(Shards[GroupShard]):
         heard: Callable[[Rebalance], None] = lambda _rebalance: None,
         topics: GroupTopics | None = None,
         consumer_settings: ConsumerGroupSettings = CONSUMER_DEFAULTS,
-        states: ShareGroupStates = NO_STATES,
+        states: ShareStates | None = None,
         streams_settings: StreamsGroupSettings = STREAMS_DEFAULTS,
     ) -> None:
         """`heard` is called with every rebalance when it begins and when it ends. Groups with server-side assignment need `topics`, and

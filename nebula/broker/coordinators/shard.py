@@ -66,6 +66,14 @@ class Shard(ABC):
         """Whether this node still leads in the same term, with an intact log."""
         return self.replica.leads and self.replica.term == self.term
 
+    async def still_leads(self) -> bool:
+        """Whether a heartbeat round that begins now shows that no later leader has been elected."""
+        try:
+            await self.replica.confirmed()
+        except NotLeading:
+            return False
+        return self.alive
+
     @property
     def loaded(self) -> bool:
         return self._loading is None

@@ -2,12 +2,20 @@
 
 Partition leaders read and write these states, and group coordinators initialize and delete them. Both use this module,
 which forwards each request to the node that owns the state.
+
+Initializing or deleting a state discards the group's acknowledgements, so an outdated *reset* of either kind must never be executed
+(call rule 2). A reset is outdated once a later one of the group has been executed:
+
+- A coordinator sends the resets of a group one after the other, and the same owner refuses a late copy by the call's number.
+- A reset names its coordinator's term, and the owner refuses it if a later coordinator has sent one.
+- The owner remembers that only for its own term, so a reset names that term too, and is refused in any other. The coordinator confirms
+  its leadership after it has chosen the term, so no later coordinator can have sent a reset to an earlier owner.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections import Counter, deque
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -28,8 +36,9 @@ from nebula.cluster.groups.share import NewState, ShareGroup
 from nebula.cluster.shares import RecordState, SharePartition, ShareRefused, StoredSpan
 from nebula.cluster.shares import records as formats
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState
-from nebula.levels import SHARE_NOTICES
-from nebula.model import NebulaError, NodeName, NotLeading, Offset, Term, TopicPartition
+from nebula.levels import NUMBERED_CALLS, SHARE_NOTICES
+from nebula.model import GroupID, NebulaError, NodeName, NotLeading, Offset, Term, TopicPartition
+from nebula.rare_branches import mark_rare
 from nebula.wire import errors
 
 ROW, SPAN = 600, 120
@@ -38,6 +47,8 @@ MAX_SHARD_BYTES = 256 << 20
 """Bytes that the states of one shard may take. No new ones are taken then."""
 BATCH_BYTES = 1 << 20
 """Bytes of records at which a shard writes its batch before the reactor turn ends."""
+DEPOSED = errors.FENCED_STATE_EPOCH
+"""The error code for a reset of a group coordinator that has been replaced."""
 
 
 class StateChange(NamedTuple):
@@ -65,6 +76,8 @@ class ShareStateShard(Shard):
         """The states that have dead letters to write."""
         self._flying: Counter[ShareKey] = Counter()
         """The number of uncommitted changes of each state."""
+        self._coordinator_terms: dict[GroupID, Term] = {}
+        """For each partition of ``__consumer_offsets``, the latest term in which its leader has sent a reset."""
         self._changes: list[StateChange] = []
         self._records: list[KeyedRow] = []
         self._record_bytes = 0
@@ -109,6 +122,14 @@ class ShareStateShard(Shard):
         return state if with_spans else state._replace(spans=())
 
     # ── what is asked ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def admit_reset(self, term: Term, coordinator: GroupID, coordinator_term: Term) -> None:
+        """Check the terms that a reset names, before `begin` or `forget`. :raises ShareRefused: it may be outdated."""
+        if term != self.term:
+            raise ShareRefused(errors.NOT_COORDINATOR)
+        if coordinator_term < self._coordinator_terms.get(coordinator, 0):
+            raise ShareRefused(DEPOSED)
+        self._coordinator_terms[coordinator] = coordinator_term
 
     def begin(self, key: ShareKey, state_epoch: int, start: Offset, *rows: Sequence[int]) -> Deferred[ShareState]:
         """Initialize a group's state for a partition. An existing state is replaced, which fences the partition's
@@ -217,6 +238,10 @@ CALL = "share_states"
 """The name of the call between nodes."""
 FORM = (str, [[object]])
 """The schema of the peer call: the operation, and rows with the key's three parts and further arguments."""
+RESET_CALL = "reset_share_states"
+"""The call for the operations "begin" and "end". Releases up to 0.4.0 use `CALL` for them, which names no terms."""
+RESET_FORM = (str, (int, int), [(int, [object])])
+"""The schema of that call: the operation, the coordinator's Raft group and term, and each row with the term of its owner."""
 NOTICE_CALL = "share_notices"
 """The name of the call from a state's coordinator to the leader of its partition."""
 NOTICE_FORM = (str, [(str, str, int)])
@@ -238,6 +263,8 @@ IN_ONE_CALL = 1_000
 StateRow = Sequence[Any]
 StateResult = tuple[int, Any]
 """Kafka's error code, and the state as a list."""
+AskOwner = Callable[[NodeName | None, Sequence[StateRow]], Awaitable[Sequence[StateResult]]]
+"""Sends rows once to the node that owns their states; None stands for an unknown one."""
 
 
 class ShareStates(CoordinatedTopic[ShareStateShard]):
@@ -282,7 +309,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
 
     async def _write_at(self, leader: NodeName | None, writes: list[tuple[StateRow, Deferred[int]]]) -> None:
         try:
-            results = await self._ask(leader, "write", [row for row, _done in writes])
+            results = await self._ask("write", leader, [row for row, _done in writes])
             codes = [code for (code, _state), _write in zip(results, writes, strict=True)]
         except Exception:  # every write needs a result, whatever the error
             failure = Failure()
@@ -312,6 +339,14 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
 
     async def ask(self, what: str, rows: Sequence[StateRow], patience_s: float = RETRY_TIMEOUT_S) -> list[StateResult]:
         """Send the rows to the nodes that own their states, retrying retriable errors. The results are in the order of the rows."""
+        return await self._ask_owners(partial(self._ask, what), rows, patience_s)
+
+    async def reset(self, what: str, rows: Sequence[StateRow], coordinator: Shard) -> list[int]:
+        """Execute "begin" or "end" for a group of `coordinator`, for as long as that leads. Return an error code for each row."""
+        results = await self._ask_owners(partial(self._reset_at, what, coordinator), rows, RETRY_TIMEOUT_S)
+        return [errors.NOT_COORDINATOR if code == DEPOSED else code for code, _state in results]
+
+    async def _ask_owners(self, ask: AskOwner, rows: Sequence[StateRow], patience_s: float) -> list[StateResult]:
         until = self._clock.seconds() + patience_s
         found: list[StateResult] = [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)
         left = list(range(len(rows)))
@@ -319,7 +354,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
             for leader, numbers in self._by_leader(rows, left).items():
                 for at in range(0, len(numbers), IN_ONE_CALL):
                     some = numbers[at : at + IN_ONE_CALL]
-                    responses = await self._ask(leader, what, [rows[number] for number in some])
+                    responses = await ask(leader, [rows[number] for number in some])
                     for number, response in zip(some, responses, strict=True):
                         found[number] = response
             left = [number for number in left if found[number][0] in AGAIN]
@@ -330,21 +365,40 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
     def _by_leader(self, rows: Sequence[StateRow], numbers: Sequence[int]) -> dict[NodeName | None, list[int]]:
         found: dict[NodeName | None, list[int]] = {}
         for number in numbers:
-            location = self.locate(ShareKey(*rows[number][:3]).text)
-            leader = self._cluster.live_leader(location[1])[0] if location is not None else None
-            found.setdefault(leader, []).append(number)
+            found.setdefault(self._owner(rows[number])[0], []).append(number)
         return found
 
-    async def _ask(self, leader: NodeName | None, what: str, rows: Sequence[StateRow]) -> Sequence[StateResult]:
+    def _owner(self, row: StateRow) -> tuple[NodeName | None, Term]:
+        location = self.locate(ShareKey(*row[:3]).text)
+        return self._cluster.live_leader(location[1]) if location is not None else (None, 0)
+
+    async def _ask(self, what: str, leader: NodeName | None, rows: Sequence[StateRow]) -> Sequence[StateResult]:
         if leader == self._cluster.me.node:
             return await self.here(what, rows)
+        return await self._call(leader, CALL, (what, rows), len(rows))
+
+    async def _reset_at(
+        self, what: str, coordinator: Shard, leader: NodeName | None, rows: Sequence[StateRow]
+    ) -> Sequence[StateResult]:
+        addressed = [(self._owner(row)[1], row) for row in rows]
+        if not await coordinator.still_leads():
+            mark_rare("a deposed coordinator gives up the reset of a share state")
+            return [(DEPOSED, None)] * len(rows)
+        params = what, (coordinator.replica.group, coordinator.term), addressed
+        if leader == self._cluster.me.node:
+            return await self._reset_here(*params)
+        if leader is not None and self._links.level_for_calls(leader) < NUMBERED_CALLS:
+            return await self._ask(what, leader, rows)
+        return await self._call(leader, RESET_CALL, params, len(rows))
+
+    async def _call(self, leader: NodeName | None, method: str, params: Any, count: int) -> Sequence[StateResult]:
         if leader is not None:
             try:
-                responses = await call_leader(self._links, self._clock, leader, CALL, (what, rows))
+                responses = await call_leader(self._links, self._clock, leader, method, params)
                 return [(code, state) for code, state in responses]
             except NebulaError:
                 pass
-        return [(errors.COORDINATOR_NOT_AVAILABLE, None)] * len(rows)
+        return [(errors.COORDINATOR_NOT_AVAILABLE, None)] * count
 
     # ── notices to the partitions' leaders ──────────────────────────────────────────────────────────────────────────
 
@@ -383,7 +437,22 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
 
     def serve_peers(self, serve: ServeCall) -> None:
         serve(CALL, self.here, FORM)
+        serve(RESET_CALL, lambda *params: Deferred.fromCoroutine(self._reset_here(*params)), RESET_FORM)
         serve(NOTICE_CALL, self._noticed, NOTICE_FORM)
+
+    async def _reset_here(
+        self, what: str, coordinator: tuple[GroupID, Term], rows: Sequence[tuple[Term, StateRow]]
+    ) -> list[StateResult]:
+        codes = [self._admit_reset(term, row, coordinator) for term, row in rows]
+        results = iter(await self.here(what, [row for (_term, row), code in zip(rows, codes, strict=True) if not code]))
+        return [(code, None) if code else next(results) for code in codes]
+
+    def _admit_reset(self, term: Term, row: StateRow, coordinator: tuple[GroupID, Term]) -> int:
+        try:
+            self.shard_of(ShareKey(*row[:3]).text).admit_reset(term, *coordinator)
+        except ShareRefused as refused:
+            return refused.kafka_code
+        return 0
 
     def here(self, what: str, rows: Sequence[StateRow]) -> Deferred[list[StateResult]]:
         """Serve a request for the states that this node owns."""
@@ -447,31 +516,47 @@ def _refused(failure: Failure) -> StateResult:
 
 
 class ShareGroupStates:
-    """Initializes and deletes share partition states for group coordinators. Both return an error code per partition, or 0."""
+    """Initializes and deletes share partition states for one group coordinator. Both return an error code per partition, or 0."""
 
     log = Logger()
 
-    def __init__(self, states: ShareStates | None = None) -> None:
+    def __init__(self, coordinator: Shard, states: ShareStates | None) -> None:
         """Without `states`, no state is stored."""
+        self._coordinator = coordinator
         self._states = states
+        self._queues: dict[str, deque[tuple[str, Sequence[StateRow], Deferred[list[int]]]]] = {}
+        """The resets that wait for one in progress, by the group's name: those of a deleted group precede those of its successor."""
 
     def begin(self, group: ShareGroup, rows: Sequence[NewState]) -> Deferred[list[int]]:
         """Set a group's start offset in each of these partitions, even in those that it has read before."""
-        return self._ask("begin", [[*_key(group, row.tp), group.epoch, row.start, *row.spans] for row in rows])
+        fields = [[*_key(group, row.tp), group.epoch, row.start, *row.spans] for row in rows]
+        return self._reset(group.name, "begin", fields)
 
     def end(self, group: ShareGroup, partitions: Iterable[TopicIdPartition]) -> Deferred[list[int]]:
         """Delete the group's states for these partitions."""
-        return self._ask("end", [[*_key(group, tp)] for tp in partitions])
+        return self._reset(group.name, "end", [[*_key(group, tp)] for tp in partitions])
 
-    def _ask(self, what: str, rows: Sequence[StateRow]) -> Deferred[list[int]]:
-        def failed(failure: Failure) -> list[int]:
-            self.log.failure("the states of a share group cannot be changed", failure)
-            return [errors.UNKNOWN_SERVER_ERROR] * len(rows)
-
+    def _reset(self, name: str, what: str, rows: Sequence[StateRow]) -> Deferred[list[int]]:
         if self._states is None:
             return succeed([errors.COORDINATOR_NOT_AVAILABLE] * len(rows))
-        asked = Deferred.fromCoroutine(self._states.ask(what, rows))
-        return asked.addCallbacks(lambda responses: [code for code, _state in responses], failed)
+        done: Deferred[list[int]] = Deferred()
+        is_idle = name not in self._queues
+        self._queues.setdefault(name, deque()).append((what, rows, done))
+        if is_idle:
+            Deferred.fromCoroutine(self._send_in_order(self._states, name))
+        return done
+
+    async def _send_in_order(self, states: ShareStates, name: str) -> None:
+        queue = self._queues[name]
+        while queue:
+            what, rows, done = queue.popleft()
+            try:
+                codes = await states.reset(what, rows, self._coordinator)
+            except Exception:  # every reset needs a result, whatever the error
+                self.log.failure("the states of a share group cannot be changed")
+                codes = [errors.UNKNOWN_SERVER_ERROR] * len(rows)
+            done.callback(codes)
+        del self._queues[name]
 
 
 def _key(group: ShareGroup, tp: TopicIdPartition) -> ShareKey:

@@ -17,6 +17,7 @@ from nebula.broker.coordinators.shard import CoordinatedTopic, Shards
 from nebula.broker.coordinators.transaction_markers import (
     MARKER_FORM,
     MARKERS_CALL,
+    OLD_MARKERS_CALL,
     MarkerSender,
     MarkerWriter,
     TransactionalOffsets,
@@ -43,7 +44,7 @@ from nebula.cluster.transactions.records import TOPIC
 from nebula.cluster.transactions.reservations import Partitions
 from nebula.cluster.transactions.transitions import NO_ID, ProducerIdNeeded
 from nebula.levels import TRANSACTION_PARTITIONS
-from nebula.model import GroupID, NebulaError, NodeName, NotLeading, TopicPartition
+from nebula.model import GroupID, NebulaError, NodeName, TopicPartition
 from nebula.wire import errors
 
 ENTER_CALL, VERIFY_CALL = "enter_transaction", "verify_transaction"
@@ -99,7 +100,8 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
 
     def serve_peers(self, serve: ServeCall) -> None:
         """Register the peer calls: markers from other coordinators, and verifications from other partition leaders."""
-        serve(MARKERS_CALL, self.markers.write, [MARKER_FORM])
+        serve(MARKERS_CALL, self.markers.write_in_term, [(int, MARKER_FORM)])
+        serve(OLD_MARKERS_CALL, self.markers.write, [MARKER_FORM])
         serve(ENTER_CALL, self._entered, (str, int, int, [(str, int)], bool))
         serve(VERIFY_CALL, self._answer, (str, int, int, [(str, int)]))
         serve(DELEGATE_CALL, self._delegate, (str, int, int, [(str, int)], str))
@@ -321,10 +323,8 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
 
         :raises TransactionRefused: another node may be the coordinator.
         """
-        try:
-            await shard.replica.confirmed()
-        except NotLeading:
-            raise TransactionRefused(errors.NOT_COORDINATOR) from None
+        if not await shard.still_leads():
+            raise TransactionRefused(errors.NOT_COORDINATOR)
 
     async def _change(self, name: str, transition: Callable[[Transaction | None, int], Transaction]) -> Transaction:
         fresh_id = NO_ID

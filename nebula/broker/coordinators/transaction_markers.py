@@ -1,9 +1,18 @@
-"""Transaction markers: a coordinator sends them to the partitions' leaders, which write them."""
+"""Transaction markers: a coordinator sends them to the partitions' leaders, which write them.
+
+A marker ends whichever transaction its producer has open in the partition, so a late copy must never be written. Three numbers prevent
+that (call rule 2). A copy is late because its retry was written, and that was done:
+
+- by the same leader for the same coordinator, which then refuses the copy by the call's number (call rule 1);
+- or for a later coordinator, whose epoch the partition has stored with the marker;
+- or by a later leader. The copy names the term of the leader that it was sent to, and is refused in any other.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache, partial
+from itertools import compress
 from typing import Any, Protocol
 
 from twisted.internet.defer import Deferred
@@ -22,7 +31,9 @@ from nebula.cluster.transactions import (
     Transaction,
     TransactionPartition,
 )
-from nebula.model import NebulaError, NodeName, Offset, TopicPartition
+from nebula.levels import NUMBERED_CALLS
+from nebula.model import NebulaError, NodeName, Offset, Term, TopicPartition
+from nebula.rare_branches import mark_rare
 from nebula.records.control import TransactionEnd, end_batch
 from nebula.wire import errors
 
@@ -30,8 +41,8 @@ AGAIN_S = 0.1
 """Seconds between two tries: an election takes as long."""
 IN_ONE_CALL = 5_000
 """Markers in one call to a node."""
-MARKERS_CALL = "end_transactions"
-"""The name of the call between nodes."""
+MARKERS_CALL, OLD_MARKERS_CALL = "write_markers", "end_transactions"
+"""The call between nodes, whose markers name their leaders' terms, and that of releases up to 0.4.0."""
 FENCED = frozenset((errors.INVALID_PRODUCER_EPOCH,))
 """The partition knows a later epoch of the producer: it has had this marker, or another that stood for it."""
 
@@ -95,6 +106,7 @@ class MarkerSender:
         self._again_at = self._clock.seconds() + AGAIN_S
         calls: dict[NodeName, list[tuple[PendingMarkers, TransactionPartition]]] = {}
         missing: list[tuple[PendingMarkers, TransactionPartition]] = []
+        terms: dict[TransactionPartition, Term] = {}
         for key, ending in list(self._endings.items()):
             if not ending.shard.alive:
                 del self._endings[key]  # the next coordinator sends them
@@ -102,29 +114,32 @@ class MarkerSender:
             if not ending.left:
                 self._complete(ending)
             for tp in ending.left - ending.flying:
-                leader = self._leader(tp)
+                leader, terms[tp] = self._leader(tp)
                 if leader is None:
                     missing.append((ending, tp))
                 elif leader and len(calls.setdefault(leader, [])) < IN_ONE_CALL:
                     calls[leader].append((ending, tp))
                     ending.flying.add(tp)
         for leader, sent in calls.items():
-            self._call(leader, [ending.marker(tp) for ending, tp in sent]).addCallbacks(
+            self._call(leader, [(terms[tp], ending.marker(tp)) for ending, tp in sent]).addCallbacks(
                 partial(self._answered, sent), partial(self._failed, sent)
             )
         if missing:
             self._find(missing)
 
-    def _leader(self, tp: TransactionPartition) -> NodeName | None:
-        """The partition's leader; "" if it has none right now, None if the partition seems not to exist."""
+    def _leader(self, tp: TransactionPartition) -> tuple[NodeName | None, Term]:
+        """The partition's leader and its term. The leader is "" if there is none now, and None if the partition seems not to exist."""
         topic = self._cluster.topic(tp[0])
         if topic is None or tp[1] >= len(topic.partitions):
-            return None
-        return self._cluster.live_leader(topic.partitions[tp[1]].group)[0] or ""
+            return None, 0
+        leader, term = self._cluster.live_leader(topic.partitions[tp[1]].group)
+        return leader or "", term
 
-    def _call(self, leader: NodeName, rows: list[MarkerRow]) -> Deferred[Any]:
+    def _call(self, leader: NodeName, rows: list[AddressedMarker]) -> Deferred[Any]:
         if leader == self._cluster.me.node:
-            return self._here(rows)
+            return self._here([marker for _term, marker in rows])
+        if self._links.level_for_calls(leader) < NUMBERED_CALLS:
+            return call_leader(self._links, self._clock, leader, OLD_MARKERS_CALL, [marker for _term, marker in rows])
         return call_leader(self._links, self._clock, leader, MARKERS_CALL, rows)
 
     def _answered(self, sent: list[tuple[PendingMarkers, TransactionPartition]], codes: list[int]) -> None:
@@ -151,7 +166,7 @@ class MarkerSender:
 
         def on_read_point(decided: Offset) -> None:
             for ending, tp in missing:
-                if controller.applied >= decided and self._leader(tp) is None:
+                if controller.applied >= decided and self._leader(tp)[0] is None:
                     self._done(ending, tp)
 
         controller.read_point().addCallbacks(on_read_point, lambda failure: failure.trap(NebulaError) and None)
@@ -168,6 +183,8 @@ class MarkerSender:
 MarkerRow = tuple[str, int, int, int, bool, int]
 """Topic, partition, producer id, epoch, whether the transaction counts, and the coordinator's epoch."""
 MARKER_FORM = (str, int, int, int, bool, int)
+AddressedMarker = tuple[Term, MarkerRow]
+"""A marker, and the only term of its partition in which it may be written."""
 RESPONSE_TIMEOUT_S = 1.0
 """After this time, a partition that has not committed its marker stops delaying the others' results. The coordinator retries it."""
 CODES: dict[type[Exception], int] = {
@@ -211,6 +228,23 @@ class MarkerWriter:
         self._clock = clock
         self._wall_ms = wall_ms
         self._waiting: dict[MarkerRow, list[MarkerCall]] = {}
+
+    def write_in_term(self, rows: Sequence[AddressedMarker]) -> Deferred[list[int]]:
+        """Like `write`, but refuse each marker whose partition is in another term than the one that it names."""
+        is_current = [self._is_in_term(term, marker) for term, marker in rows]
+
+        def with_refusals(codes: list[int]) -> list[int]:
+            written = iter(codes)
+            return [next(written) if each else errors.NOT_LEADER_OR_FOLLOWER for each in is_current]
+
+        return self.write(compress((marker for _term, marker in rows), is_current)).addCallback(with_refusals)
+
+    def _is_in_term(self, term: Term, marker: MarkerRow) -> bool:
+        replica = self._replicas.by_name.get(TopicPartition(marker[0], marker[1]))
+        if replica is not None and replica.term != term:
+            mark_rare("a marker arrives in another term")
+            return False
+        return True
 
     def write(self, rows: Iterable[MarkerRow]) -> Deferred[list[int]]:
         """End these transactions; fires with Kafka's code for each, 0 once the marker is committed."""

@@ -65,7 +65,6 @@ class NodeFitness:
         self._replicas = host.replicas
         self._presence = host.presence
         self._steady = host.dormancy.steady
-        self._peers = peers
         self._data = data
         self._repairs = repairs
         self._clock = clock
@@ -85,7 +84,6 @@ class NodeFitness:
         """The applied offset, and for how long it has stayed behind a peer's."""
         self._commit_waits: dict[Replica, tuple[Position, float]] = {}
         """The leaders with uncommitted entries: their commit, and for how long it has not moved."""
-        self._announced_full = False
         self._is_unfit = self._is_stopped = False
 
     def start(self) -> None:
@@ -279,6 +277,3 @@ class NodeFitness:
         if bool(refusal) != cluster.is_stale:
             cluster.is_stale = bool(refusal)
             self._refuse_clients(refusal)
-        if self._data.space.full != self._announced_full:
-            self._announced_full = self._data.space.full
-            self._peers.greet_again()

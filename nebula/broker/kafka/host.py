@@ -24,7 +24,7 @@ from nebula.broker.coordinators.consumer_groups import (
     streams_limits,
 )
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
-from nebula.broker.coordinators.share_states import ShareGroupStates, ShareStates
+from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.kafka.api_table import CALLS, Calls
 from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
@@ -167,7 +167,7 @@ class ServiceHost:
         states = ShareStates(cluster, replicas, self.peers, clock)
         shards = GroupShards(
             limits(s), clock, lambda: f"{rng.getrandbits(128):032x}", rebalanced, GroupTopics(cluster, assignments),
-            consumer_limits(s), ShareGroupStates(states), streams_limits(s),
+            consumer_limits(s), states, streams_limits(s),
         )  # fmt: skip
         self.groups = Coordinators(shards, cluster, replicas)
         cluster.listen(self.groups)

@@ -8,8 +8,10 @@ Once a second, each node probes both of its connections to each peer, and exchan
 3. A cut link has to pass a large probe before it is trusted again. Otherwise a link with a wrong MTU would seem repaired whenever TCP
    reconnects. Healthy links get only small probes, which cannot block a connection.
 4. Calls to a peer with a cut link go through that third node. Raft's messages do not: leaderships move instead (`fitness/handover.py`).
+5. Only numbered calls are relayed (call rule 1). Nodes of 0.4.0 neither number their calls nor check numbers. So this node relays
+   nothing to them or for them, and does not respond to the status by which they would find a relay to it.
 
-Nodes of earlier releases are not probed, and have no status.
+Nodes of releases before 0.4.0 are not probed, and have no status.
 """
 
 from __future__ import annotations
@@ -18,11 +20,14 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from twisted.internet.defer import Deferred
+
+from nebula.broker.network.call_order import NUMBERED_CALL, ProcessStamp
 from nebula.broker.network.peer_calls import checker
-from nebula.broker.network.peers import PeerLink, Peers
+from nebula.broker.network.peers import PeerLink, Peers, Relay
 from nebula.broker.replicas.environment import ServeCall
-from nebula.levels import NODE_STATUS, level_of
-from nebula.model import NodeName
+from nebula.levels import NODE_STATUS, NUMBERED_CALLS, level_of
+from nebula.model import NebulaError, NodeName
 
 CONTROL_PROOFS, BULK_PROOFS = 2, 4
 """The consecutive rounds of proof after which a link is cut. A probe on the bulk connection may wait behind megabytes of appends."""
@@ -60,7 +65,10 @@ class NodeStatus(NamedTuple):
 
 
 STATUS_FORM = (str, [str], int, bool, [str], [str], [str], str, bool)
+STATUS_CALL, OLD_STATUS_CALL = "stamped_status", "status"
+"""The exchange of statuses, whose response has the receiver's `ProcessStamp` too, and that of 0.4.0."""
 _is_status = checker(STATUS_FORM)
+_is_stamped_status = checker((STATUS_FORM, (str, int)))
 
 
 @dataclass
@@ -71,6 +79,8 @@ class _Peer:
     """Whether it has responded in this round, on any path."""
     relay: NodeName | None = None
     """The third node through which it has responded last."""
+    stamp: ProcessStamp | None = None
+    """The stamp of its latest response; None unless it supports numbered calls."""
     proofs: int = 0
     control_rounds: int = 0
     """The consecutive rounds in which the control connection has worked."""
@@ -96,8 +106,9 @@ class LinkMonitor:
         self.unanswered: list[NodeName] = []
 
     def serve_peers(self, serve: ServeCall) -> None:
-        serve("status", self._exchange, STATUS_FORM)
-        serve("forward", self._peers.call_directly, (str, str, object))
+        serve(STATUS_CALL, self._exchange, STATUS_FORM)
+        serve(OLD_STATUS_CALL, self._exchange_old, STATUS_FORM)
+        serve("forward", self._forward, (str, str, object))
 
     @property
     def statuses(self) -> dict[NodeName, NodeStatus]:
@@ -147,13 +158,24 @@ class LinkMonitor:
         self.unanswered = [name for name, both in links.items() if any(each.calls.missed_probes for each in both)]
         for name, peer in self._known.items():
             self._judge(peer, *links[name])
-        before = self._peers.relays
-        self._peers.relays = {name: peer.relay for name, peer in self._known.items() if peer.is_cut and peer.relay}
-        for name in sorted(links.keys() & self._peers.relays.keys() - before.keys()):
-            links[name][0].calls.fail("does not receive this node's requests")  # their callers try again
+        before = {name: relay.through for name, relay in self._peers.relays.items()}
+        self._peers.relays = {
+            name: Relay(peer.relay, peer.stamp)
+            for name, peer in self._known.items()
+            if peer.is_cut and peer.relay and peer.stamp
+        }
         status = list(self._own_status())
         for name, peer in self._known.items():
+            self._follow_path(name, links[name][0], before.get(name))
             self._probe(name, peer, *links[name], status)
+
+    def _follow_path(self, name: NodeName, control: PeerLink, before: NodeName | None) -> None:
+        """If calls to a peer take another path now, make it refuse those that are still on the previous one."""
+        relay = self._peers.relays.get(name)
+        if (relay.through if relay is not None else None) != before:
+            self._peers.call(name, "alive", None).addErrback(_ignore)
+            if before is None:
+                control.calls.fail("does not receive this node's requests")  # their callers try again
 
     def _judge(self, peer: _Peer, control: PeerLink, bulk: PeerLink) -> None:
         peer.status_age += 1
@@ -173,7 +195,9 @@ class LinkMonitor:
     def _probe(self, name: NodeName, peer: _Peer, control: PeerLink, bulk: PeerLink, status: list[Any]) -> None:
         control.calls.probe()
         bulk.calls.probe(large=peer.is_distrusted)
-        control.calls.call("status", status).addCallbacks(self._responded, _ignore, (peer, None))
+        is_old = control.remote is None or level_of(control.remote) < NUMBERED_CALLS
+        direct = control.calls.call(OLD_STATUS_CALL if is_old else STATUS_CALL, status)
+        direct.addCallbacks(self._responded, _ignore, (peer, None))
         if name not in self.unanswered:
             return
         thirds = [
@@ -183,21 +207,40 @@ class LinkMonitor:
             peer.relay = None
         if thirds:
             third = peer.relay or thirds[self._rounds % len(thirds)]
-            relayed = self._peers.call_directly(third, "forward", [name, "status", status])
-            relayed.addCallbacks(self._responded, _ignore, (peer, third))
+            # A peer that was last seen with an earlier release may have been upgraded behind the cut link.
+            for method in (STATUS_CALL, OLD_STATUS_CALL) if is_old else (STATUS_CALL,):
+                relayed = self._peers.call_directly(third, "forward", [name, method, status])
+                relayed.addCallbacks(self._responded, _ignore, (peer, third))
+
+    def _forward(self, name: NodeName, method: str, params: Any) -> Deferred[Any]:
+        if method not in (NUMBERED_CALL, STATUS_CALL, OLD_STATUS_CALL):
+            raise NebulaError(f"the request {method!r} is not relayed to {name}, because it has no number")
+        return self._peers.call_directly(name, method, params)
 
     def _responded(self, response: Any, peer: _Peer, third: NodeName | None) -> None:
+        if _is_stamped_status(response):
+            response, peer.stamp = response[0], ProcessStamp(*response[1])
         if _is_status(response):
             peer.status, peer.status_age, peer.responded = NodeStatus(*response), 0, True
             peer.relay = third or peer.relay
 
-    def _exchange(self, *fields: Any) -> list[Any]:
-        status = NodeStatus(*fields)
+    def _exchange(self, *fields: Any) -> tuple[NodeStatus, ProcessStamp]:
+        self._received(NodeStatus(*fields))
+        return self._own_status(), ProcessStamp.of(self._peers.hello())
+
+    def _exchange_old(self, *fields: Any) -> NodeStatus:
+        """Respond, unless the status may have been relayed (rule 5). Its sender gets this node's status with this node's calls."""
+        status, own = NodeStatus(*fields), self._own_status()
+        self._received(status)
+        if own.node in status.unanswered:
+            raise NebulaError(f"{own.node} accepts no relayed requests from {status.node}")
+        return own
+
+    def _received(self, status: NodeStatus) -> None:
         peer = self._known.get(status.node)
         if peer is not None:
             peer.status, peer.status_age = status, 0
             peer.responded = True  # a node that cannot connect to any peer has no other proof that they run
-        return list(self._own_status())
 
 
 def _works(link: PeerLink) -> bool:

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import count
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred
 from twisted.internet.error import ConnectionRefusedError
@@ -28,6 +28,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from nebula.addresses import plain_if_address
+from nebula.broker.network.call_order import NUMBERED_CALL, CallOrder, ProcessStamp
 from nebula.broker.network.duplicate_names import GreetedConnection, find_duplicate
 from nebula.broker.network.outgoing_calls import OutgoingCalls, PeerGone
 from nebula.broker.network.peer_frames import ANSWER, CALL, HELLO, INVITATION, LENGTH, PORTS, MessageEncoder, body_of
@@ -39,7 +40,7 @@ from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
-from nebula.levels import FIRST, level_of, supports
+from nebula.levels import FIRST, NUMBERED_CALLS, Level, level_of, supports
 from nebula.model import Buffer, DecodeError, GroupID, NebulaError, NodeName, Voter
 from nebula.platforms import set_user_timeout
 from nebula.ports import Ports
@@ -53,6 +54,13 @@ real peer sends its hello immediately, and others must not use up the descriptor
 """
 MAX_JOINING_NODES = 32
 """The maximum number of joining nodes that are dialled before the cluster knows them. Beyond it, an unreachable one is evicted."""
+
+
+class Relay(NamedTuple):
+    """The path of calls to a node whose link is cut."""
+
+    through: NodeName
+    receiver: ProcessStamp
 
 
 class RaftServer(Factory):
@@ -118,6 +126,7 @@ class Peers:
         self.reactor = reactor
         self.hello = numbered(hello)
         self.on_call = on_call
+        self._order = CallOrder(self.hello)
         self.on_foreign_peer = on_foreign_peer
         self.on_refused = on_refused
         self.trust = trust
@@ -131,8 +140,8 @@ class Peers:
         self.heard: dict[NodeName, float] = {}
         """When each node last sent a frame on a connection of its own, in monotonic seconds. Responses do not count: a node that can only
         respond cannot lead."""
-        self.relays: dict[NodeName, NodeName] = {}
-        """For each node whose link is cut, the node that passes calls on to it (`link_monitor.py`)."""
+        self.relays: dict[NodeName, Relay] = {}
+        """The nodes whose links are cut, and whose calls a third node passes on (`link_monitor.py`). All support numbered calls."""
         self.addresses: dict[NodeName, tuple[str, int]] = {}
         self._elsewhere: dict[NodeName, tuple[str, int]] = {}
         """Alternative addresses reported for connected nodes, to be tried when they become unreachable."""
@@ -261,11 +270,14 @@ class Peers:
         return self.seconds() - self.heard[name] if name in self.heard else None
 
     def greet_again(self) -> None:
-        """Resend the hello to all peers, because this node's identity has changed."""
-        for links in self._links.values():
-            for link in links:
-                if link.protocol_now is not None:
-                    link.protocol_now.send_json(b"H", self.hello())
+        """Send the hello to each peer whose latest one differs from it (call rule 3). Called every second, and after a change.
+
+        A peer that has not responded on this node's control connection yet gets it on its own connections.
+        """
+        hello = self.hello()
+        for protocol in self._connections():
+            if protocol.remote is not None and (protocol.link is not None or not self.up(protocol.remote["node"])):
+                protocol.update_hello(hello)
 
     def connected(self, voter: Voter) -> bool:
         """Whether the control link to the voter's node is up, and that node has the voter's disk."""
@@ -321,11 +333,25 @@ class Peers:
     def call(self, name: NodeName, method: str, params: Any) -> Deferred[Any]:
         """Call another node, through a third one if the link to it is cut."""
         if name in self.relays:
-            return self.call_directly(self.relays[name], "forward", [name, method, params])
-        return self.call_directly(name, method, params)
+            through, receiver = self.relays[name]
+            wrapped = self._order.wrap(receiver, method, params)
+            return self.call_directly(through, "forward", [name, NUMBERED_CALL, wrapped])
+        control = self._control(name)
+        if control is None or control.remote is None or control.level < NUMBERED_CALLS:
+            return self.call_directly(name, method, params)
+        wrapped = self._order.wrap(ProcessStamp.of(control.remote), method, params)
+        return self.call_directly(name, NUMBERED_CALL, wrapped)
+
+    def level_for_calls(self, name: NodeName) -> Level:
+        """A level that the process supports which a call to `name` would reach now."""
+        control = self._control(name)
+        return NUMBERED_CALLS if name in self.relays else control.level if control is not None else FIRST
+
+    def _control(self, name: NodeName) -> PeerProtocol | None:
+        return self._links[name][0].protocol_now if name in self._links else None
 
     def call_directly(self, name: NodeName, method: str, params: Any) -> Deferred[Any]:
-        """Call another node on its own link, so that no third node sees the call."""
+        """Call another node on its own link, so that no third node sees the call. The connection keeps the order of such calls."""
         if name not in self._links:
             return fail(PeerGone(f"{name} is not known"))
         return self._links[name][0].calls.call(method, params)
@@ -335,6 +361,11 @@ class Peers:
         return self._links.get(name)
 
     def call_received(self, protocol: PeerProtocol, call: dict[str, Any]) -> None:
+        def execute() -> Deferred[Any]:
+            if call["method"] == NUMBERED_CALL:
+                call["method"], call["params"] = self._order.unwrap(call["params"])
+            return self.on_call(call["method"], call["params"])
+
         def answer(body: dict[str, Any]) -> None:
             if protocol.open:
                 protocol.send_json(b"A", {"id": call["id"], **body})
@@ -346,7 +377,7 @@ class Peers:
             answer({"error": str(failure.value)})
 
         # Immediate failures also become responses: an exception here would close the link and stop its heartbeats.
-        outcome: Deferred[Any] = maybeDeferred(self.on_call, call["method"], call["params"])
+        outcome: Deferred[Any] = maybeDeferred(execute)
         outcome.addCallbacks(lambda result: answer({"result": result}), failed)
 
     def stop(self) -> None:
@@ -383,13 +414,7 @@ def newest(hello: Hello, connections: Iterable[GreetedConnection]) -> Hello:
         and other["node"] == hello["node"]
         and other.get("run") == hello.get("run")
     ]
-    return max([hello, *known], key=_number)
-
-
-def _number(hello: Hello) -> int:
-    """A hello's sequence number; 0 for earlier versions, which send none."""
-    said = hello.get("said", 0)
-    return said if isinstance(said, int) else 0
+    return max([hello, *known], key=lambda each: ProcessStamp.of(each).number)
 
 
 MAX_FRAME = 256 << 20
@@ -427,6 +452,7 @@ class PeerProtocol(FramedProtocol):
         self.link = link
         """Set on the dialling side."""
         self.remote: Hello | None = None
+        self._sent_hello: Hello | None = None
         self.level = FIRST
         """The highest level that the other side knows (`nebula.levels`)."""
         self._sender: Voter | None = None
@@ -453,7 +479,16 @@ class PeerProtocol(FramedProtocol):
 
     def _greet(self) -> None:
         if self.link is not None:
-            self.send_json(b"H", self.peers.hello())
+            self._send_hello(self.peers.hello())
+
+    def _send_hello(self, hello: Hello) -> None:
+        self._sent_hello = hello
+        self.send_json(b"H", hello)
+
+    def update_hello(self, hello: Hello) -> None:
+        """Send `hello`, unless it differs only by its number from the last one that was sent on this connection."""
+        if self._sent_hello is None or {**self._sent_hello, "said": hello["said"]} != hello:
+            self._send_hello(hello)
 
     def _silent(self) -> None:
         """Abort a connection that sent no hello in time."""
@@ -524,7 +559,7 @@ class PeerProtocol(FramedProtocol):
         self._over(self._deadline)
         self._frames.max, self._frames.max_buffer_bytes = MAX_FRAME, MAX_PREALLOCATED_BYTES
         if self.link is None:
-            self.send_json(b"H", self.peers.hello())
+            self._send_hello(self.peers.hello())
         else:
             self.link.greeted(self, hello)
             if self.peers.trust is not None:

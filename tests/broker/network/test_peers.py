@@ -49,6 +49,7 @@ class Answerless:
     """A connection whose other side reads, and says nothing."""
 
     pending_bytes = 0
+    remote = None
 
     def __init__(self) -> None:
         self.sent: list[Any] = []

@@ -47,7 +47,7 @@ from tests.simulator.clock import SimulatedClock
 from tests.simulator.cluster.machine import EPOCH_S, Machine, Process
 from tests.simulator.cluster.member import DATA, Member
 from tests.simulator.cluster.network import SimulatedNetwork
-from tests.simulator.cluster.settled import differing, unsettled
+from tests.simulator.cluster.settled import differing, outdated_hellos, unsettled
 from tests.simulator.cluster.users import LastReader
 from tests.simulator.invariants import ClusterInvariants, SimulationFailed
 from tests.simulator.journal import is_journaled
@@ -69,6 +69,8 @@ SNAPSHOT_BYTES = 600
 """So small that the controller takes a snapshot after a few commands."""
 CONDITIONS_EVERY = 7
 """Events between two checks of all replicas' conditions."""
+HELLOS_S = 3.0
+"""Seconds within which every change of a hello has reached the peers."""
 CALM_S = 90.0
 """Seconds that a cluster without faults has to settle, and clients to get their answers."""
 
@@ -237,7 +239,7 @@ class SimulatedCluster:
 
     def explain(self) -> str:
         """What else is to be said if something does not happen."""
-        return unsettled(self)
+        return unsettled(self) or outdated_hellos(self)
 
     def _story(self) -> str:
         return "\n".join([f"seed {self.seed} {self.failure}", "What happened last:", *self._notes])
@@ -249,6 +251,7 @@ class SimulatedCluster:
         self.wait("everything is read back", lambda: not last.works, every=10)
         # Leaderships may go back to their preferred nodes just now, and a new leader writes first.
         self.wait("the replicas agree", lambda: not unsettled(self), every=100)
+        self.wait("the hellos are current", lambda: not outdated_hellos(self), HELLOS_S)
         wrong = [f"{each.rule}: {each.where}: {each.what}" for each in self.history.judge()[:10]]
         if wrong or differing(self):
             self.fail("\n".join(wrong or [differing(self)]))

@@ -59,6 +59,19 @@ def _left_over(nodes: list[NebulaNode], state: ClusterState) -> str:
     return ""
 
 
+def outdated_hellos(cluster: SimulatedCluster) -> str:
+    """The fields of a node's hello that a connected peer has another value of (call rule 3)."""
+    nodes = {name: member.node for name, member in cluster.members.items() if member.node is not None}
+    current = {name: node.peers.hello() for name, node in nodes.items()}
+    return ", ".join(
+        f"{name} has an outdated {field!r} of {peer}"
+        for name, node in nodes.items()
+        for peer, known in node.peers.hellos().items()
+        for field, value in current.get(peer, {}).items()
+        if field != "said" and known[field] != value
+    )
+
+
 def awake(cluster: SimulatedCluster) -> str:
     """Return the partitions that are still ticked. In a cluster that is whole, all become steady."""
     nodes = [member.node for member in cluster.members.values() if member.node is not None]

@@ -144,7 +144,7 @@ class WholeWorld(SimulatedCluster):
         return f"{waiting} records and {busy}" if waiting or busy else ""
 
     def explain(self) -> str:
-        return f"{self._busy()} {unsettled(self)} {awake(self)}"
+        return f"{self._busy()} {super().explain()} {awake(self)}"
 
 
 class BusyWorld(WholeWorld):
