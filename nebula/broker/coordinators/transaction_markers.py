@@ -113,7 +113,7 @@ class MarkerSender:
                 continue
             if not ending.left:
                 self._complete(ending)
-            for tp in ending.left - ending.flying:
+            for tp in sorted(ending.left - ending.flying):  # a simulated run must not depend on hashes
                 leader, terms[tp] = self._leader(tp)
                 if leader is None:
                     missing.append((ending, tp))

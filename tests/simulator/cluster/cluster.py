@@ -10,6 +10,7 @@
 
 from __future__ import annotations
 
+import gc
 import hashlib
 import random
 import sys
@@ -99,6 +100,7 @@ class SimulatedCluster:
         self._event: FrameType | None = None
         self._stacks: list[Stack] = []
         """The event that was at work at the latest interruption, and what it did at each."""
+        self._is_collecting = False
         self.trace = hashlib.sha256()
         self._notes: deque[str] = deque(maxlen=REMEMBERED)
         self._invariants = defaultdict[GroupID, ClusterInvariants](ClusterInvariants)
@@ -160,6 +162,8 @@ class SimulatedCluster:
                 if threading.current_thread() is threading.main_thread() and sys.gettrace() is None:
                     interrupt(self._interrupted)
                     patched.callback(interrupt, None)
+                    gc.callbacks.append(self._collecting)
+                    patched.callback(gc.callbacks.remove, self._collecting)
                 yield
         except SimulationFailed:
             raise
@@ -170,11 +174,17 @@ class SimulatedCluster:
             globalLogPublisher.removeObserver(observer)
             random.setstate(kept)
 
+    def _collecting(self, phase: str, _counts: dict[str, int]) -> None:
+        self._is_collecting = phase == "start"
+
     def _interrupted(self, _number: int, frame: FrameType | None) -> None:
         """The process has computed for another 10 ms. An event of a node that is met at work too often is a long turn.
 
-        Meetings are counted, not time: a pause of the machine, or of the collector, is one meeting however long it lasts.
+        Meetings are counted, not time: a pause of the machine is one meeting however long it lasts. The collector is not counted,
+        because it runs the finalizers of earlier worlds' coroutines.
         """
+        if self._is_collecting:
+            return
         event = frame
         while event is not None and event.f_code is not Process._run.__code__:
             if event.f_code is SimulatedCluster._check.__code__ or "importlib" in event.f_code.co_filename:
