@@ -14,7 +14,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import NamedTuple
 
-from nebula.levels import FIFTH, FIRST, FOURTH, SECOND, THIRD, Level
+from nebula.levels import FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, Level
 from nebula.testing.processes import ClusterFailed, ProcessCluster
 
 ROOT = Path(__file__).resolve().parent.parent.parent
@@ -42,6 +42,7 @@ RELEASES = (
     Release("ba3bc095", THIRD),
     Release("0c14fc6f", FOURTH),
     Release("31015ad4", FIFTH),
+    Release("9f7c0977", SIXTH),
 )
 
 

@@ -22,10 +22,13 @@ from longtests.upgrades import surface
 from longtests.upgrades.releases import RELEASES, ROOT, Release, run
 from longtests.upgrades.values.steps import STARTS_A_BROKER
 from nebula import client
+from nebula.levels import FIFTH, NEWEST, SECOND
 from nebula.testing import Broker
 
 CONSTRUCTOR = "only the node calls this constructor, with its internal parts; the upgrade notes say so"
-CHANGED = {
+CHANGED: dict[str, str] = {}
+"""Facts that are not as in 0.4.0, as patterns, and why no program is harmed or which wrong result was corrected."""
+CHANGED_UNTIL_FIFTH = {
     "*Client(brokers): default": "None stands for the same address",
     "*.Subscription.c*(timeout): default": "None is the client's timeout, 30 s by default; leaving takes 6 s at most in any case",
     "*.Subscription.poll: argument ?": "releases have had both orders, and both are taken",
@@ -38,7 +41,7 @@ CHANGED = {
     "*.NodeServer(runs)*": CONSTRUCTOR,
     "*.NodeServer(log_in): default": "None stands for no authentication, as the former default did",
 }
-"""Facts that are not as in a release, as patterns, and why no program is harmed or which wrong result was corrected."""
+"""The same for facts of 0.3.0 and earlier releases. These patterns excuse no difference from a later release."""
 HELPERS = {
     "NebulaNode": "caught_up wall_ms",
     "RaftNode": "outlive",
@@ -65,6 +68,8 @@ CHANGED_EARLY = {
     "NEB-3015*": "commands no longer use a node's HTTP port, so the error cannot occur",
 }
 """The same for facts that only the first two releases had: they were gone before the third."""
+EXCUSES = ((NEWEST, CHANGED), (FIFTH, CHANGED_UNTIL_FIFTH), (SECOND, CHANGED_EARLY))
+"""Each table, and the level of the last release to which it applies."""
 
 
 def surface_of(release: Release | None) -> dict[str, Any]:
@@ -106,17 +111,16 @@ class SurfaceTests(SynchronousTestCase):
     def test_all_that_is_public(self) -> None:
         """If this failed, a program or script of an earlier release would stop, or do something else, after an upgrade."""
         today, *released = (each["facts"] for each in surfaces())
-        found = {key: text for old in released for key, text in differences(old, today).items()}
-        recent = {key for old in released[2:] for key in differences(old, today)}
-        unexplained = [
-            f"{key} {text}"
-            for key, text in found.items()
-            if not any(fnmatchcase(key, each) for each in (CHANGED if key in recent else CHANGED | CHANGED_EARLY))
-        ]
-        self.assertEqual("\n".join(unexplained), "")
-        self.assertEqual(
-            [each for each in CHANGED | CHANGED_EARLY if not any(fnmatchcase(key, each) for key in found)], []
-        )
+        unexplained, used = {}, set()
+        for release, old in zip(RELEASES, released, strict=True):
+            patterns = [pattern for until, table in EXCUSES if release.level <= until for pattern in table]
+            for key, text in differences(old, today).items():
+                matching = {each for each in patterns if fnmatchcase(key, each)}
+                used |= matching
+                if not matching:
+                    unexplained[key] = f"{key} {text} (release {release.commit})"
+        self.assertEqual("\n".join(unexplained.values()), "")
+        self.assertEqual([each for _until, table in EXCUSES for each in table if each not in used], [])
         self.assertGreater(min(map(len, released[1:])), 3000)
         for facts in released:
             self.assertEqual(set(surface.ARCHITECTURE) - {key.rpartition(".")[2] for key in facts}, set())

@@ -11,8 +11,7 @@ from longtests.upgrades.releases import RELEASES, Release
 from longtests.upgrades.values.comparison import differences, matches
 from longtests.upgrades.values.expected import CONFLICTS, CORRECTIONS
 from longtests.upgrades.values.runs import RunPair, run_pair
-from longtests.upgrades.values.steps import FILLING, OBSERVING
-from nebula.levels import NEWEST
+from nebula.levels import FIRST, NEWEST
 
 EXPECTED = (*CORRECTIONS, *CONFLICTS)
 pair_of = cache(run_pair)
@@ -47,14 +46,21 @@ class ValueTests(SynchronousTestCase):
         self.assertGreater(len(pair_of(release).released), 50)
 
     def test_all_entries_are_used(self) -> None:
-        """If this failed, a step would be compared with no release, or a correction would excuse more than was wrong."""
+        """If this failed, a step would not be compared with the latest release, or a correction would excuse more than was wrong."""
         with ThreadPoolExecutor(3) as pool:  # this test is the first, and the runs often wait
-            errors = [pair.unsupported for pair in pool.map(pair_of, RELEASES[::-1])]
-        titles = [step.title for step in (*FILLING, *OBSERVING) if step.since < NEWEST]
-        self.assertEqual({title: errors[0][title] for title in titles if all(title in each for each in errors)}, {})
+            latest, *_earlier = pool.map(pair_of, RELEASES[::-1])
+        self.assertEqual(latest.unsupported, {})
         paths = {release.level: found_differences(pair_of(release)) for release in RELEASES}
         unused = [each for each in EXPECTED if not any(matches(path, [each.pattern]) for path in paths[each.until])]
         self.assertEqual(unused, [])
+
+    def test_every_release_is_listed(self) -> None:
+        """If this failed, a new level would be in development while no test compares the checkout with the latest release."""
+        self.assertEqual([release.level for release in RELEASES if release.level < NEWEST], list(range(FIRST, NEWEST)))
+
+    def test_sixth_release(self) -> None:
+        """If this failed, a script or program would get other results after an upgrade from 0.4.0."""
+        self.compare(RELEASES[5])
 
     def test_fifth_release(self) -> None:
         """If this failed, a script or program would get other results after an upgrade from 0.3.0."""

@@ -39,7 +39,7 @@ CONFLICTS = [
 WORDING = (
     *(f"nebula errors* > {field}" for field in ("what", "do")),
     "nebula config * > meaning",
-    "records of * > origin > dead.error",
+    *(f"records of * > origin > {header}" for header in ("dead.error", "dead.traceback")),
     "curl -s 127.0.0.1:8001/api/may* > output > text",
     *(f"curl * > output > {field}" for field in ("message", "messages", "why", "error > text", "error > todo")),
     "curl -s 127.0.0.1:8001/healthz > output",
@@ -61,5 +61,7 @@ VARIABLE = (
     "nebula topic list -o json > output > _schemas",  # `nebula upgrade` may append to it
     "records of bench",  # an example's random bytes
     "records of checkouts > * > headers",  # the manual's example of tracing has random trace ids
+    "records of celery.celery",  # the manual's tasks have random IDs, and one is due after five seconds
+    "block 4 of docs/schedules.md > output > 1",  # a due time that is an hour after the run
 )
 """Values that depend on the moment or on the release. Only their fields and types are compared."""

@@ -22,6 +22,7 @@ from nebula.levels import FIFTH
 from nebula.ports import Ports
 from nebula.records.json_text import members
 from nebula.records.lines import as_text
+from nebula.records.schedules import DELIVERY_ID
 from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.testing.processes import eventually
 
@@ -127,7 +128,10 @@ def stored(client: NebulaClient) -> Observations:
                 {
                     "place": [each.partition, each.offset], "timestamp": each.timestamp, "key": as_text(each.key),
                     "value": as_text(each.value),
-                    "headers": [[name, as_text(value)] for name, value in each.headers if not name.startswith("dead.")],
+                    "headers": [
+                        [name, "random" if name == DELIVERY_ID else as_text(value)]
+                        for name, value in each.headers if not name.startswith("dead.")
+                    ],
                     "origin": {name: as_text(value) for name, value in each.headers if name.startswith("dead.")},
                 }
                 for each in rows
@@ -182,12 +186,12 @@ def titles(steps: list[Step]) -> list[str]:
 
 
 def run_pair(release: Release) -> RunPair:
-    own = [step for step in OBSERVING if step.since <= release.level]
+    filling, own = ([step for step in each if step.since <= release.level] for each in (FILLING, OBSERVING))
     steps = [*own, *of_manual(release)]
     node = GateNode(release)
     try:
         node.run_with(release)
-        filled = zip(FILLING, node.play(FILLING), strict=True)
+        filled = zip(filling, node.play(filling), strict=True)
         unsupported = {step.title: str(each) for step, each in filled if observation(step, each)["status"]}
         node.keep_data()
         node.run_with(release)
@@ -204,6 +208,11 @@ def run_pair(release: Release) -> RunPair:
         [upgraded] = node.play([Step("nebula upgrade --yes")])
         assert upgraded["status"] == 0, upgraded
         results, today = node.observe(list(supported.values()))
+        for (
+            title
+        ) in released:  # an unsupported step may leave a group without offsets, and the checkout does not run it
+            if title.startswith("offsets of "):
+                today.setdefault(title, [])
         for (title, step), result in zip(supported.items(), results, strict=True):
             today[title] = observation(step, result) | {"standard error": result["err"][-600:]}
     finally:

@@ -1,7 +1,7 @@
 """The commands, requests and programs that the gate runs, with the ports of the manual.
 
-A step is compared with each release under which it ends with its `status`. Some release must support it, so set `since` to NEWEST for a
-new feature. Give a step that writes its own topic, so that other steps do not depend on its support.
+A step is compared with each release under which it ends with its `status`. The latest release must support it, so set `since` to the
+level in development for a new feature. Give a step that writes its own topic, so that other steps do not depend on its support.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from longtests.docs.manual import blocks, commands
 from longtests.upgrades.releases import Release
-from nebula.levels import FIRST, FOURTH, SECOND, Level
+from nebula.levels import FIRST, FOURTH, SECOND, SIXTH, Level
 
 
 class Step(NamedTuple):
@@ -31,7 +31,7 @@ class Step(NamedTuple):
     older_consume: dict[str, Any] | None = None
     """The arguments of `consume` with the same purpose."""
     since: Level = FIRST
-    """The level of the first release that supports the step, if an earlier one would end with the same status."""
+    """The level of the first release that supports the step. Earlier releases do not run it."""
 
     @property
     def title(self) -> str:
@@ -83,6 +83,10 @@ message Event { int64 id = 1; google.protobuf.Struct s = 2; google.protobuf.Time
 POINT = 'syntax = "proto3"; message Point { int32 x = 1; string name = 2; repeated double path = 3; }'
 USER = {"type": "object", "properties": {"name": {"type": "string"}}}
 COMMITS = {"commit_on_close": True}
+CELERY = """
+import datetime, celery, nebula.celery
+app = celery.Celery(broker="nebula://127.0.0.1:7001/shop")
+"""
 
 FILLING = [
     program("fill the topics", r"""
@@ -124,6 +128,36 @@ with client.consume("orders", group="workers", protocol="share", timeout=60) as 
     register(":.dc1:pets-value", PET),
     send("PUT", "/config", {"compatibility": "FULL"}),
     send("PUT", "/config/users-value", {"compatibility": "NONE"}),
+    program("schedule records", """
+for topic in ("later", "cancelled", "due"):
+    client.create_topic(topic, 2)
+client.publish("later", "k", "first", at=4000000000, schedule_id="replaced")
+client.publish("later", "k", "second", at=4000000001.5, schedule_id="replaced", headers={"h": "v"}, partition=1)
+client.publish("later", None, None, at=4000000002, schedule_id="tombstone")
+client.publish("later", "k", "never", at=4000000003, schedule_id="cancelled")
+client.cancel_schedule("later", "cancelled")
+for name in "abc":
+    client.publish("cancelled", "k", "v", at=4000000000, schedule_id=name)
+client.publish("due", "k", "v", at=1700000000, schedule_id="delivered", headers={"h": "v"})
+next(client.consume("due", timeout=60))
+""", since=SIXTH),
+    program("stop a worker behind finished records", """
+import threading
+client.create_topic("chores", 1)
+client.publish_many("chores", [(key, "v") for key in "abcd"])
+started = threading.Barrier(4, timeout=60)
+def handle(record):
+    started.wait()
+    1 / (record.offset % 2)
+try:
+    client.run(handle, "chores", group="cleaners", concurrency=4, errors=())
+except ZeroDivisionError:
+    pass
+""", since=SIXTH),
+    program("send Celery tasks", CELERY + """
+app.send_task("add", (1, 2), {"unit": "é"}, task_id="now")
+app.send_task("add", (3, 4), task_id="later", eta=datetime.datetime(2096, 1, 2, tzinfo=datetime.UTC))
+""", since=SIXTH),
 ]  # fmt: skip
 
 READING_COMMANDS = [
@@ -325,10 +359,68 @@ for call in (lambda: client.create_topic("orders", 1), lambda: client.offsets("n
     Step("python examples/consume.py --topic mixed --group once -n 1", older_consume=COMMITS),
 ]  # fmt: skip
 
-OBSERVING = [*READING_COMMANDS, *READING_REQUESTS, *WRITING]
+JOBS = [
+    *lines("""
+nebula schedule status -o json
+nebula schedule status later -o json
+nebula schedule list later -o json
+nebula schedule list later --limit 1 -o json
+nebula topic consume __schedules.later -e -J
+nebula topic describe __schedules.later -o json
+nebula schedule reconcile later
+nebula schedule cancel cancelled a c
+nebula topic consume __schedules.cancelled -e -J
+nebula schedule list shop.celery -o json
+nebula topic describe shop.celery -o json
+""", since=SIXTH),
+    Step("nebula schedule list nothing", status=1, since=SIXTH),
+    *(get(path, since=SIXTH) for path in ("/topics/later/schedules", "/api/schedules?q=later", "/api/schedules/later")),
+    send("POST", "/topics/cancelled/schedules?at=@4000000000&id=d&key=k&header=h=v", "posted", "text/plain", since=SIXTH),
+    send("DELETE", "/topics/cancelled/schedules?id=b", "", since=SIXTH),
+    send("POST", "/topics/cancelled/schedules", "no time", "text/plain", status=400, since=SIXTH),
+    Step("nebula topic consume __schedules.cancelled -e -s -2 -J", since=SIXTH),
+    program("list schedules", """
+(status,) = client.schedules("later")
+print(status.topic, status.state, status.pending, status.due, status.late_s, status.next_at, status.error)
+print([(each.id, each.at, each.offset) for each in status.next])
+""", since=SIXTH),
+    program("reuse the ID of a delivered schedule", """
+client.publish("due", "k", "again", at=1700000000, schedule_id="delivered")
+records = client.consume("due", timeout=60)
+print([next(records).value for _ in range(2)])
+""", since=SIXTH),
+    program("resume a worker", """
+import threading
+stop = threading.Event()
+def handle(record):
+    print(record.offset)
+    if record.key == b"last":
+        stop.set()
+client.publish("chores", "last", "v")
+client.run(handle, "chores", group="cleaners", order="partition", stop=stop)
+""", since=SIXTH),
+    program("retry in a worker", """
+import threading
+stop = threading.Event()
+def handle(record):
+    print(record.value)
+    if record.value == b"last":
+        return stop.set()
+    raise {b"invalid": ValueError, b"failing": OSError}[record.value]
+client.publish_many("attempts", [("k", "invalid"), ("k", "failing"), ("k", "last")])
+client.run(handle, "attempts", group="triers", pause=0.01, stop=stop)
+""", since=SIXTH),
+    program("receive a Celery task", CELERY + """
+with app.connection() as connection, connection.SimpleQueue(app.amqp.queues["celery"]) as queue:
+    task = queue.get(timeout=60)
+    print(task.headers["task"], task.headers["id"], task.payload, task.content_type, task.delivery_info)
+""", since=SIXTH),
+]  # fmt: skip
+
+OBSERVING = [*READING_COMMANDS, *READING_REQUESTS, *WRITING, *JOBS]
 
 ON_ONE_NODE = re.compile(
-    r"(.* \| )?(nebula (topic|group|schema|sql|quota|explain|backup (create|list) kept)"
+    r"(.* \| )?(nebula (topic|group|schedule|schema|sql|quota|explain|backup (create|list) kept)"
     r"|python examples/(publish|consume|leader|bench_publish)|curl .*:8001/topics)"
     r"|(echo|printf) [^|]* > \S+$"
 )
