@@ -12,7 +12,7 @@ from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.making import BackupWriter
 from nebula.backup.places import place_at
 from nebula.client import NebulaClient
-from nebula.levels import THIRD
+from nebula.levels import FIFTH, THIRD
 from nebula.testing import Broker
 from nebula.testing.processes import START_S, ClusterFailed, ProcessCluster, eventually
 from tests.backup.test_backup import records
@@ -146,19 +146,28 @@ class UpgradeTests(RecoveryCase):
         page = f"http://127.0.0.1:{cluster.port(name) + 3000}/readyz"
         eventually("readiness", lambda: self.terminal.run(["curl", "-s", page], any_exit=True) == "ready\n", START_S)
 
-    def test_upgrade_and_roll_back(self) -> None:
-        """If this failed, the manual's steps would lose records, or `doctor` would be wrong about an upgrade or after its way back."""
-        previous = RELEASES[-1]
+    def upgrade_one_and_roll_back(self, previous: Release) -> MixedCluster:
+        """Start a cluster of a release, upgrade its first node, and roll that node back."""
         cluster = self.enterContext(MixedCluster(previous))
         self.bootstrap = self.terminal.environ["NEBULA_BROKERS"] = cluster.bootstrap
         self.fill()
-        after_first, after_last = steps("upgrades.md", "Rolling upgrades and rollback")
-        (_doctor, unfinished), (finalize, finalized) = commands(after_last)
+        after_first, _after_last = steps("upgrades.md", "Rolling upgrades and rollback")
         self.change(cluster, "n1", None)
         self.observe(after_first)
         self.publish()
         self.change(cluster, "n1", previous)
         self.assert_recovered(2)
+        return cluster
+
+    def test_roll_back_to_nodes_without_status(self) -> None:
+        """If this failed, `doctor` would be wrong about nodes of 0.3.0, which do not report their fitness."""
+        self.upgrade_one_and_roll_back(next(each for each in RELEASES if each.level == FIFTH))
+
+    def test_upgrade_and_roll_back(self) -> None:
+        """If this failed, the manual's steps would lose records, or `doctor` would be wrong about an upgrade or after its way back."""
+        cluster = self.upgrade_one_and_roll_back(RELEASES[-1])
+        _after_first, after_last = steps("upgrades.md", "Rolling upgrades and rollback")
+        (_doctor, unfinished), (finalize, finalized) = commands(after_last)
         for name in cluster.names:
             self.change(cluster, name, None)
         self.assert_doctor(*unfinished)

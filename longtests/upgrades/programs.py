@@ -95,6 +95,20 @@ with NebulaClient.at(brokers, user=user, password=password, ssl_context=context,
 """
 """Users, rights and quotas, made by the administrator in the words of the second release's client, which brought them."""
 
+SCHEDULE = """
+import sys
+from nebula.client import NebulaClient
+
+brokers, topic = sys.argv[1:]
+with NebulaClient(brokers, timeout=120, delivery_timeout=120) as client:
+    client.create_topic(topic, 2, 3)
+    client.publish(topic, "k", "-1", at=3e9, schedule_id="distant")
+    client.publish(topic, "k", "-2", at=4e9, schedule_id="distant")
+    client.publish(topic, "k", "-3", at=4e9, schedule_id="cancelled")
+    client.cancel_schedule(topic, "cancelled")
+"""
+"""A topic with a replaced schedule that stays pending, and a cancelled one. It needs the client of 0.4.0 or later."""
+
 LOAD = """
 import json, ssl, sys, threading
 from nebula.client import NebulaClient

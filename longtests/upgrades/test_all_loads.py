@@ -1,28 +1,33 @@
-"""Three nodes of 0.3.0 are upgraded while transactions, a share group, a tiered topic and a mirror are all in use."""
+"""Three nodes are upgraded while transactions, a share group, a tiered topic, a mirror and, from 0.4.0 on, schedules are all in use."""
 
 from __future__ import annotations
 
 import contextlib
+import json
+import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from datetime import timedelta
 from pathlib import Path
 
 from longtests.process.test_storms import SCRIPT
 from longtests.s3_server import shared_server
-from longtests.upgrades.releases import RELEASES, MixedCluster, run
+from longtests.upgrades.programs import SCHEDULE
+from longtests.upgrades.releases import RELEASES, MixedCluster, Release, run
 from longtests.upgrades.test_tiers import TIERED
 from longtests.upgrades.upgrade_case import LONG_S, UpgradeCase
 from nebula import NebulaClient
 from nebula.errors import TransactionAborted
-from nebula.levels import TIERS
+from nebula.levels import SCHEDULES, TIERS
+from nebula.storage.layout import NodeLayout
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import records
 from tests.cli.running import nebula
 
-RELEASE = next(each for each in RELEASES if each.level == TIERS)
 TOPICS = ("payments", "jobs", "clicks", "mirrored")
+SCHEDULED = "reminders"
 
 
 class Abort(Exception):
@@ -30,20 +35,20 @@ class Abort(Exception):
 
 
 class Loads:
-    """For each of `TOPICS`, a thread that publishes the numbers from 0 on; and a worker of the share group."""
+    """For each of `TOPICS`, a thread that publishes the numbers from 0 on; a worker of the share group; and optionally schedules."""
 
-    def __init__(self, brokers: str, source: str, stack: contextlib.ExitStack) -> None:
+    def __init__(self, brokers: str, source: str, stack: contextlib.ExitStack, schedules: bool) -> None:
         def client(address: str, transactional_id: str | None = None) -> NebulaClient:
             return stack.enter_context(
                 NebulaClient(address, timeout=LONG_S, delivery_timeout=LONG_S, transactional_id=transactional_id)
             )
 
-        self.sent = dict.fromkeys(TOPICS, 0)
+        self.sent = dict.fromkeys((*TOPICS, SCHEDULED) if schedules else TOPICS, 0)
         self.worked: set[int] = set()
         self._stopping, self._closing = threading.Event(), threading.Event()
         self._transactional = client(brokers, "payer")
         plain, remote, worker = client(brokers), client(source), client(brokers)
-        pool = stack.enter_context(ThreadPoolExecutor(len(TOPICS) + 1))
+        pool = stack.enter_context(ThreadPoolExecutor(len(self.sent) + 1))
         stack.callback(self._stopping.set)
         stack.callback(self._closing.set)
         self._producers: list[Future[None]] = [
@@ -52,6 +57,11 @@ class Loads:
             pool.submit(self._repeat, "clicks", lambda number: plain.publish("clicks", number, number)),
             pool.submit(self._repeat, "mirrored", lambda number: remote.publish("mirrored", number, number)),
         ]
+        if schedules:
+            delay = timedelta(seconds=2)  # so that some are pending at each restart
+            self._producers.append(
+                pool.submit(self._repeat, SCHEDULED, lambda number: plain.publish(SCHEDULED, number, number, at=delay))
+            )
         self._worker = pool.submit(self._work, worker)
 
     def _repeat(self, topic: str, publish: Callable[[str], object]) -> None:
@@ -84,7 +94,7 @@ class Loads:
         sent, worked = dict(self.sent), len(self.worked)
         self._wait(
             "every load has made progress",
-            lambda: len(self.worked) > worked and all(self.sent[topic] > sent[topic] + 2 for topic in TOPICS),
+            lambda: len(self.worked) > worked and all(self.sent[topic] > sent[topic] + 2 for topic in sent),
         )
 
     def stop(self) -> None:
@@ -98,13 +108,14 @@ class Loads:
 
 
 class AllLoadsTests(UpgradeCase):
-    def setUp(self) -> None:
+    def start(self, release: Release) -> None:
+        """Start a cluster of a release, with the topics and the mirror."""
         server = shared_server()
         self.source = self.enterContext(Broker())
         self.source.client().create_topic("mirrored", 2, 1)
-        self.cluster = MixedCluster(RELEASE)
+        self.cluster = MixedCluster(release)
         sources = Path(self.cluster.directory, "sources.toml")
-        sources.write_text(f'[old]\nbrokers = "{self.source.bootstrap}"\n')
+        sources.write_text("".join(f'[{name}]\nbrokers = "{self.source.bootstrap}"\n' for name in ("old", "former")))
         self.cluster.add_settings({"TIER": server.new_url(), "TIER_KEYS_FILE": server.keys_file})
         self.cluster.add_settings({"RETENTION_CHECK": "0.5", "SOURCES_FILE": str(sources)})
         self.enterContext(self.cluster)
@@ -112,39 +123,110 @@ class AllLoadsTests(UpgradeCase):
         self.admin.create_topic("payments", 2, 3)
         self.admin.create_topic("jobs", 2, 3)
         self.admin.create_topic("clicks", 1, 3, TIERED | {"nebula.tier.upload.ms": "1000", "segment.ms": "1000"})
-        run(RELEASE, SCRIPT, "mirror", "create", "old", "-b", self.cluster.bootstrap)
+        self.backup = str(Path(self.cluster.directory, "kept"))
+        run(release, SCRIPT, "mirror", "create", "old", "--topics", "mirrored", "-b", self.cluster.bootstrap)
         eventually("the mirror has created its topic", lambda: "mirrored" in self.admin.topics(), LONG_S)
+
+    def local_start(self) -> int:
+        """The first offset of "clicks" on the disk of its leader, which is the only node that reports it."""
+        leader = self.admin.describe_topic("clicks", offsets=False).partitions[0].leader
+        return self.admin.report("tier/topics/clicks", node=leader)["partitions"][0]["local_start"] or 0
 
     def advance(self, loads: Loads) -> None:
         """Wait for progress of the clients, of the uploads and of the mirror."""
         loads.advance()
         clicks, mirrored = self.admin.offsets("clicks")[0][1], records(self.source.client(), "mirrored")
-        eventually(
-            "the latest clicks have left the disk",
-            lambda: (self.admin.report("tier/topics/clicks")["partitions"][0]["local_start"] or 0) >= clicks,
-            LONG_S,
-        )
+        eventually("the latest clicks have left the disk", lambda: self.local_start() >= clicks, LONG_S)
         eventually("the mirror has followed", lambda: records(self.admin, "mirrored").keys() >= mirrored.keys(), LONG_S)
 
-    def test_no_record_is_lost_or_repeated(self) -> None:
-        """If this failed, an upgrade would stop a feature that is in use, change its records, or make an older backup useless."""
-        backup = str(Path(self.cluster.directory, "kept"))
+    def back_up(self, release: Release) -> None:
+        """Make a backup with the command of a release, and remember the records that it must have."""
+        self.before = {topic: records(self.admin, topic) for topic in TOPICS}
+        run(release, SCRIPT, "backup", "create", self.backup, "-b", self.cluster.bootstrap)
+
+    def assert_records(self, loads: Loads) -> NebulaClient:
+        """Check the records, the mirror and the backup. Return a client of the broker that has the restored backup."""
+        self.until("no obstacle remains", "mirror", "verify", "old", "--records", "--accept", "producers")
+        new = self.enterContext(Broker())  # it has no sources file, so the restore reports that the mirror is left out
+        done = nebula("backup", "restore", self.backup, "-b", new.bootstrap, "-c", "remote.storage.enable=false")
+        for topic in TOPICS:
+            stored, restored = records(self.admin, topic), records(new.client(), topic)
+            self.assertEqual(sorted(int(row[1]) for row in stored.values()), list(range(loads.sent[topic])), topic)
+            self.assertEqual({place: stored[place] for place in restored}, restored, done)
+            self.assertEqual(self.before[topic].keys() - restored.keys(), set(), done)
+        return new.client()
+
+    def delivered(self, client: NebulaClient) -> list[int]:
+        """The delivered numbers, as soon as only the distant schedule of the program `SCHEDULE` is pending."""
+        eventually(
+            "the due schedules are delivered",
+            lambda: (
+                [(each.id, each.at.timestamp()) for each in client.schedules(SCHEDULED)[0].next] == [("distant", 4e9)]
+            ),
+            LONG_S,
+        )
+        return sorted(int(row[1]) for row in records(client, SCHEDULED).values())
+
+    def promote_a_mirror(self, release: Release) -> None:
+        """Let a release create and promote a second mirror."""
+        self.source.client().publish("moved", "k", "v")
+        run(release, SCRIPT, "mirror", "create", "former", "--topics", "moved", "-b", self.cluster.bootstrap)
+        eventually(
+            "the record is copied", lambda: "moved" in self.admin.topics() and records(self.admin, "moved"), LONG_S
+        )
+        run(release, SCRIPT, "mirror", "promote", "former", "--now", "-b", self.cluster.bootstrap)
+
+    def promotion(self) -> object:
+        """The state of that mirror, and the stored report of its promotion."""
+        status = json.loads(nebula("mirror", "status", "former", "-o", "json", "-b", self.cluster.bootstrap).out)
+        return status["state"], status["report"]
+
+    def change_after_crash(self, name: str, release: Release | None) -> None:
+        """Kill a node, and start another release that must replay its journal, and has only the second of its ballot files."""
+        self.cluster.kill(name)
+        layout = NodeLayout(self.cluster.data_dir(name))
+        self.assertTrue(os.path.exists(layout.journal_size))
+        os.remove(layout.ballots)
+        self.change(name, release)
+
+    def test_from_the_fifth_release(self) -> None:
+        """If this failed, an upgrade from 0.3.0 would stop a feature that is in use, change its records, or make a backup useless."""
+        release = next(each for each in RELEASES if each.level == TIERS)
+        self.start(release)
         with contextlib.ExitStack() as stack:
-            loads = Loads(self.cluster.bootstrap, self.source.bootstrap, stack)
+            loads = Loads(self.cluster.bootstrap, self.source.bootstrap, stack, schedules=False)
             self.advance(loads)
-            before = {topic: records(self.admin, topic) for topic in TOPICS}
-            run(RELEASE, SCRIPT, "backup", "create", backup, "-b", self.cluster.bootstrap)
+            self.back_up(release)
             for name in self.cluster.names:
                 self.change(name, None)
                 self.advance(loads)
             self.finish()
             self.advance(loads)
             loads.stop()
-        self.until("no obstacle remains", "mirror", "verify", "old", "--records", "--accept", "producers")
-        with Broker() as new:  # it has no sources file, so the restore reports that the mirror is left out
-            done = nebula("backup", "restore", backup, "-b", new.bootstrap, "-c", "remote.storage.enable=false")
-            for topic in TOPICS:
-                stored, restored = records(self.admin, topic), records(new.client(), topic)
-                self.assertEqual(sorted(int(row[1]) for row in stored.values()), list(range(loads.sent[topic])), topic)
-                self.assertEqual({place: stored[place] for place in restored}, restored, done)
-                self.assertEqual(before[topic].keys() - restored.keys(), set(), done)
+        self.assert_records(loads)
+
+    def test_from_the_sixth_release_and_back(self) -> None:
+        """If this failed, an upgrade from 0.4.0 or its rollback would lose or repeat records, schedules, votes or a mirror's state."""
+        release = next(each for each in RELEASES if each.level == SCHEDULES)
+        self.start(release)
+        self.source.client().reset_group("readers", "mirrored", 0)
+        run(release, SCHEDULE, self.cluster.bootstrap, SCHEDULED)
+        self.promote_a_mirror(release)
+        with contextlib.ExitStack() as stack:
+            loads = Loads(self.cluster.bootstrap, self.source.bootstrap, stack, schedules=True)
+            self.advance(loads)
+            scheduled = loads.sent[SCHEDULED]
+            self.back_up(release)
+            for following in (None, release):
+                for name in self.cluster.names:
+                    (self.change_after_crash if name == "n1" else self.change)(name, following)
+                    self.advance(loads)
+            for name in self.cluster.names:
+                self.change(name, None)
+            self.finish()
+            self.advance(loads)
+            loads.stop()
+        self.assertEqual(self.delivered(self.admin), list(range(loads.sent[SCHEDULED])))
+        self.assertEqual(self.promotion(), ("promoted", ["compared: nothing, because of --now"]))
+        restored = self.delivered(self.assert_records(loads))
+        self.assertEqual(restored, list(range(max(scheduled, len(restored)))))

@@ -75,3 +75,7 @@ class RollingTests(UpgradeCase):
     def test_from_the_fifth_release(self) -> None:
         """If this failed, a cluster of 0.3.0 could not be upgraded one node at a time."""
         self.upgrade(RELEASES[4])
+
+    def test_from_the_sixth_release(self) -> None:
+        """If this failed, a cluster of 0.4.0 could not be upgraded one node at a time."""
+        self.upgrade(RELEASES[5])

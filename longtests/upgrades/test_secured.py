@@ -11,7 +11,7 @@ from unittest import mock
 from scramp import ScramClient
 
 from longtests.upgrades.programs import ACCESS
-from longtests.upgrades.releases import RELEASES, MixedCluster, run
+from longtests.upgrades.releases import RELEASES, MixedCluster, Release, run
 from longtests.upgrades.upgrade_case import Load, UpgradeCase
 from nebula.client import NebulaClient
 from nebula.errors import NotAuthorised
@@ -36,10 +36,11 @@ class TokenClient(WireClient):
 
 
 class SecuredTests(UpgradeCase):
-    """From the second release, which brought security."""
+    """From the second release, which brought security, and from the latest one."""
 
-    def setUp(self) -> None:
-        self.cluster = cluster = MixedCluster(RELEASES[1], secured=True)
+    def start(self, release: Release) -> None:
+        """Start a secured cluster, and let commands authenticate as its administrator."""
+        self.cluster = cluster = MixedCluster(release, secured=True)
         self.addCleanup(cluster.close)
         cluster.start()
         self.admin = (*(cluster.login or ("", "")), cluster.trusted)
@@ -87,7 +88,16 @@ class SecuredTests(UpgradeCase):
 
     def test_from_the_second_release(self) -> None:
         """Broken: whoever has secured a cluster cannot upgrade it without a pause, or upgraded nodes let in whom they should not."""
-        release, cluster = RELEASES[1], self.cluster
+        self.upgrade(RELEASES[1])
+
+    def test_from_the_latest_release(self) -> None:
+        """If this failed, an upgrade from the latest release would break encrypted links, or change who has access."""
+        self.upgrade(RELEASES[-1])
+
+    def upgrade(self, release: Release) -> None:
+        """Upgrade one node and roll it back. Then upgrade all, and finalize."""
+        self.start(release)
+        cluster = self.cluster
         run(release, ACCESS, cluster.bootstrap, *self.admin)
         load = Load(release, cluster.bootstrap, "alice", ALICE, cluster.trusted)
         self.addCleanup(load.kill)
