@@ -119,7 +119,8 @@ class SurfaceTests(SynchronousTestCase):
                 used |= matching
                 if not matching:
                     unexplained[key] = f"{key} {text} (release {release.commit})"
-        self.assertEqual("\n".join(unexplained.values()), "")
+        if unexplained:
+            self.fail("\n".join(unexplained.values()))
         self.assertEqual([each for _until, table in EXCUSES for each in table if each not in used], [])
         self.assertGreater(min(map(len, released[1:])), 3000)
         for facts in released:
