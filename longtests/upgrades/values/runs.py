@@ -208,9 +208,8 @@ def run_pair(release: Release) -> RunPair:
         [upgraded] = node.play([Step("nebula upgrade --yes")])
         assert upgraded["status"] == 0, upgraded
         results, today = node.observe(list(supported.values()))
-        for (
-            title
-        ) in released:  # an unsupported step may leave a group without offsets, and the checkout does not run it
+        # An unsupported step may leave a group without offsets, and the checkout does not run it.
+        for title in released:
             if title.startswith("offsets of "):
                 today.setdefault(title, [])
         for (title, step), result in zip(supported.items(), results, strict=True):
