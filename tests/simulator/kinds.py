@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.simulator.cluster.damage import DamagedDisks
+from tests.simulator.cluster.handovers import HandoverComparison
 from tests.simulator.cluster.late_calls import LateCallWorld
 from tests.simulator.cluster.mirrors import MirrorWorld
 from tests.simulator.cluster.partial import PartialFailureWorld
@@ -63,6 +64,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "busy nodes with slow disks": lambda seed: BusyWorld(seed, sync_s=0.004),
     "busy nodes with overlapped syncs": lambda seed: BusyWorld(seed, latency_s=0.001),
     "partial failures": PartialFailureWorld,
+    "handovers": HandoverComparison,
     "damaged disks of whole nodes": DamagedDisks,
     "moves during a restore": RestoringWorld,
     "mirrors": MirrorWorld,
