@@ -8,9 +8,9 @@ from typing import NamedTuple, cast
 
 from attrs import define
 
+from nebula.broker.fitness.quorum import PartialFailures
 from nebula.broker.monitoring.partition_health import (
     ExpectedPartition,
-    PartialFailures,
     PartitionHealth,
     Totals,
     assess_health,

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
+from nebula.broker.fitness.quorum import NO_FAILURES, PartialFailures
 from nebula.broker.monitoring.report_types import ReplicaRow
 from nebula.broker.monitoring.types import PartitionState
 from nebula.cluster.topics import INTERNAL
@@ -25,28 +26,6 @@ class ExpectedPartition(NamedTuple):
     hosts: tuple[NodeName, ...]
     settled: bool = True
     min_isr: int = 1
-
-
-class PartialFailures(NamedTuple):
-    """The failures of running nodes that keep replicas from counting, even if they have all records."""
-
-    unwritable: frozenset[NodeName] = frozenset()
-    """The nodes whose disks are full or hung."""
-    cuts: frozenset[frozenset[NodeName]] = frozenset()
-    """The pairs of nodes that cannot exchange data."""
-    suspected_cuts: frozenset[frozenset[NodeName]] = frozenset()
-    """The pairs with an overdue probe. That raises no alarm yet, but no node is safe to stop if the rest would depend on such a pair."""
-    without_space: frozenset[NodeName] = frozenset()
-    """The nodes whose disks have no free space. They may still write to space that they have allocated, but not for long."""
-
-    def reached_by(self, leader: NodeName, names: Iterable[NodeName]) -> frozenset[NodeName]:
-        """The nodes among `names` that can store what `leader` sends."""
-        return frozenset(
-            name for name in names if name not in self.unwritable and frozenset((leader, name)) not in self.cuts
-        )
-
-
-NO_FAILURES = PartialFailures()
 
 
 class PartitionHealth(NamedTuple):
@@ -69,20 +48,16 @@ class PartitionHealth(NamedTuple):
     def has_quorum_without(self, names: Collection[NodeName]) -> bool:
         """Whether one of the other in-sync replicas could lead as many replicas as a write needs."""
         left = self.isr.difference(names)
-        reached = (
-            max((len(self.failures.reached_by(name, left)) for name in left), default=0)
-            if self.failures.cuts
-            else len(left)
-        )
-        return reached >= self.required
+        if self.failures.cuts:
+            return any(self.failures.has_quorum(name, left, self.required) for name in left)
+        return len(left) >= self.required
 
     def is_safe_without(self, names: Collection[NodeName]) -> bool:
         """Like `has_quorum_without`, if all suspected cuts are real and the disks without free space refuse the next write."""
         names = self.failures.without_space.union(names)
         if not self.failures.suspected_cuts:
             return self.has_quorum_without(names)
-        worst = self.failures._replace(cuts=self.failures.cuts | self.failures.suspected_cuts)
-        return self._replace(failures=worst).has_quorum_without(names)
+        return self._replace(failures=self.failures.at_worst()).has_quorum_without(names)
 
     @property
     def involved(self) -> frozenset[NodeName]:

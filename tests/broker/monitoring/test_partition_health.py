@@ -10,12 +10,12 @@ from typing import Any, cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.fitness.quorum import PartialFailures
 from nebula.broker.http.console.raft import letters
 from nebula.broker.monitoring.cluster_health import ClusterAssessment
 from nebula.broker.monitoring.health_checks import filling
 from nebula.broker.monitoring.partition_health import (
     ExpectedPartition,
-    PartialFailures,
     PartitionHealth,
     Totals,
     assess_health,
