@@ -236,6 +236,7 @@ class NebulaNode(MultiService):
             listeners=self.listeners,
             refuse_clients=lambda why: self.server.refuse_clients(why),
             on_cut=self.membership.announcements.announce_all,
+            election_timeout=self.settings.election_timeout,
         )
 
     def _serve_clients(self) -> None:

@@ -157,7 +157,7 @@ NEB-1309 NotLocal again
   what: The records are only in tiered storage, and the partition's leader cannot read them from the bucket now. Nothing is skipped.
   do: Try again. If the error continues, run `nebula doctor`, which reports a failing store and missing or corrupt objects.
 NEB-1320 NodeUnfit
-  what: A running node has failed a fitness check, such as a hung disk or a cut link. It hands its leaderships to fitter nodes.
+  what: A running node has failed a fitness check, such as a hung disk or a cut link. It hands its leaderships to fitter nodes, if it can.
   do: Run `nebula doctor`, which names the fault and the node. The node takes its leaderships back once it passes the check again.
 NEB-1401 GroupError
   what: The group coordinator rejected the request.

@@ -9,7 +9,9 @@ from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.fitness import checks
 from nebula.broker.fitness.checks import LINKS
+from nebula.broker.fitness.recent_cuts import HOLD_S
 from nebula.broker.http.console.console_users import caller
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.network import link_monitor
@@ -150,6 +152,17 @@ class LimitTests(SynchronousTestCase):
             self.assertEqual([failed(each) for each in scene.members.values()], 3 * [["disk_space"]])
             self.assertEqual((replica.serving, replica.term), (True, term))
 
+    def test_no_handover_to_an_unfit_node_that_could_be_elected(self) -> None:
+        """If this failed, nodes whose disks store votes but fail reads would pass leaderships around."""
+        with Scene() as scene:
+            topic = scene.create("t")
+            replica = scene.replica(scene.leader_of(topic).name, topic)
+            term, patch = replica.term, self.patch(checks, "MAX_REPAIRS", -1)
+            scene.run_for(5.0)
+            self.assertEqual([failed(each) for each in scene.members.values()], 3 * [["reads"]])
+            self.assertEqual((replica.serving, replica.term), (True, term))
+            patch.restore()
+
     def test_records_flow_without_a_controller(self) -> None:
         """If this failed, the loss of the controller's quorum would stop partitions that still have theirs."""
         with Scene() as scene:
@@ -207,7 +220,8 @@ class CutLinkTests(SynchronousTestCase):
                 self.assertIn("The network between n1 and n2 fails", one.node.fitness.failed[LINKS])
             scene.wait("the packet size is blamed", lambda: "large" in one.node.fitness.failed[LINKS], 10.0, every=20)
             network.small_packets.clear()
-            scene.wait("the link is trusted", lambda: not failed(one), 10.0, every=20)
+            scene.wait("the link is trusted", lambda: not one.node.fitness.links.cut, 10.0, every=20)
+            scene.wait("the hold ends", lambda: not failed(one), HOLD_S + 2.0, every=20)
 
     def test_the_packet_size_is_blamed_while_large_calls_block_the_control_connection(self) -> None:
         with PartialFailureWorld(1) as world:

@@ -97,12 +97,12 @@ class DataDirectory:
             sync_system=system.syncfs_from_now(path),
             duplicates=duplicates(system.allowed()),
             system=system,
-            is_disk_stalled=self._is_stalled,
+            is_disk_stalled=self.is_stalled,
             slow_syncs=self.slow_syncs,
         )
         """Sync rounds of the replicas' logs, and of the node's journal."""
         self.ballot_syncs = GroupCommit(
-            reactor, system=system, is_disk_stalled=self._is_stalled, slow_syncs=self.slow_syncs
+            reactor, system=system, is_disk_stalled=self.is_stalled, slow_syncs=self.slow_syncs
         )
         """Sync rounds of the journal of terms and votes."""
         self.background = FileWorker(reactor, failed, system)
@@ -114,7 +114,8 @@ class DataDirectory:
         """The age of the oldest unfinished sync; 0 if there is none."""
         return max(self.log_syncs.age_s, self.ballot_syncs.age_s, self._probe.age_s)
 
-    def _is_stalled(self) -> bool:
+    def is_stalled(self) -> bool:
+        """Whether the latest sync was slow, or an unfinished one is."""
         return self.sync_age_s >= STALLED_S or bool(self.slow_syncs.latest_s)
 
     def tick(self) -> None:

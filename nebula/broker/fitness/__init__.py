@@ -6,5 +6,7 @@ failed.
 - `checks`: the table of what a fit node has to show. Start here.
 - `client_ports`: finds client ports that a firewall blocks.
 - `handover`: moves leaderships to fitter nodes.
+- `quorum`: which replicas a leader can count on.
+- `recent_cuts`: the hold time of cut links.
 - `service`: observes this node once a second, applies the table, and reports the result.
 """

@@ -1,7 +1,7 @@
 """The fitness table. A node that fails a row hands over, fails /readyz, logs the reason, and reports it to `doctor`.
 
-Two limits hold for every row. A node hands over only to a fitter one (`handover.py`). And no row depends on the controller having a
-quorum, so records keep flowing without one.
+Two limits hold for every row. A node hands over only to a fitter one that can be elected (`handover.py`). And no row depends on the
+controller having a quorum, so records keep flowing without one.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ class Observations(NamedTuple):
     stalled: Sequence[str] = ()
     """The partitions led here that have committed nothing for `MAX_COMMIT_WAIT_S`, although a majority of their voters is fit."""
     cut_from: Sequence[NodeName] = ()
-    """The running peers with which this node cannot exchange data. A peer that has more such links is not listed: the fault is its own."""
+    """The running peers whose links to this node are cut, or recently were (`recent_cuts.py`). A peer that has more such links is not
+    listed: the fault is its own."""
     loses_large_packets: bool = False
     blocked_ports: Sequence[int] = ()
     """The client ports that the peers no longer reach."""
@@ -67,6 +68,8 @@ class FitnessCheck:
     """Whether the node should lead nothing. Otherwise it hands over only the groups that the fault affects."""
     is_persisting: bool = True
     """Whether the node's replicas still count towards a quorum while it fails this check."""
+    stops_writes: bool = False
+    """Whether clients cannot write to any partition that the node leads, so that a failed election would cost them no write."""
     refuses_clients: bool = False
     hold_s: float = 0.0
     """For how long the check keeps failing after the last finding, so that an intermittent fault does not move leaderships in a loop."""
@@ -130,7 +133,7 @@ def _client_ports(seen: Observations) -> str:
     return describe_blocked(seen.node, seen.blocked_ports) if seen.blocked_ports and seen.reaches_client_ports else ""
 
 
-DISK_SPACE = FitnessCheck(name="disk_space", finds=_disk_space, advice="", is_persisting=False)
+DISK_SPACE = FitnessCheck(name="disk_space", finds=_disk_space, advice="", is_persisting=False, stops_writes=True)
 SYNCS = FitnessCheck(
     name="syncs",
     finds=_syncs,
@@ -154,6 +157,7 @@ METADATA = FitnessCheck(
     name="metadata",
     finds=_metadata,
     advice="Check the disk of {node}, and its network links to the controller's leader.",
+    stops_writes=True,
     refuses_clients=True,
 )
 COMMITS = FitnessCheck(
@@ -172,6 +176,7 @@ CLIENT_PORTS = FitnessCheck(
     name="client_ports",
     finds=_client_ports,
     advice="Check the firewall rules for {node}: let clients and the other nodes connect to its client ports.",
+    stops_writes=True,
     hold_s=5.0,
 )
 CHECKS = {check.name: check for check in (DISK_SPACE, SYNCS, SLOW_SYNCS, READS, LINKS, CLIENT_PORTS, METADATA, COMMITS)}

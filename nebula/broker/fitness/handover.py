@@ -5,6 +5,9 @@
 2. A leadership moves only to a fitter voter that has all committed entries. If there is none, this node continues to lead.
 3. A transfer needs the heir to have every entry. If the entries do not arrive, the leader steps down for the heir instead.
 4. A preferred leader gets its leadership back only if it is at least as fit.
+5. A leadership moves, or returns, only to a voter that can be elected: it reaches a majority of the voters, and their disks work. While
+   this leader still accepts writes, a failed election would end them. So then a slow disk, a link with a missed probe or a recent cut, and
+   a follower that is behind do not count either. These show in a status seconds before a check fails.
 """
 
 from __future__ import annotations
@@ -13,9 +16,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import chain
 from typing import NamedTuple
 
+from nebula.broker.fitness.quorum import NO_FAILURES, PartialFailures
+from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.model import GroupID, NodeName, Position, Term, Voter
+from nebula.raft.leader import majority
 
 MAX_TRANSFERS = 100
 """Transfers begun in one tick. Each is an election."""
@@ -29,9 +35,12 @@ class ClusterFitness(NamedTuple):
     unfit: Collection[NodeName] = ()
     """The nodes that should lead nothing."""
     cuts: Mapping[NodeName, Collection[NodeName]] = {}
-    """For each node, the peers with which it cannot exchange data in both directions, or probably cannot."""
+    """For each node, the peers with which it cannot exchange data in both directions, probably cannot, or recently could not."""
     stalled: Collection[GroupID] = ()
     """The groups led here whose commits are stalled."""
+    failures: PartialFailures = NO_FAILURES
+    accepts_writes: bool = True
+    """Whether clients can write to the partitions led here. The controller's leader needs neither clients nor free disk space."""
 
     def count_cuts(self, node: NodeName, replica: Replica) -> int:
         """The number of the group's members from which `node` is cut off."""
@@ -57,9 +66,9 @@ class Handover:
         self._transfers: dict[GroupID, _Transfer] = {}
 
     def may_take_over(self, replica: Replica, voter: Voter) -> bool:
-        """Whether `voter` is at least as fit to lead the group as this node (rule 4)."""
+        """Whether `voter` is at least as fit to lead the group as this node, and can be elected (rules 4 and 5)."""
         fitness = self.fitness
-        if voter.node in fitness.unfit:
+        if voter.node in fitness.unfit or not self._is_electable(replica, voter):
             return False
         return fitness.count_cuts(voter.node, replica) <= fitness.count_cuts(self._me, replica)
 
@@ -94,7 +103,7 @@ class Handover:
             replica.members.step_down_for(heir)
 
     def _heir(self, replica: Replica) -> Voter | None:
-        """The fittest voter, if it is fitter than this node (rules 1 and 2)."""
+        """The fittest voter, if it is fitter than this node and can be elected (rules 1, 2 and 5)."""
         fitness, members = self.fitness, replica.members
         must_go = self._me in fitness.unfit or replica.group in fitness.stalled
         own_cuts = fitness.count_cuts(self._me, replica)
@@ -106,7 +115,23 @@ class Handover:
             and (must_go or fitness.count_cuts(voter.node, replica) < own_cuts)
             and self._is_reached(voter)
             and (members.has_caught_up(voter) or not replica.elected)
+            and self._is_electable(replica, voter)
         ]
         return max(
             fitter, key=lambda each: (-fitness.count_cuts(each.node, replica), members.progress(each)), default=None
         )
+
+    def _is_electable(self, replica: Replica, heir: Voter) -> bool:
+        """Whether `heir` can win an election, and then commit (rule 5; membership rule 5)."""
+        fitness, members = self.fitness, replica.members
+        is_working = fitness.accepts_writes or replica.group == CONTROLLER
+        may_be_behind = not (is_working and replica.elected)
+        running = [
+            voter.node
+            for voter in members.voters
+            if voter.node == self._me
+            or frozenset((self._me, voter.node)) in fitness.failures.cuts  # a link is cut only if its peer runs
+            or (self._is_reached(voter) and (may_be_behind or members.has_caught_up(voter)))
+        ]
+        failures = fitness.failures.at_worst() if is_working else fitness.failures
+        return failures.has_quorum(heir.node, running, majority(len(members.voters)))

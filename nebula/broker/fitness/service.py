@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from twisted.logger import Logger
 
@@ -24,6 +24,8 @@ from nebula.broker.fitness.checks import (
 )
 from nebula.broker.fitness.client_ports import ClientPorts
 from nebula.broker.fitness.handover import ClusterFitness, Handover
+from nebula.broker.fitness.quorum import Link, PartialFailures
+from nebula.broker.fitness.recent_cuts import RecentCuts
 from nebula.broker.network.link_monitor import LinkMonitor, NodeStatus
 from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
@@ -40,6 +42,8 @@ EVERY_S, HANDOVER_EVERY_S = 1.0, 0.1
 """Seconds between observations, and between batches of transfers."""
 MAX_STEP_S = 1.5
 """The most that one interval adds to a duration. If this process was paused, what it waits for may be unread in its buffers."""
+SYNCS_PER_ELECTION = 4
+"""An election waits for the candidate's ballot and then for a voter's, and each is synced to two files."""
 
 
 class NodeFitness:
@@ -59,6 +63,7 @@ class NodeFitness:
         listeners: Listeners,
         refuse_clients: Callable[[str], None],
         on_cut: Callable[[NodeName], None],
+        election_timeout: float,
     ) -> None:
         """`refuse_clients` gets the reason, or an empty string when it has ended. `on_cut` gets a node whose link was just cut."""
         self._cluster = cluster
@@ -70,7 +75,9 @@ class NodeFitness:
         self._clock = clock
         self._refuse_clients = refuse_clients
         self._on_cut = on_cut
+        self._election_timeout = election_timeout
         self._me = cluster.me.node
+        self._recent_cuts = RecentCuts()
         self.links = LinkMonitor(peers, self._status)
         self.client_ports = ClientPorts(self._me, peers, listeners)
         self.handover = Handover(host.replicas, host.presence.reached, clock.seconds)
@@ -108,7 +115,7 @@ class NodeFitness:
             yield self._me, describe_blocked(self._me, blocked), CLIENT_PORTS.advice.format(node=self._me)
         if SLOW_SYNCS not in self.failed and (seconds := self._slow_sync_s()):
             yield self._me, describe_slow(self._me, seconds), SLOW_SYNCS.advice.format(node=self._me)
-        cuts = self._cuts()
+        cuts = _peers_by_node(self._recent_cuts.links)
         for name, status in self.links.statuses.items():
             if status.link_fault and self._me in cuts.get(name, ()):
                 yield name, status.link_fault, LINKS.advice
@@ -117,6 +124,11 @@ class NodeFitness:
     def is_persisting(self) -> bool:
         """Whether this node's replicas count towards their quorums."""
         return all(check.is_persisting for check in self.failed)
+
+    @property
+    def suspected_peers(self) -> list[NodeName]:
+        """The peers whose links have an overdue probe, or were cut recently."""
+        return sorted(_peers_by_node(self._recent_cuts.links).get(self._me, set()).union(self.links.overdue))
 
     @property
     def is_disk_dead(self) -> bool:
@@ -137,7 +149,7 @@ class NodeFitness:
             self.links.cut,
             list(filter(self.links.passes_small_packets, self.links.cut)),
             self.failed.get(LINKS, ""),
-            bool(self._data.slow_syncs.latest_s),
+            self._data.is_stalled(),
         )
 
     def _slow_sync_s(self) -> float:
@@ -153,10 +165,12 @@ class NodeFitness:
         if not self._cluster.formed:
             return
         self.links.tick(name for name in self._cluster.state.nodes if name != self._me)
-        cuts = self._cuts()
+        cut_links, unanswered = self._links(lambda each: each.cut), self._links(lambda each: each.unanswered)
+        self._recent_cuts.tick(now, cut_links, unanswered, {self._me, *self.links.statuses})
+        cuts, recent_cuts = _peers_by_node(cut_links), _peers_by_node(self._recent_cuts.links)
         self.client_ports.tick(name for name in self.links.statuses if name not in cuts.get(self._me, ()))
         stalled = self._stalled(elapsed, cuts)
-        self._judge(self._observe(elapsed, cuts, stalled), now)
+        self._judge(self._observe(elapsed, recent_cuts, stalled), now)
         self._update_view(cuts)
         was_unfit, unfit = self._is_unfit, self._unfit_nodes()
         self._is_unfit = self._me in unfit
@@ -165,7 +179,11 @@ class NodeFitness:
                 self._me
             )  # wait one round for the others' statuses: replicas fill their disks at the same time
         self.handover.fitness = ClusterFitness(
-            unfit, self._with_suspected(cuts), {each.group for each in stalled if COMMITS in self.failed}
+            unfit,
+            self._with_suspected(recent_cuts),
+            stalled={each.group for each in stalled if COMMITS in self.failed},
+            failures=self._failures(cut_links, unanswered | self._recent_cuts.links),
+            accepts_writes=not any(check.stops_writes for check in self.failed),
         )
         self._hand_over()
 
@@ -192,14 +210,22 @@ class NodeFitness:
             reaches_client_ports=self.client_ports.reaches_peers,
         )
 
-    def _cuts(self) -> dict[NodeName, set[NodeName]]:
-        """For each node, the peers to or from which a link is cut."""
-        cuts: dict[NodeName, set[NodeName]] = {}
-        for status in (self._status(), *self.links.statuses.values()):
-            for peer in status.cut:
-                cuts.setdefault(status.node, set()).add(peer)
-                cuts.setdefault(peer, set()).add(status.node)
-        return cuts
+    def _statuses(self) -> tuple[NodeStatus, ...]:
+        return self._status(), *self.links.statuses.values()
+
+    def _links(self, peers_of: Callable[[NodeStatus], list[NodeName]]) -> frozenset[Link]:
+        """The links that either end lists in its status."""
+        return frozenset(frozenset((each.node, peer)) for each in self._statuses() for peer in peers_of(each))
+
+    def _failures(self, cuts: frozenset[Link], suspected_cuts: frozenset[Link]) -> PartialFailures:
+        """The failures that decide whether a node can be elected."""
+        slow = self._failing(lambda check: check is SLOW_SYNCS)
+        # A peer does not report how slow it is. If all disks are slow and the election timeout allows for this one, it stands for all.
+        if not 0 < self._data.slow_syncs.latest_s <= self._election_timeout / SYNCS_PER_ELECTION:
+            slow.update(each.node for each in self._statuses() if each.was_sync_slow)
+        unwritable = self._failing(lambda check: not check.is_persisting and check is not SLOW_SYNCS)
+        unwritable |= self._cluster.unwritable_disks() - self._cluster.hung_disks  # earlier releases have no status
+        return PartialFailures(frozenset(unwritable), cuts, suspected_cuts, slow=frozenset(slow))
 
     def _with_suspected(self, cuts: dict[NodeName, set[NodeName]]) -> dict[NodeName, set[NodeName]]:
         """Add the peers' unanswered probes of the nodes from which this one is cut off.
@@ -248,14 +274,14 @@ class NodeFitness:
             elif check in before and now < self._found_at[check] + check.hold_s:
                 self.failed[check] = before[check]
             if check in self.failed and check not in before and check.advice:
-                text = "NEB-1320 {finding} Fitter nodes take over its leaderships. {advice}"
+                text = "NEB-1320 {finding} Its leaderships move only where a fitter node can be elected. {advice}"
                 self.log.warn(text, finding=finding, advice=check.advice.format(node=self._me))
             elif check in before and check not in self.failed and check.advice:
                 self.log.info("{node} passes the fitness check {check} again", node=self._me, check=check.name)
 
     def _failing(self, matters: Callable[[FitnessCheck], bool]) -> set[NodeName]:
         """The nodes that fail a check that matters. A check of a later release is assumed to."""
-        statuses = (self._status(), *self.links.statuses.values())
+        statuses = self._statuses()
         return {
             each.node for each in statuses if any(name not in CHECKS or matters(CHECKS[name]) for name in each.unfit)
         }
@@ -277,3 +303,12 @@ class NodeFitness:
         if bool(refusal) != cluster.is_stale:
             cluster.is_stale = bool(refusal)
             self._refuse_clients(refusal)
+
+
+def _peers_by_node(links: Iterable[Link]) -> dict[NodeName, set[NodeName]]:
+    """For each node, the other ends of its `links`."""
+    peers: dict[NodeName, set[NodeName]] = {}
+    for link in links:
+        for name in link:
+            peers.setdefault(name, set()).update(link - {name})
+    return peers

@@ -85,7 +85,7 @@ class Gauges:
                 "sync": list(self._data.log_syncs.timing.counts), "ack": list(self._acks.counts),
             },
             "links": self._links(), "troubles": self._health_checks.all(),
-            "persists": self._fitness.is_persisting, "cut": self._fitness.links.cut, "overdue": self._fitness.links.overdue,
+            "persists": self._fitness.is_persisting, "cut": self._fitness.links.cut, "overdue": self._fitness.suspected_peers,
             "long_turns": (len(turns), f"{longest.seconds * 1000:.0f} ms in {longest.doing}" if longest else None),
         }  # fmt: skip
 

@@ -36,7 +36,7 @@ WATCHED_S = 28.0
 NOTICED_S = 3.0
 """A fault shows in a peer's status within this time: a probe or a sync is overdue after a round, and the status takes another."""
 ELECTION_S = 4.0
-"""By how much a handover may lengthen a pause that is near `PROGRESS_S` anyway."""
+"""By how much a handover may lengthen a pause, if the result exceeds `PROGRESS_S`."""
 MAX_SINGLE_PAUSE_S = 20.0
 """Long enough for a client that tries a blocked port first."""
 FLAP_UP_S = 3.5
@@ -44,7 +44,7 @@ TOPIC = "probes"
 
 
 class Fault(NamedTuple):
-    """One fault of a plan. It lasts until the end of the run."""
+    """One fault of a plan."""
 
     kind: str
     """The name of a method of `HandoverScene`."""
@@ -52,7 +52,7 @@ class Fault(NamedTuple):
     peer: str = ""
     """The other end of a link."""
     seconds: float = 0.0
-    """The duration of a slow sync, or of a flapping link's outage."""
+    """The duration of a slow sync, of a hang that ends early, or of a flapping link's outage."""
     after_s: float = 0.0
     """The time since the previous fault."""
 
@@ -69,7 +69,7 @@ def draw_faults(seed: int, size: int) -> list[Fault]:
     faults: list[Fault] = []
     for kind in PLANS[seed % len(PLANS)]:
         node, peer = rng.sample([f"n{number}" for number in range(1, size + 1)], 2)
-        seconds = {"slow_disk": rng.uniform(0.6, 3.0), "flapping_link": rng.uniform(3.5, 6.0)}.get(kind, 0.0)
+        seconds = {"slow_disk": rng.uniform(0.6, 4.8), "flapping_link": rng.uniform(3.5, 6.0)}.get(kind, 0.0)
         after_s = rng.choice([0.0, rng.uniform(0.0, 12.0)]) if faults else 0.0
         faults.append(Fault(kind, node, peer if kind in LINK_FAULTS else "", round(seconds, 1), round(after_s, 1)))
     return faults
@@ -100,7 +100,7 @@ class SteadyWriter(User):
 class HandoverScene(Scene):
     """One run of a comparison."""
 
-    def __init__(self, seed: int, size: int, faults: Sequence[Fault], has_handovers: bool = True) -> None:
+    def __init__(self, seed: int, size: int = 3, faults: Sequence[Fault] = (), has_handovers: bool = True) -> None:
         super().__init__(seed, size)
         self._faults = faults
         self._has_handovers = has_handovers
@@ -113,18 +113,24 @@ class HandoverScene(Scene):
         self.recovered: set[str] = set()
         """The nodes that have failed a fitness check, and then passed all again."""
 
+    def __enter__(self) -> HandoverScene:
+        patch = self._running.enter_context
+        patch(mock.patch.object(client_ports, "port_prober", lambda _reactor: self._probe_port))
+        patch(mock.patch.object(cluster, "SNAPSHOT_BYTES", 1 << 20))  # the event loop waits for a snapshot's syncs
+        super().__enter__()
+        return self
+
+    def inject(self, *faults: Fault) -> None:
+        for fault in faults:
+            self.run_for(fault.after_s)
+            self.note(f"fault: {fault}")
+            getattr(self, fault.kind)(self.members[fault.node], fault)
+
     def run(self) -> None:
-        with (
-            mock.patch.object(client_ports, "port_prober", lambda _reactor: self._probe_port),
-            mock.patch.object(cluster, "SNAPSHOT_BYTES", 1 << 20),  # the event loop waits for a snapshot's syncs
-            self,
-        ):
+        with self:
             writers = self._begin_writers()
             self.run_for(self.rng.uniform(4.0, 5.0))
-            for fault in self._faults:
-                self.run_for(fault.after_s)
-                self.note(f"fault: {fault}")
-                getattr(self, fault.kind)(self.members[fault.node], fault)
+            self.inject(*self._faults)
             began = self.clock.now
             self.run_for(NOTICED_S if self._faults[-1].after_s else 0.0)
             if self._has_handovers:
@@ -133,7 +139,6 @@ class HandoverScene(Scene):
                 with mock.patch.multiple(Handover, tick=lambda _self: False, may_take_over=lambda *_all: False):
                     self._watch(began + WATCHED_S)
             self.pauses = {each.name: round(each.longest_pause_s(began), 1) for each in writers}
-            self.repair()
 
     def _begin_writers(self) -> list[SteadyWriter]:
         """Each node leads a partition. With five nodes, some worlds have five replicas."""
@@ -150,15 +155,15 @@ class HandoverScene(Scene):
         return [*writers, SteadyWriter(self, CONTROLLER_NAME, configure, 1.0)]
 
     def _watch(self, until: float) -> None:
-        before, unfit = self._terms(), set()
+        before, unfit = self.terms(), set()
         while self.clock.now < until:
             self.run_for(0.5)
             now = {name for name, each in self.members.items() if each.node is not None and each.node.fitness.failed}
             self.recovered |= unfit - now
             unfit = now
-        self.elections = self._terms() - before
+        self.elections = self.terms() - before
 
-    def _terms(self) -> Counter[str]:
+    def terms(self) -> Counter[str]:
         terms: Counter[str] = Counter()
         for node in filter(None, (member.node for member in self.members.values())):
             for group, replica in node.replicas.groups.items():
@@ -166,13 +171,13 @@ class HandoverScene(Scene):
                 terms[name] = max(terms[name], replica.term)
         return terms
 
-    def repair(self) -> None:
-        """End the faults that `Scene.heal` does not."""
+    def heal(self) -> None:
         self._is_healed = True
         self._blocked.clear()
         for member in self.members.values():
             member.machine.files.latency_s = 0.0
             member.start()
+        super().heal()
 
     # ── the faults ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -186,9 +191,9 @@ class HandoverScene(Scene):
         self._sync_on_thread(member)
         member.machine.files.latency_s = fault.seconds
 
-    def hung_disk(self, member: Member, _fault: Fault) -> None:
+    def hung_disk(self, member: Member, fault: Fault) -> None:
         self._sync_on_thread(member)
-        member.machine.hang_syncs(WATCHED_S + 1.0 + sum(each.after_s for each in self._faults))
+        member.machine.hang_syncs(fault.seconds or WATCHED_S + 1.0 + sum(each.after_s for each in self._faults))
 
     def full_disk(self, member: Member, _fault: Fault) -> None:
         member.machine.files.capacity = member.machine.files.used()
@@ -262,7 +267,7 @@ class HandoverComparison:
     def _compare(self) -> None:
         for name, pause_s in self.actual.pauses.items():
             without_s = self.control.pauses[name]
-            if without_s <= PROGRESS_S and pause_s > max(PROGRESS_S, without_s + ELECTION_S):
+            if pause_s > max(PROGRESS_S, without_s + ELECTION_S):
                 self._fail(f"writes to {name} pause for {pause_s} s with handovers, and for {without_s} s without")
 
     def _check_flapping(self) -> None:

@@ -1,0 +1,32 @@
+"""RecentCuts: holds a link as cut for a while after it works again, so that a flapping link moves no leadership back and forth."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from nebula.broker.fitness.quorum import Link
+from nebula.model import NodeName
+
+HOLD_S = 10.0
+"""For how long a link that was cut must pass every probe."""
+
+
+class RecentCuts:
+    """The links that are cut, or were cut and have not worked for `HOLD_S` since."""
+
+    def __init__(self) -> None:
+        self._failed_at: dict[Link, float] = {}
+
+    @property
+    def links(self) -> frozenset[Link]:
+        return frozenset(self._failed_at)
+
+    def tick(
+        self, now: float, cuts: Collection[Link], unanswered: Collection[Link], running: Collection[NodeName]
+    ) -> None:
+        """A missed probe renews the hold, because a short outage may end before it is proven. A node that is down ends it."""
+        self._failed_at = {
+            link: now if link in unanswered else failed_at
+            for link, failed_at in self._failed_at.items()
+            if now < failed_at + HOLD_S and link.issubset(running)
+        } | dict.fromkeys(cuts, now)
