@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from nebula.broker.control.view import ClusterView, UnreachableNodes
+from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.disk.probe import DiskProbe
 from nebula.broker.fitness import checks
 from nebula.broker.fitness.handover import Handover
+from nebula.broker.fitness.quorum import PartialFailures
+from nebula.broker.fitness.recent_cuts import RecentCuts
 from nebula.broker.fitness.service import NodeFitness
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.monitoring.partition_health import PartitionHealth
 from nebula.broker.network.link_monitor import LinkMonitor
 from nebula.broker.network.peers import Peers
-from tests.mutants.catchers import Test
+from tests.mutants.catchers import Seeds, Test
 from tests.mutants.mutation import Mutant
 
 
@@ -19,10 +22,16 @@ def _by(name: str) -> tuple[Test]:
     return (Test(f"simulation.test_fitness.{name}"),)
 
 
+def _by_handover(name: str) -> tuple[Test]:
+    return (Test(f"simulation.test_handover.{name}"),)
+
+
 UNFIT = "simulation.test_unfit_nodes"
 HUNG = (Test(f"{UNFIT}.RowTests.test_an_idle_node_with_a_hung_disk_hands_over_and_is_not_live", suite="longtests"),)
 VANISH = _by("RowTests.test_a_leader_whose_appends_vanish_steps_down")
 CUT = _by("RowTests.test_the_third_node_leads_while_a_link_is_cut")
+FULL = _by_handover("HelpfulHandoverTests.test_a_full_leader_hands_over_although_its_heir_needs_a_slow_disk")
+FLAPPING = _by_handover("FlappingLinkTests.test_a_flapping_link_moves_each_leadership_once")
 PORTS = "simulation.test_client_ports.ClientPortTests"
 
 # fmt: off
@@ -58,11 +67,47 @@ FITNESS = (
            DiskProbe.tick, "now >= self._next or", "False or", HUNG),
     Mutant("an unfit node hands over to another unfit one",
            Handover._heir, "and voter.node not in fitness.unfit", "",
-           _by("LimitTests.test_no_handover_without_a_fitter_node")),
+           _by("LimitTests.test_no_handover_to_an_unfit_node_that_could_be_elected")),
     Mutant("a leader waits for ever for a transfer that cannot finish",
            Handover.tick, "self._step_down(replica)", "pass", VANISH),
     Mutant("a preferred leader with a cut link gets its leadership back",
            Handover.may_take_over, "fitness.count_cuts(voter.node, replica) <= fitness.count_cuts(self._me, replica)", "True", CUT),
+    Mutant("a leader hands over to a node that cannot be elected",
+           Handover._heir, "and self._is_electable(replica, voter)", "",
+           (*_by_handover("ElectableHeirTests.test_a_slow_leader_stays_while_a_node_is_down"), Seeds("handovers", (10, 18)))),
+    Mutant("a preferred leader that cannot be elected gets its leadership back",
+           Handover.may_take_over, " or not self._is_electable(replica, voter)", "",
+           _by_handover("ElectableHeirTests.test_a_preferred_leader_that_cannot_be_elected_is_not_asked")),
+    Mutant("a slow disk counts towards an election until it fails its check",
+           NodeFitness._failures, "if each.was_sync_slow", "if False",
+           _by_handover("ElectableHeirTests.test_a_slow_leader_stays_if_a_second_disk_is_about_to_be_found_slow")),
+    Mutant("a hung disk counts towards an election until it fails its check",
+           DataDirectory.is_stalled, "self.sync_age_s >= STALLED_S or ", "",
+           _by_handover("ElectableHeirTests.test_a_disk_that_has_begun_to_hang_does_not_count")),
+    Mutant("a link counts towards an election until its cut is proven",
+           PartialFailures.at_worst, " | self.suspected_cuts", "",
+           _by_handover("ElectableHeirTests.test_a_missed_probe_between_the_followers_is_enough")),
+    Mutant("a follower that is behind counts towards an election",
+           Handover._is_electable, "may_be_behind or members.has_caught_up(voter)", "True",
+           _by_handover("ElectableHeirTests.test_a_follower_that_is_behind_does_not_count")),
+    Mutant("a full disk counts towards an heir's majority",
+           NodeFitness._failures, "frozenset(unwritable)", "frozenset()",
+           _by_handover("HelpfulHandoverTests.test_a_full_leader_stays_if_its_heir_could_not_commit")),
+    Mutant("a slow disk keeps a full leader from handing over",
+           Handover._is_electable, "fitness.accepts_writes or", "True or", FULL),
+    Mutant("the controller's leader risks an election because its disk is full",
+           Handover._is_electable, " or replica.group == CONTROLLER", "", FULL),
+    Mutant("slow disks never count, whatever the election timeout",
+           NodeFitness._failures, "self._election_timeout / SYNCS_PER_ELECTION", "0",
+           _by_handover("HelpfulHandoverTests.test_a_longer_election_timeout_lets_slow_disks_count")),
+    Mutant("a cut link is trusted as soon as it works",
+           RecentCuts.tick, "now < failed_at + HOLD_S", "False", (*FLAPPING, Seeds("handovers", (5,)))),
+    Mutant("only a proven cut renews the hold of a link",
+           RecentCuts.tick, "if link in unanswered", "if False",
+           _by_handover("FlappingLinkTests.test_a_missed_probe_renews_the_hold")),
+    Mutant("a link is held while one of its nodes is down",
+           RecentCuts.tick, " and link.issubset(running)", "",
+           _by_handover("FlappingLinkTests.test_a_node_that_is_down_ends_the_hold")),
     Mutant("a link is cut without proof that the peer runs",
            LinkMonitor._judge, "peer.responded and missed > 1", "missed",
            _by("LimitTests.test_a_paused_peer_cuts_no_link")),
