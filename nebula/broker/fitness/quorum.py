@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from nebula.model import NodeName
 
-Link = frozenset[NodeName]
+NodePair = frozenset[NodeName]
 """The two nodes at the ends of a link."""
 
 
@@ -16,9 +16,9 @@ class PartialFailures(NamedTuple):
 
     unwritable: frozenset[NodeName] = frozenset()
     """The nodes whose disks are full or hung."""
-    cuts: frozenset[Link] = frozenset()
+    cuts: frozenset[NodePair] = frozenset()
     """The pairs of nodes that cannot exchange data."""
-    suspected_cuts: frozenset[Link] = frozenset()
+    suspected_cuts: frozenset[NodePair] = frozenset()
     """The pairs with an overdue probe or a recent cut. That raises no alarm, but no quorum is safe that depends on such a pair."""
     without_space: frozenset[NodeName] = frozenset()
     """The nodes whose disks have no free space. They may still write to space that they have allocated, but not for long."""

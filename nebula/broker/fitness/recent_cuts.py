@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from nebula.broker.fitness.quorum import Link
+from nebula.broker.fitness.quorum import NodePair
 from nebula.model import NodeName
 
 HOLD_S = 10.0
@@ -15,14 +15,14 @@ class RecentCuts:
     """The links that are cut, or were cut and have not worked for `HOLD_S` since."""
 
     def __init__(self) -> None:
-        self._failed_at: dict[Link, float] = {}
+        self._failed_at: dict[NodePair, float] = {}
 
     @property
-    def links(self) -> frozenset[Link]:
+    def links(self) -> frozenset[NodePair]:
         return frozenset(self._failed_at)
 
     def tick(
-        self, now: float, cuts: Collection[Link], unanswered: Collection[Link], running: Collection[NodeName]
+        self, now: float, cuts: Collection[NodePair], unanswered: Collection[NodePair], running: Collection[NodeName]
     ) -> None:
         """A missed probe renews the hold, because a short outage may end before it is proven. A node that is down ends it."""
         self._failed_at = {

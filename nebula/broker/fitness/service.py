@@ -24,7 +24,7 @@ from nebula.broker.fitness.checks import (
 )
 from nebula.broker.fitness.client_ports import ClientPorts
 from nebula.broker.fitness.handover import ClusterFitness, Handover
-from nebula.broker.fitness.quorum import Link, PartialFailures
+from nebula.broker.fitness.quorum import NodePair, PartialFailures
 from nebula.broker.fitness.recent_cuts import RecentCuts
 from nebula.broker.network.link_monitor import LinkMonitor, NodeStatus
 from nebula.broker.network.listeners import Listeners
@@ -213,11 +213,11 @@ class NodeFitness:
     def _statuses(self) -> tuple[NodeStatus, ...]:
         return self._status(), *self.links.statuses.values()
 
-    def _links(self, peers_of: Callable[[NodeStatus], list[NodeName]]) -> frozenset[Link]:
+    def _links(self, peers_of: Callable[[NodeStatus], list[NodeName]]) -> frozenset[NodePair]:
         """The links that either end lists in its status."""
         return frozenset(frozenset((each.node, peer)) for each in self._statuses() for peer in peers_of(each))
 
-    def _failures(self, cuts: frozenset[Link], suspected_cuts: frozenset[Link]) -> PartialFailures:
+    def _failures(self, cuts: frozenset[NodePair], suspected_cuts: frozenset[NodePair]) -> PartialFailures:
         """The failures that decide whether a node can be elected."""
         slow = self._failing(lambda check: check is SLOW_SYNCS)
         # A peer does not report how slow it is. If all disks are slow and the election timeout allows for this one, it stands for all.
@@ -305,7 +305,7 @@ class NodeFitness:
             self._refuse_clients(refusal)
 
 
-def _peers_by_node(links: Iterable[Link]) -> dict[NodeName, set[NodeName]]:
+def _peers_by_node(links: Iterable[NodePair]) -> dict[NodeName, set[NodeName]]:
     """For each node, the other ends of its `links`."""
     peers: dict[NodeName, set[NodeName]] = {}
     for link in links:
