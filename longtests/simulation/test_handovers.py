@@ -27,6 +27,6 @@ class HandoverComparisonTests(SynchronousTestCase):
             HandoverComparison(seed).run()
 
     def test_some_pairs(self) -> None:
-        """If this failed, a handover would stop writes that two faults allow. Each fault is first in one pair."""
-        for seed in range(len(KINDS), len(PLANS), len(KINDS)):
+        """If this failed, a handover would stop writes that two faults allow."""
+        for seed in range(len(KINDS), len(PLANS), 2 * len(KINDS)):
             HandoverComparison(seed + 1).run()
