@@ -21,6 +21,10 @@ class HandoverComparisonTests(SynchronousTestCase):
             comparison.run()
             self.assertLess(comparison.actual.pauses["probes-0"], 6.0, faults)
 
+    def test_a_blocked_node_between_the_ends_of_a_cut_link(self) -> None:
+        """If this failed, the controller would move to one end, and the other would refuse its clients."""
+        HandoverComparison(224, 3, (Fault("cut_link", "n3", "n2"), Fault("blocked_port", "n1"))).run()
+
     def test_each_fault_alone(self) -> None:
         """If this failed, a single fault would stop writes, or a flapping link would move leaders back and forth."""
         for seed in range(len(KINDS)):

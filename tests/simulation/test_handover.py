@@ -103,6 +103,14 @@ class ElectableHeirTests(HandoverCase):
             self.await_finding("n1", "slow_syncs")
             self.assertFalse(may_return())
 
+    def test_the_controller_does_not_move_behind_a_cut_link(self) -> None:
+        """If this failed, the other end of the link would miss the controller's changes, and refuse the clients of its partitions."""
+        with self.playing() as scene:
+            scene.inject(Fault("cut_link", "n2", "n3"), Fault("blocked_port", "n1", after_s=2.0))
+            scene.wait("another node leads", lambda: scene.leads(self.topic) in ("n2", "n3"), 10.0, every=20)
+            scene.run_for(2.0)
+            self.assertEqual(controller_of(scene).name, "n1")
+
 
 class HelpfulHandoverTests(HandoverCase):
     """Slow disks prevent no handover that writes depend on, or that the election timeout allows for."""

@@ -8,6 +8,8 @@
 5. A leadership moves, or returns, only to a voter that can be elected: it reaches a majority of the voters, and their disks work. While
    this leader still accepts writes, a failed election would end them. So then a slow disk, a link with a missed probe or a recent cut, and
    a follower that is behind do not count either. These show in a status seconds before a check fails.
+6. A controller that still commits moves to no voter with more cut links. A node behind such a link would miss the controller's changes,
+   and refuse its clients.
 """
 
 from __future__ import annotations
@@ -103,16 +105,18 @@ class Handover:
             replica.members.step_down_for(heir)
 
     def _heir(self, replica: Replica) -> Voter | None:
-        """The fittest voter, if it is fitter than this node and can be elected (rules 1, 2 and 5)."""
+        """The fittest voter, if it is fitter than this node and can be elected (rules 1, 2, 5 and 6)."""
         fitness, members = self.fitness, replica.members
         must_go = self._me in fitness.unfit or replica.group in fitness.stalled
         own_cuts = fitness.count_cuts(self._me, replica)
+        may_add_cuts = replica.group != CONTROLLER or replica.group in fitness.stalled
         fitter = [
             voter
             for voter in members.voters
             if voter.node != self._me
             and voter.node not in fitness.unfit
             and (must_go or fitness.count_cuts(voter.node, replica) < own_cuts)
+            and (may_add_cuts or fitness.count_cuts(voter.node, replica) <= own_cuts)
             and self._is_reached(voter)
             and (members.has_caught_up(voter) or not replica.elected)
             and self._is_electable(replica, voter)
