@@ -111,6 +111,17 @@ class ElectableHeirTests(HandoverCase):
             scene.run_for(2.0)
             self.assertEqual(controller_of(scene).name, "n1")
 
+    def test_no_leadership_returns_to_one_of_two_blocked_nodes(self) -> None:
+        """If this failed, a second blocked node would send leaderships back to the first, which then passes its check."""
+        with self.playing() as scene:
+            scene.inject(Fault("blocked_port", "n1", after_s=2.0))
+            scene.wait("another node leads", lambda: scene.leads(self.topic) in ("n2", "n3"), 10.0, every=20)
+            heir = scene.leads(self.topic)
+            scene.inject(Fault("blocked_port", "n2" if heir == "n3" else "n3"))
+            scene.wait("n1 passes its check", lambda: not failed(self.n1), 10.0, every=20)
+            scene.run_for(6.0)
+            self.assertEqual(scene.leads(self.topic), heir)
+
 
 class HelpfulHandoverTests(HandoverCase):
     """Slow disks prevent no handover that writes depend on, or that the election timeout allows for."""

@@ -93,6 +93,15 @@ class ClientPorts:
         failures = {port.failures for name in self._running for port in self._probed.get(name, {}).values()}
         return failures - {None} == {0}
 
+    @property
+    def blocked_peers(self) -> set[NodeName]:
+        """The peers with a client port that this node no longer reaches."""
+        return {
+            name
+            for name, ports in self._probed.items()
+            if any((port.failures or 0) >= BLOCKED_AFTER for port in ports.values())
+        }
+
     def tick(self, running: Iterable[NodeName]) -> None:
         """Request the next probes. `running` are the peers that have a status, and whose links work."""
         if self._start_probe is None:

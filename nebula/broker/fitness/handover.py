@@ -43,6 +43,8 @@ class ClusterFitness(NamedTuple):
     failures: PartialFailures = NO_FAILURES
     accepts_writes: bool = True
     """Whether clients can write to the partitions led here. The controller's leader needs neither clients nor free disk space."""
+    blocked: Collection[NodeName] = ()
+    """The peers whose client ports seem blocked, while this node's are not. If there are several, they fail no check."""
 
     def count_cuts(self, node: NodeName, replica: Replica) -> int:
         """The number of the group's members from which `node` is cut off."""
@@ -70,7 +72,7 @@ class Handover:
     def may_take_over(self, replica: Replica, voter: Voter) -> bool:
         """Whether `voter` is at least as fit to lead the group as this node, and can be elected (rules 4 and 5)."""
         fitness = self.fitness
-        if voter.node in fitness.unfit or not self._is_electable(replica, voter):
+        if voter.node in fitness.unfit or voter.node in fitness.blocked or not self._is_electable(replica, voter):
             return False
         return fitness.count_cuts(voter.node, replica) <= fitness.count_cuts(self._me, replica)
 

@@ -184,6 +184,7 @@ class NodeFitness:
             stalled={each.group for each in stalled if COMMITS in self.failed},
             failures=self._failures(cut_links, unanswered | self._recent_cuts.links),
             accepts_writes=not any(check.stops_writes for check in self.failed),
+            blocked=() if self.client_ports.blocked else self.client_ports.blocked_peers,
         )
         self._hand_over()
 
