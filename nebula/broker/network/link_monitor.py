@@ -61,7 +61,7 @@ class NodeStatus(NamedTuple):
     link_fault: str
     """Its finding about its own links, if any. Its health report may be too large to cross them."""
     was_sync_slow: bool
-    """Whether its latest sync was slow."""
+    """Whether its latest sync was slow, or an unfinished one is."""
 
 
 STATUS_FORM = (str, [str], int, bool, [str], [str], [str], str, bool)
