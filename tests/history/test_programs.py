@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.testing.history.copies import judge_copy
 from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.history.transactions import RecordedTransactions
 
@@ -102,3 +103,17 @@ class TaskTests(SynchronousTestCase):
         self.tasks.given_up([b"e"])
         self.assertFalse(self.tasks.open)
         self.assertEqual(self.rules(), [])
+
+
+class CopyTests(SynchronousTestCase):
+    """An exactly-once copy of a topic."""
+
+    def test_equal_topics(self) -> None:
+        """If this failed, a correct copy would be blamed for the order of its partitions, or for a duplicate in its source."""
+        self.assertEqual(judge_copy("copy", [b"a", b"b", b"b"], [b"b", b"a", b"b"]), [])
+
+    def test_missing_and_surplus_records(self) -> None:
+        """If this failed, a copy could lose one record and repeat another unnoticed."""
+        found = judge_copy("copy", [b"a", b"b"], [b"b", b"b", b"c"])
+        self.assertEqual({(each.rule, each.where) for each in found}, {("not exactly once", "copy")})
+        self.assertEqual([each.what for each in found], ["1 records are missing: a", "2 records are surplus: b, c"])

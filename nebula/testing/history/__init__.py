@@ -33,4 +33,5 @@ and requests whose outcome nobody knows. They need no clock, socket, process or 
     judge.py        the judge, and the table of all rules
     transactions.py what producers know of their transactions, and the rule for these
     tasks.py        what the workers of a queue did, and the rules for that
+    copies.py       the rule for exactly-once copies of a topic
 """
