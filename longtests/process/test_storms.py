@@ -17,7 +17,7 @@ SCRIPT = "import sys; from nebula.cli.main import main; main()"
 
 
 class StormTests(SynchronousTestCase):
-    """Four nodes in a shelter of their own."""
+    """Four or five nodes in a shelter of their own."""
 
     def begin(self, seed: int, seconds: int, faults: str, *options: str) -> subprocess.Popen[str]:
         need_root("disks that lose their power")
@@ -68,6 +68,16 @@ class StormTests(SynchronousTestCase):
             said = self.storm(1, fault, seconds=15)
             for check in ("clients make progress", "doctor names the fault", "/readyz fails"):
                 self.assertRegex(said, rf"within [\d.]+ s, {check}")
+
+    def test_link_outages(self) -> None:
+        """If this failed, a call between nodes that arrives after its retry would tear a transaction or reset a share group."""
+        said = self.storm(2, "link-outage", "--nodes", "5", seconds=30)
+        self.assertIn("Storm 2: 5 nodes", said)
+        self.assertRegex(said, r"faults +link-outage \d")
+        self.assertRegex(said, r"the transactions are checked: \d+ committed, \d+ not committed")
+        self.assertRegex(said, r"share groups that begin to read: queue-")
+        for library in ("librdkafka", "nebula"):
+            self.assertRegex(said, rf"within [\d.]+ s, copy-by-{library} commits again")
 
     def test_the_end_of_a_storm_is_the_end_of_all(self) -> None:
         """If this failed, an interrupted storm would leave nodes, mounts or loop devices behind."""

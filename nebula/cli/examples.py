@@ -7,7 +7,10 @@ import click
 EXAMPLES: dict[str, tuple[str, ...]] = {
     "": ("nebula demo", "nebula dev", "nebula topic consume alerts -e"),
     "demo": ("nebula demo", "nebula demo --keep --any-port"),
-    "storm": ("nebula storm --seed 7", "nebula storm --minutes 5 --faults kill,cut --directory ./storm"),
+    "storm": (
+        "nebula storm --seed 7", "nebula storm --minutes 5 --faults kill,cut --directory ./storm",
+        "nebula storm --faults link-outage --nodes 5",
+    ),
     "dev": ("nebula dev", "nebula dev --nodes 3 --any-port", "nebula dev --data-dir ./kept"),
     "topic": ("nebula topic list", "nebula topic create orders -p 6"),
     "topic create": ("nebula topic create orders -p 6 -r 3", "nebula topic create users -c cleanup.policy=compact"),

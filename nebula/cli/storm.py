@@ -1,4 +1,4 @@
-"""`nebula storm`: four real nodes on a very bad day, and a check of every record."""
+"""`nebula storm`: a chaos test on real nodes, with a check of every record."""
 
 from __future__ import annotations
 
@@ -26,9 +26,11 @@ from nebula.platforms import require_linux
 )
 @click.option(
     "--faults",
-    help="Inject only these kinds of faults, such as kill,cut. The name partial selects the partial failures, "
-    "which are not injected by default. An empty string disables faults.",
+    help="Inject only these kinds of faults, such as kill,cut. The name partial selects the partial failures, and "
+    "link-outage cuts single links for 3 to 10 s under transactions and new queues. Neither is injected by default. An empty "
+    "string disables faults.",
 )
+@click.option("--nodes", default=4, show_default=True, type=click.IntRange(4, 5), help="Number of nodes.")
 @click.option(
     "--upgrade-from",
     type=click.Path(exists=True, file_okay=False, resolve_path=True),
@@ -44,9 +46,15 @@ from nebula.platforms import require_linux
 )
 @click.option("--directory", type=click.Path(file_okay=False), help="Keep the nodes' logs and files in this directory.")
 def storm(
-    seed: int, minutes: float, faults: str | None, upgrade_from: str, tier_server: str, directory: str | None
+    seed: int,
+    minutes: float,
+    faults: str | None,
+    nodes: int,
+    upgrade_from: str,
+    tier_server: str,
+    directory: str | None,
 ) -> int:
-    """Run a chaos test: inject faults into a temporary four-node cluster under load, and verify that no record is lost.
+    """Run a chaos test: inject faults into a temporary cluster under load, and verify that no record is lost.
 
     No other cluster is affected. The test's files are kept only if it finds a violation. Exits with status 0 only if no invariant
     was violated.
@@ -68,7 +76,7 @@ def storm(
     os.makedirs(path, exist_ok=True)
     code = INTERRUPTED
     try:
-        code = play(Order(seed, minutes * 60, path, chosen, upgrade_from, tier_server))
+        code = play(Order(seed, minutes * 60, path, chosen, upgrade_from, tier_server, nodes))
     finally:
         if not directory and code in (0, INTERRUPTED):
             shutil.rmtree(path, ignore_errors=True)

@@ -37,6 +37,13 @@ class AtlasTests(SynchronousTestCase):
         self.atlas = Atlas(NODES)
         self.dice = Random(1)
 
+    def test_wanted_nodes(self) -> None:
+        """If this failed, a link outage would cut another link than the chosen one, or take a node that has a fault."""
+        self.assertEqual(self.atlas.take(self.dice, wanted=["n3"]), ("n3",))
+        self.assertEqual(self.atlas.take(self.dice, wanted=["n3"]), ())
+        self.atlas.give(["n3"])
+        self.assertEqual(sorted(self.atlas.take(self.dice, 2, wanted=["n4", "n2"])), ["n2", "n4"])
+
     def test_few_nodes_at_the_same_time(self) -> None:
         """If this failed, a storm would leave no majority for most of its time, and test nothing."""
         first, second = self.atlas.take(self.dice), self.atlas.take(self.dice)

@@ -29,6 +29,12 @@ class OrderTests(SynchronousTestCase):
         ((order,), _jobs, _directory) = read(["--faults", "", "--directory", "/here"])
         self.assertEqual((order.seed, order.seconds, order.faults), (1, 60.0, ()))
 
+    def test_nodes(self) -> None:
+        """If this failed, a series would ignore `--nodes`, or have another default than four."""
+        for arguments, nodes in (([], 4), (["--nodes", "5"], 5)):
+            ((order,), _jobs, _directory) = read([*arguments, "--directory", "/here"])
+            self.assertEqual(order.nodes, nodes)
+
     def test_tier_options(self) -> None:
         """If this failed, a storm would start without the store that its faults need, and report that nothing was broken."""
         self.assertIn("Add --tier-server", tier_problem("", ("kill", "kill-store"), ""))
@@ -51,7 +57,7 @@ class PlanTests(SynchronousTestCase):
             allowed = possible(rights, before, tiered=bool(before))
             plans = [drawn(seed, 60, allowed, bool(before)) for seed in range(200)]
             self.assertEqual({kind for plan in plans for kind in plan.faults + plan.store_faults}, set(allowed))
-        self.assertEqual(set(allowed), set(FAULTS) - set(expanded(["partial"])))
+        self.assertEqual(set(allowed), set(FAULTS) - set(expanded(["partial", "link-outage"])))
 
     def test_partial_failures_are_opt_in(self) -> None:
         """If this failed, a released seed would play other faults, or a partial failure would meet a topic without a majority."""
@@ -64,6 +70,18 @@ class PlanTests(SynchronousTestCase):
         self.assertIn("delay", possible(everything, "", with_partial=True))
         self.assertEqual({drawn(seed, 60, partial).copies for seed in range(20)}, {(3,)})
         self.assertIn("Remove --upgrade-from", tier_problem("", ("partial",), "/old"))
+
+    def test_link_outages_are_opt_in(self) -> None:
+        """If this failed, a released seed would play other faults, or outages would meet no transactions or too few coordinators."""
+        network = Privileges(network=True)
+        self.assertNotIn("link-outage", possible(network, "") + expanded(["partial"]))
+        self.assertIn("link-outage", possible(network, "", with_partial=True))
+        self.assertNotIn("link-outage", possible(Privileges(), "", with_partial=True))
+        self.assertIn("Remove --upgrade-from", tier_problem("", ("link-outage",), "/old"))
+        self.assertEqual(drawn(1, 60, ["kill"], nodes=5).settings["OFFSETS_PARTITIONS"], "2")
+        for plan in (drawn(seed, 60, ["link-outage"], nodes=5) for seed in range(20)):
+            self.assertEqual((plan.nodes, plan.settings["OFFSETS_PARTITIONS"]), (5, "5"))
+            self.assertIn("nebula", plan.transactors)
 
     def test_newer_programs_have_their_turn(self) -> None:
         """If this failed, no storm would have transactions, or a queue, or newer groups; or one would ask an earlier version for them."""

@@ -15,6 +15,7 @@ records are read back, and the judge checks them.
     faults.py       the faults of nodes and networks, and how one is played
     disk_faults.py  the faults of disks
     partial_faults.py  partial failures, with `delay_line.py`, `late_requests.py` and `disk_calls.c`
+    link_outages.py  short cuts of single links, after which calls between nodes arrive late
     diagnosis.py    the checks that run while a partial failure lasts
     atlas.py        which nodes may have a fault at the same time
     tampering.py    what a node sees in its own process: slow disks, failing disks, wrong clocks
@@ -25,6 +26,8 @@ records are read back, and the judge checks them.
     readers.py      threads that read, alone and in groups
     transactors.py  programs that write in transactions
     queue_users.py  a queue and how its workers work, which simulated clusters have too
+    new_queues.py   share groups that begin to read while a link is cut
+    copiers.py      programs that copy a topic exactly once
     nodes.py        checks of processes, logs and files
     timeline.py     a log of the operations and faults, for people
     outcome.py      the result

@@ -28,7 +28,8 @@ def read(arguments: Sequence[str]) -> tuple[list[Order], int, str]:
     add("--seeds", default="1", help="one seed, or a range of seeds such as 1-200")
     add("--minutes", type=float, default=1.0, help="the duration of each storm")
     add("--jobs", type=int, default=1, help="the number of storms to run in parallel")
-    add("--faults", help="the kinds of faults to inject, separated by commas; default: all but the partial failures")
+    add("--faults", help="the kinds of faults to inject, separated by commas; default: all but partial and link-outage")
+    add("--nodes", type=int, choices=(4, 5), default=4, help="the number of nodes")
     add("--upgrade-from", default="", metavar="DIRECTORY", help="an earlier version, for the fault `upgrade`")
     add("--tier-server", default="", metavar="PROGRAM", help="minio or moto_server, for tiered topics")
     add("--directory", help="the directory for results and for the files of failed storms; default: a new directory")
@@ -42,7 +43,7 @@ def read(arguments: Sequence[str]) -> tuple[list[Order], int, str]:
         parser.error(problem)
     directory = os.path.abspath(ask.directory or tempfile.mkdtemp(prefix="nebula-storm-"))
     orders = [
-        Order(seed, ask.minutes * 60, os.path.join(directory, str(seed)), faults, before, ask.tier_server)
+        Order(seed, ask.minutes * 60, os.path.join(directory, str(seed)), faults, before, ask.tier_server, ask.nodes)
         for seed in range(int(first), int(last or first) + 1)
     ]
     return orders, ask.jobs, directory

@@ -4,7 +4,7 @@
 2. Few nodes have a fault at the same time, or all of them have the same one.
 3. A disk may lose what it had synced only while no other node has a fault, and the others have all records. Until that node has them again,
    no other disk loses anything.
-4. While a partial failure lasts, no other fault begins, so that a majority is healthy.
+4. While a partial failure or a link outage lasts, no other fault begins, so that a majority is healthy.
 
 Nodes that are killed, frozen or cut off lose nothing that they acknowledged. So rules 1 and 2 are not about safety: they let the cluster do
 some work, and leave a time line that people can follow.
@@ -29,28 +29,35 @@ class Atlas:
         self._alone = False
         """The node that is taken is about to lose something, and no other may be taken."""
         self._exclusive: set[str] = set()
-        """The nodes of a partial failure."""
+        """The nodes of a partial failure or a link outage."""
         self._weak = ""
         """The node whose disk has lost something that it does not have again yet."""
         self._calm_since = time.monotonic()
         self._lock = Lock()
 
     def take(
-        self, dice: Random, count: int = 1, alone: bool = False, loses: bool = False, exclusive: bool = False
+        self,
+        dice: Random,
+        count: int = 1,
+        alone: bool = False,
+        loses: bool = False,
+        exclusive: bool = False,
+        wanted: Sequence[str] = (),
     ) -> tuple[str, ...]:
         """Choose nodes for a fault; none if there may be no such fault now.
 
         `alone`: only if no other node has a fault. `loses`: it will lose records that it has synced; `lost` and `whole` must follow.
         `exclusive`: only if all nodes are whole, and no other fault begins until these nodes are given back.
+        `wanted`: only these nodes may be chosen.
         """
         with self._lock:
-            free = sorted(set(self._nodes) - self._taken)
+            free = sorted(set(wanted or self._nodes) - self._taken)
             all_of_them = count >= len(self._nodes)
             if self._alone or ((alone or loses or all_of_them) and self._taken) or (loses and self._weak):
                 return ()
             if self._exclusive or (exclusive and (self._taken or self._weak)):
                 return ()
-            if not all_of_them and len(self._taken) + count > self._most:
+            if not all_of_them and (len(self._taken) + count > self._most or len(free) < count):
                 return ()
             chosen = tuple(free if all_of_them else dice.sample(free, count))
             self._taken |= set(chosen)

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from nebula.testing.processes import ClusterFailed, eventually
 from nebula.testing.storm import disk_faults as disks
+from nebula.testing.storm import link_outages
 from nebula.testing.storm import partial_faults as partial
 from nebula.testing.storm.diagnosis import Diagnosis, Symptoms
 from nebula.testing.storm.machines import CLIENTS, Way
@@ -27,6 +28,8 @@ ALL = 1000
 """More nodes than a cluster has: all of them."""
 PARTIAL = "partial"
 """The name for all partial failures."""
+LINK_OUTAGE = "link-outage"
+"""The fault that brings its own workload. It is played only on request."""
 UNREACHABLE = r"network|reach|link|connect|respond|contact|cut off"
 
 
@@ -50,6 +53,10 @@ class Fault(NamedTuple):
     """Set for a partial failure, which is played only on request, and lasts until the checks of `diagnosis.py` have ended."""
     compiler: bool = False
     """Whether the fault needs a C compiler, for `disk_calls.c`."""
+    shortest_s: float = 0.2
+    """The minimum duration of the fault."""
+    choose: Callable[[World, Random], Sequence[str]] | None = None
+    """Selects the nodes, which are otherwise random. No other fault begins while such a fault lasts."""
 
 
 @contextmanager
@@ -151,6 +158,9 @@ FAULTS: dict[str, Fault] = {
     "cut": Fault(_cut(_from_all), network=True),
     "cut-one-way": Fault(_cut(_one_way), network=True),
     "cut-pair": Fault(_cut(_pair), 2, network=True),
+    LINK_OUTAGE: Fault(
+        link_outages.outage, 2, shortest_s=3.0, longest_s=10.0, network=True, choose=link_outages.choose_link
+    ),
     "upgrade": Fault(upgrade, longest_s=2.0),
     "clock": Fault(clock, 2),
     "slow-disk": Fault(disks.slow, 2),
@@ -189,11 +199,14 @@ def expanded(names: Sequence[str]) -> list[str]:
 
 
 def possible(privileges: Privileges, before: str, tiered: bool = False, with_partial: bool = False) -> list[str]:
-    """The faults that these privileges suffice for. An upgrade also needs an earlier version, and a store's fault a tier."""
+    """The faults that these privileges suffice for. An upgrade also needs an earlier version, and a store's fault a tier.
+
+    `with_partial` adds the faults that are played only on request: the partial failures and the link outage.
+    """
     found = [
         name for name, each in FAULTS.items() if each.network <= privileges.network and each.mounts <= privileges.mounts
     ]
-    found = [name for name in found if with_partial or FAULTS[name].symptoms is None]
+    found = [name for name in found if with_partial or (FAULTS[name].symptoms is None and name != LINK_OUTAGE)]
     found = [name for name in found if not FAULTS[name].compiler or has_compiler()]
     return [name for name in found if (before or name != "upgrade") and (tiered or FAULTS[name].nodes)]
 
@@ -217,10 +230,12 @@ def play_store_fault(world: World, kind: str, dice: Random) -> None:
 def play(world: World, kind: str, dice: Random) -> bool:
     """Play one fault from its beginning until the nodes are well again. False if the atlas allows none of this kind now."""
     fault = FAULTS[kind]
-    names = world.atlas.take(dice, fault.nodes, loses=fault.loses, exclusive=fault.symptoms is not None)
+    wanted = fault.choose(world, dice) if fault.choose else ()
+    exclusive = fault.symptoms is not None or fault.choose is not None
+    names = world.atlas.take(dice, fault.nodes, loses=fault.loses, exclusive=exclusive, wanted=wanted)
     if not names:
         return False
-    hold = dice.uniform(0.2, fault.longest_s)
+    hold = dice.uniform(fault.shortest_s, fault.longest_s)
     checks = nullcontext() if fault.symptoms is None else Diagnosis(world, kind, names, fault.symptoms)
     try:
         with checks as diagnosis, world.timeline.doing(kind, " ".join(names)) as deed, fault.play(world, names, dice):

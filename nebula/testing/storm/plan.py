@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from importlib.util import find_spec
 from random import Random
 
 from nebula.testing.storm.consumers import CONSUMERS, MODULES
-from nebula.testing.storm.faults import FAULTS
+from nebula.testing.storm.faults import FAULTS, LINK_OUTAGE
 from nebula.testing.storm.producers import PRODUCERS
 from nebula.testing.storm.transactors import TRANSACTORS
 
@@ -41,6 +41,8 @@ class Plan:
     """How many operations run at the same time."""
     pause_s: float = 4.0
     """The longest pause between two operations of one operator."""
+    fault_pause_s: float = 8.0
+    """The longest pause before a fault."""
     patience: int = 1
     """The factor by which the nodes' timeouts are extended. On a busy machine they would otherwise change leaders constantly."""
     auto_create: bool = False
@@ -57,6 +59,16 @@ class Plan:
         return any(FAULTS[name].symptoms is not None for name in self.faults)
 
     @property
+    def link_outages(self) -> bool:
+        """Whether the storm has link outages, and the workload that belongs to them."""
+        return LINK_OUTAGE in self.faults
+
+    @property
+    def coordinator_partitions(self) -> int:
+        """The partitions of each internal topic. For link outages, every node is a coordinator."""
+        return self.nodes if self.link_outages else 2
+
+    @property
     def kept_partitions(self) -> int:
         """Partitions of the topic that is never deleted. A power failure should find many logs in the journal."""
         return 50 if any(name.startswith("power-cut") for name in self.faults) else 3
@@ -64,7 +76,8 @@ class Plan:
     @property
     def settings(self) -> dict[str, str]:
         return {
-            "AUTO_CREATE": str(self.auto_create), "RETENTION_CHECK": "5", "OFFSETS_PARTITIONS": "2",
+            "AUTO_CREATE": str(self.auto_create), "RETENTION_CHECK": "5",
+            "OFFSETS_PARTITIONS": str(self.coordinator_partitions),
             "ELECTION_TIMEOUT": str(1.0 * self.patience), "HEARTBEAT": str(0.1 * self.patience),
         }  # fmt: skip
 
@@ -84,10 +97,11 @@ class Plan:
         return any(FAULTS[name].reported for name in self.faults)
 
 
-def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = False) -> Plan:
+def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = False, nodes: int = 4) -> Plan:
     """The storm of a seed: a few of the faults that are allowed, and a few of the client libraries that are installed.
 
     Half of the storms have transactions, and half a queue. An upgrade begins with a version that may know neither, nor the newer groups.
+    A storm with link outages always has transactions, and shorter pauses between its faults.
     """
     dice = Random(f"{seed} plan")
     of_nodes = sorted(name for name in allowed if FAULTS[name].nodes)
@@ -96,8 +110,8 @@ def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = Fals
     producers = sorted(name for name, kind in PRODUCERS.items() if find_spec(kind.module))
     consumers = sorted(name for name, module in MODULES.items() if find_spec(module))
     transactors = sorted(name for name in TRANSACTORS if find_spec(MODULES[name]))
-    return Plan(
-        seed=seed, seconds=seconds, faults=tuple(kinds), breakers=dice.choice((1, 2, 2)),
+    plan = Plan(
+        seed=seed, seconds=seconds, nodes=nodes, faults=tuple(kinds), breakers=dice.choice((1, 2, 2)),
         tiered=tiered, store_faults=tuple(name for name in allowed if name not in of_nodes),
         producers=tuple(dice.sample(producers, min(2, len(producers)))),
         consumers=tuple(name for name in consumers if newest or not name.endswith("-coordinated")),
@@ -105,3 +119,6 @@ def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = Fals
         transactors=tuple(transactors if dice.random() < 0.5 and newest else ()),
         workers=3 if dice.random() < 0.5 and newest else 0,
     )  # fmt: skip
+    if plan.link_outages:
+        return replace(plan, transactors=tuple(transactors), breakers=1, operators=1, fault_pause_s=3.0)
+    return plan

@@ -22,11 +22,12 @@ class Order:
     seconds: float
     directory: str
     faults: tuple[str, ...] | None = None
-    """Only these kinds of faults. None: whatever the machine allows, except partial failures."""
+    """Only these kinds of faults. None: whatever the machine allows, except partial failures and link outages."""
     before: str = ""
     """A directory with an earlier version, which some storms begin with."""
     tier_server: str = ""
     """The path of `minio` or `moto_server`. With it, the storm has tiered topics."""
+    nodes: int = 4
 
 
 def play(order: Order) -> int:
@@ -36,10 +37,12 @@ def play(order: Order) -> int:
 
 def tier_problem(tier_server: str, faults: tuple[str, ...] | None, before: str) -> str:
     """The reason why these options of a storm cannot be combined; empty if they can."""
-    from nebula.testing.storm.faults import FAULTS, PARTIAL, expanded
+    from nebula.testing.storm.faults import FAULTS, LINK_OUTAGE, PARTIAL, expanded
 
     if before and set(expanded(faults or ())) & set(expanded([PARTIAL])):
         return "Earlier releases do not handle partial failures. Remove --upgrade-from, or choose other --faults"
+    if before and LINK_OUTAGE in (faults or ()):
+        return f"Earlier releases do not handle {LINK_OUTAGE}. Remove --upgrade-from, or choose other --faults"
     if not tier_server:
         needy = [name for name in faults or () if name in FAULTS and not FAULTS[name].nodes]
         return f"The fault {needy[0]} needs an object store. Add --tier-server" if needy else ""
@@ -68,7 +71,7 @@ def _play(order: Order, privileges: Privileges) -> int:
     usual = possible(Privileges(True, True), order.before, tiered)
     wanted = usual if order.faults is None else expanded(order.faults)
     allowed = [name for name in possible(privileges, order.before, tiered, with_partial=True) if name in wanted]
-    plan = drawn(order.seed, order.seconds, allowed, tiered)
+    plan = drawn(order.seed, order.seconds, allowed, tiered, order.nodes)
     kinds = ", ".join(plan.faults + plan.store_faults) or "no faults"
     _print(f"Storm {plan.seed}: {plan.nodes} nodes, {plan.seconds:.0f} s of {kinds}")
     skipped = sorted(set(wanted) - set(allowed))

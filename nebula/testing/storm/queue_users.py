@@ -32,8 +32,9 @@ log = logging.getLogger(__name__)
 class TaskWriting(Thread):
     """Writes tasks, a few at a time."""
 
-    def __init__(self, bootstrap: str, tasks: RecordedTasks, dice: Random) -> None:
-        super().__init__(name="task writer", daemon=True)
+    def __init__(self, bootstrap: str, topic: str, tasks: RecordedTasks, dice: Random) -> None:
+        super().__init__(name=f"writer of {topic}", daemon=True)
+        self._topic = topic
         self.stop = Event()
         self._brokers = bootstrap
         self._tasks = tasks
@@ -48,7 +49,7 @@ class TaskWriting(Thread):
                 number += count
                 self._tasks.sent(names)
                 try:
-                    client.publish_many(TOPIC, [(name, b"") for name in names])
+                    client.publish_many(self._topic, [(name, b"") for name in names])
                     self._tasks.stored(names)
                 except ClientError as error:
                     self._tasks.given_up(names)
@@ -92,7 +93,7 @@ class StormQueue:
 
     def __init__(self, workers: int, bootstrap: str, dice: Callable[[str], Random]) -> None:
         self.tasks = RecordedTasks()
-        self._writer = TaskWriting(bootstrap, self.tasks, dice("task writer"))
+        self._writer = TaskWriting(bootstrap, TOPIC, self.tasks, dice("task writer"))
         names = [f"worker {number}" for number in range(workers)]
         self._workers = [TaskWorking(name, bootstrap, self.tasks, dice(name)) for name in names]
 
@@ -166,7 +167,7 @@ async def shift(
         tasks.given(taken)
         if gives_up():
             raise GivesUp("in the middle of its work")
-        await _accept(records, tasks, taken)
+        await accept(records, tasks, taken)
 
 
 async def finish(admin: Any, records: Any, tasks: RecordedTasks, goes_on: Callable[[], object]) -> list[Violation]:
@@ -177,14 +178,15 @@ async def finish(admin: Any, records: Any, tasks: RecordedTasks, goes_on: Callab
     while True:
         taken = [record.key for record in await records.poll(timeout=0.5)]
         tasks.given(taken, last=True)
-        await _accept(records, tasks, taken)
+        await accept(records, tasks, taken)
         known = {row.partition: row.lag for row in await admin.group_lag(GROUP)}
         lags = {partition: known.get(partition, UNREAD) for partition in range(PARTITIONS)}
         if not any(lags.values()) or not goes_on():
             return tasks.judge(lags)
 
 
-async def _accept(records: Any, tasks: RecordedTasks, taken: list[bytes]) -> None:
+async def accept(records: Any, tasks: RecordedTasks, taken: list[bytes]) -> None:
+    """Acknowledge the tasks of the last poll, and record whether the cluster confirmed that."""
     try:
         await records.commit()
         tasks.accepted(taken)

@@ -25,6 +25,8 @@ MEANINGS = {
     "left undone": "Each task of a queue is eventually accepted by a worker.",
     "done again": "A task that was accepted is not redelivered.",
     "held for ever": "Each record of a queue is eventually accepted or given up, even if the worker that acquired it is gone.",
+    "copy stalled": "An exactly-once copy commits again soon after the faults have ended.",
+    "not exactly once": "An exactly-once copy has each record of its source once.",
     "not at rest": "A cluster recovers soon after its faults are healed.",
     "no progress": "Clients of a healthy majority write, read and commit while a partial failure lasts.",
     "not diagnosed": "A partial failure and its node are named by `doctor`, and that node's `/readyz` fails.",

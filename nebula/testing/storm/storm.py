@@ -25,8 +25,10 @@ from nebula.testing.processes import eventually
 from nebula.testing.storm import faults, nodes, operations
 from nebula.testing.storm.atlas import Atlas
 from nebula.testing.storm.awaited import finished
+from nebula.testing.storm.copiers import StormCopies
 from nebula.testing.storm.diagnosis import create_probe_topic
 from nebula.testing.storm.machines import Machines
+from nebula.testing.storm.new_queues import NewQueues
 from nebula.testing.storm.operations import create, create_kept
 from nebula.testing.storm.outcome import Outcome
 from nebula.testing.storm.plan import Plan
@@ -72,8 +74,14 @@ class Storm:
             Reading(f"r{number}", number % 2 == 1, plan.consumers, *clients, self._dice(f"reader {number}"))
             for number in range(plan.readers)
         ]
-        self._programs: list[StormLedger | StormQueue] = []
-        if plan.transactors:
+        self._programs: list[StormLedger | StormQueue | NewQueues | StormCopies] = []
+        if plan.link_outages:
+            self._programs += [
+                StormLedger(plan.transactors, cluster.bootstrap, self._dice, plan.coordinator_partitions),
+                NewQueues(),
+                StormCopies(plan.transactors, cluster.bootstrap, self._dice),
+            ]
+        elif plan.transactors:
             self._programs.append(StormLedger(plan.transactors, cluster.bootstrap, self._dice))
         if plan.workers:
             self._programs.append(StormQueue(plan.workers, cluster.bootstrap, self._dice))
@@ -131,7 +139,7 @@ class Storm:
                 self._timeline.failed.append(f"{kind.__name__}: {type(error).__name__}: {error}")
 
     def _break(self, dice: Random) -> None:
-        while not self._calm.wait(dice.uniform(0.5, self._plan.pause_s * 2)):
+        while not self._calm.wait(dice.uniform(0.5, self._plan.fault_pause_s)):
             kind = dice.choice(self._plan.faults)
             try:
                 if faults.play(self._world, kind, dice):

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
+from itertools import count
 from random import Random
 from threading import Event, Thread
 from typing import Any, Protocol
 
+from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.client import NebulaClient
 from nebula.errors.client import ClientError, TransactionAborted
 from nebula.testing.history.judge import Violation
@@ -27,11 +30,20 @@ SIZES = 1, 2, 3, 5
 """How many records a transaction has."""
 PAUSE_S = 0.5
 """The longest pause between two transactions."""
+OPEN_S = 0.1, 0.5
+"""The range of seconds for which an alternating program leaves a transaction open after its records are acknowledged."""
+DELAYED_S, LONG_OPEN_S = 1.5, 4.0
+"""A transaction that was delayed by the first time stays open for the second."""
+PARTITIONS_PER_COORDINATOR = 3
+"""With this many partitions, default placement has leaders that share no partition's replicas with a coordinator."""
 STINT_S = 15.0
 """The seconds after which a reader starts over."""
 CALM_S = 180.0
 """A healed cluster has ended every transaction by then, on a busy machine."""
 log = logging.getLogger(__name__)
+
+
+Hold = Callable[[], object]
 
 
 class ChangesMind(Exception):
@@ -41,22 +53,28 @@ class ChangesMind(Exception):
 class StormTransactor(Protocol):
     """One client with a transactional id. After an exception from `write` it is replaced."""
 
-    def write(self, name: bytes, partitions: Sequence[int], commit: bool) -> bool:
-        """Write a record with this key to each partition, in one transaction, and commit or abort it. Returns whether it is committed."""
+    def write(self, name: bytes, partitions: Sequence[int], commit: bool, hold: Hold | None = None) -> bool:
+        """Write a record with this key to each partition, in one transaction, and commit or abort it. Returns whether it is committed.
+
+        With `hold`, wait for the records' acknowledgements, and call it before the transaction ends.
+        """
 
     def close(self) -> None:
         """End at once."""
 
 
 class NebulaTransactor:
-    def __init__(self, bootstrap: str, name: str) -> None:
-        self._client = NebulaClient.at(bootstrap, transactional_id=name, transaction_timeout=float(TIMEOUT_S))
+    def __init__(self, bootstrap: str, name: str, timeout_s: int = TIMEOUT_S) -> None:
+        self._client = NebulaClient.at(bootstrap, transactional_id=name, transaction_timeout=float(timeout_s))
 
-    def write(self, name: bytes, partitions: Sequence[int], commit: bool) -> bool:
+    def write(self, name: bytes, partitions: Sequence[int], commit: bool, hold: Hold | None = None) -> bool:
         try:
             with self._client.transaction():
                 for partition in partitions:
                     self._client.publish_later(TOPIC, name, b"", partition=partition)
+                if hold is not None:
+                    self._client.flush()
+                    hold()
                 if not commit:
                     raise ChangesMind
         except (ChangesMind, TransactionAborted):
@@ -68,48 +86,57 @@ class NebulaTransactor:
 
 
 class LibrdkafkaTransactor:
-    def __init__(self, bootstrap: str, name: str) -> None:
-        from confluent_kafka import Producer
+    def __init__(self, bootstrap: str, name: str, timeout_s: int = TIMEOUT_S) -> None:
+        self._producer = librdkafka_producer(bootstrap, name, timeout_s)
 
-        settings = {
-            "bootstrap.servers": bootstrap, "transactional.id": name, "transaction.timeout.ms": TIMEOUT_S * 1000,
-            "message.timeout.ms": TIMEOUT_S * 1000, "linger.ms": 0,
-        }  # fmt: skip
-        self._producer = Producer(settings, logger=logging.getLogger("librdkafka"))
-        self._insist(self._producer.init_transactions)
-
-    def write(self, name: bytes, partitions: Sequence[int], commit: bool) -> bool:
+    def write(self, name: bytes, partitions: Sequence[int], commit: bool, hold: Hold | None = None) -> bool:
         from confluent_kafka import KafkaException
 
         self._producer.begin_transaction()
         for partition in partitions:
             self._producer.produce(TOPIC, b"", name, partition)
+        if hold is not None:
+            self._producer.flush(RESPONSE_TIMEOUT_S)
+            hold()
         if commit:
             try:
-                self._insist(self._producer.commit_transaction)
+                insist(self._producer.commit_transaction)
                 return True
             except KafkaException as failed:
                 if not failed.args[0].txn_requires_abort():
                     raise
-        self._insist(self._producer.abort_transaction)
+        insist(self._producer.abort_transaction)
         return False
-
-    @staticmethod
-    def _insist(call: Callable[[float], Any]) -> None:
-        """Retry `call` while the library reports a retriable error. :raises KafkaException: the error is not retriable."""
-        from confluent_kafka import KafkaException
-
-        until = time.monotonic() + PATIENCE_S
-        while True:
-            try:
-                call(RESPONSE_TIMEOUT_S)
-                return
-            except KafkaException as failed:
-                if not failed.args[0].retriable() or time.monotonic() > until:
-                    raise
 
     def close(self) -> None:
         self._producer.purge()
+
+
+def librdkafka_producer(bootstrap: str, name: str, timeout_s: int = TIMEOUT_S) -> Any:
+    """A producer with this transactional ID that is ready for its first transaction."""
+    from confluent_kafka import Producer
+
+    settings = {
+        "bootstrap.servers": bootstrap, "transactional.id": name, "transaction.timeout.ms": timeout_s * 1000,
+        "message.timeout.ms": timeout_s * 1000, "linger.ms": 0,
+    }  # fmt: skip
+    producer = Producer(settings, logger=logging.getLogger("librdkafka"))
+    insist(producer.init_transactions)
+    return producer
+
+
+def insist(call: Callable[[float], Any]) -> None:
+    """Retry `call` while librdkafka reports a retriable error. :raises KafkaException: the error is not retriable."""
+    from confluent_kafka import KafkaException
+
+    until = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            call(RESPONSE_TIMEOUT_S)
+            return
+        except KafkaException as failed:
+            if not failed.args[0].retriable() or time.monotonic() > until:
+                raise
 
 
 TRANSACTORS: dict[str, Callable[[str, str], StormTransactor]] = {
@@ -122,8 +149,10 @@ TRANSACTORS: dict[str, Callable[[str, str], StormTransactor]] = {
 class Transacting(Thread):
     """One program: a transaction after the other, always with the same transactional id."""
 
-    def __init__(self, kind: str, bootstrap: str, recorded: RecordedTransactions, dice: Random) -> None:
-        super().__init__(name=f"{kind} transactor", daemon=True)
+    pause_s = PAUSE_S
+
+    def __init__(self, name: str, kind: str, bootstrap: str, recorded: RecordedTransactions, dice: Random) -> None:
+        super().__init__(name=name, daemon=True)
         self.stop = Event()
         self._kind = kind
         self._brokers = bootstrap
@@ -133,26 +162,64 @@ class Transacting(Thread):
     def run(self) -> None:
         client: StormTransactor | None = None
         number = 0
-        while not self.stop.wait(self._dice.random() * PAUSE_S):
+        while not self.stop.wait(self._dice.random() * self.pause_s):
             number += 1
             try:
                 client = client or TRANSACTORS[self._kind](self._brokers, self.name)
-                self._transact(client, f"{self._kind} {number}".encode())
+                self._transact(client, number)
             except Exception as error:  # the next client of this name ends what this one has left open
                 log.warning("%s restarts after transaction %d: %s", self.name, number, error)
                 if client is not None:
                     client.close()
                 client = None
+                self.stop.wait(self._dice.random() * PAUSE_S)
         if client is not None:
             client.close()
 
-    def _transact(self, client: StormTransactor, name: bytes) -> None:
+    def _transact(self, client: StormTransactor, number: int) -> None:
         partitions = [self._dice.randrange(PARTITIONS) for _ in range(self._dice.choice(SIZES))]
-        commit = self._dice.random() < 0.7
+        self._write(client, f"{self._kind} {number}".encode(), partitions, self._dice.random() < 0.7)
+
+    def _write(
+        self, client: StormTransactor, name: bytes, partitions: Sequence[int], commit: bool, hold: Hold | None = None
+    ) -> None:
         self._recorded.begins(name, partitions)
         if commit:
             self._recorded.commits(name)
-        self._recorded.ended(name, client.write(name, partitions, commit))
+        self._recorded.ended(name, client.write(name, partitions, commit, hold))
+
+
+class Alternating(Transacting):
+    """A program whose transactions commit and abort in turn, so that a marker which ends the wrong transaction changes its outcome.
+
+    A transaction is open for nearly all of the time. After a delay, which suggests that a node has repeated a call, it stays open until
+    the first copy can have arrived. With KIP-890's protocol, only this transaction has the epoch of the late marker.
+    """
+
+    pause_s = 0.0
+
+    def __init__(
+        self, name: str, kind: str, bootstrap: str, recorded: RecordedTransactions, dice: Random, partitions: int
+    ) -> None:
+        super().__init__(name, kind, bootstrap, recorded, dice)
+        self._partitions = partitions
+        self._held_until = math.inf
+
+    def _transact(self, client: StormTransactor, number: int) -> None:
+        size = self._dice.choice((2, self._partitions // 2, self._partitions, self._partitions))
+        partitions = self._dice.sample(range(self._partitions), size)
+        self._write(client, f"{self.name} {number}".encode(), partitions, number % 2 == 1, self._hold)
+
+    def _hold(self) -> None:
+        was_delayed = time.monotonic() - self._held_until > DELAYED_S
+        time.sleep(LONG_OPEN_S if was_delayed else self._dice.uniform(*OPEN_S))
+        self._held_until = time.monotonic()
+
+
+def coordinated_name(prefix: str, partition: int, partitions: int) -> str:
+    """A transactional ID or group name that belongs to this partition of an internal topic."""
+    names = (f"{prefix}-{number}" for number in count())
+    return next(name for name in names if coordinating_partition(name, partitions) == partition)
 
 
 class CommittedReading(Thread):
@@ -181,15 +248,25 @@ class CommittedReading(Thread):
 class StormLedger:
     """The programs of a storm that write in transactions, and their topic."""
 
-    def __init__(self, kinds: Sequence[str], bootstrap: str, dice: Callable[[str], Random]) -> None:
+    def __init__(
+        self, kinds: Sequence[str], bootstrap: str, dice: Callable[[str], Random], coordinators: int = 0
+    ) -> None:
+        """With `coordinators`, the partition count of the transaction log, each of these has an `Alternating` program of each kind."""
         self.recorded = RecordedTransactions()
         self._reader = CommittedReading(bootstrap)
-        writers = [Transacting(kind, bootstrap, self.recorded, dice(f"{kind} transactor")) for kind in kinds]
+        self._partitions = coordinators * PARTITIONS_PER_COORDINATOR or PARTITIONS
+        writers: list[Transacting] = []
+        for kind in kinds:
+            for name in (coordinated_name(kind, index, coordinators) for index in range(coordinators)):
+                writers.append(Alternating(name, kind, bootstrap, self.recorded, dice(name), self._partitions))
+            if not coordinators:
+                name = f"{kind} transactor"
+                writers.append(Transacting(name, kind, bootstrap, self.recorded, dice(name)))
         self._programs: list[Transacting | CommittedReading] = [*writers, self._reader]
 
     def begin(self, world: World) -> None:
         """Make the topic, and write to it from now on. No operator changes it, so all of its records stay."""
-        world.client.create_topic(TOPIC, PARTITIONS, 3, world.topics.tier_configs, timeout=PATIENCE_S)
+        world.client.create_topic(TOPIC, self._partitions, 3, world.topics.tier_configs, timeout=PATIENCE_S)
         for program in self._programs:
             program.start()
 
@@ -210,7 +287,7 @@ class StormLedger:
         while (still_open := world.client.open_transactions(TOPIC)) and time.monotonic() < until:
             time.sleep(0.5)
         found: list[tuple[bytes, int]] = []
-        for partition in range(PARTITIONS):
+        for partition in range(self._partitions):
             with world.client.consume(TOPIC, partition, until_end=True, timeout=CALM_S) as records:
                 found += [(record.key or b"", partition) for record in records]
         names = [

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import urllib.error
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
-from typing import Any
+from operator import itemgetter
+from typing import Any, NamedTuple
 
 from nebula.client import NebulaClient
 from nebula.ports import Ports
@@ -23,6 +25,14 @@ READY_S = 150.0
 """A node that was healed is ready after this time at the latest, on a machine with many other things to do."""
 PATIENCE_S = 120.0
 """No operation takes longer than this while no node has a fault, even on a very busy machine."""
+
+
+class Placement(NamedTuple):
+    """The nodes of one partition, by name."""
+
+    leader: str
+    """Empty if the partition has no leader."""
+    replicas: list[str]
 
 
 @dataclass(slots=True)
@@ -43,6 +53,8 @@ class World:
     """Nodes that ended by themselves, or with a wrong exit code."""
     violations: list[Violation] = field(default_factory=list)
     """What the checks found while partial failures lasted."""
+    during_outage: list[Callable[[Sequence[str]], AbstractContextManager[object]]] = field(default_factory=list)
+    """Context managers that are active while a link outage lasts. Each gets the two ends of the link."""
     most_partitions: int = 8
     smaller: int = 1
     admin: AwaitedClient = field(init=False)
@@ -100,6 +112,14 @@ class World:
 
     def replicas(self) -> dict[str, list[str]]:
         """The nodes that each partition belongs to, by "TOPIC-PARTITION"."""
+        return {
+            f"{topic}-{index}": each.replicas
+            for topic, partitions in self.placements().items()
+            for index, each in enumerate(partitions)
+        }
+
+    def placements(self) -> dict[str, list[Placement]]:
+        """The partitions of each topic, in order. The internal topics are included once they exist."""
         with self.cluster.any_client() as client:
             answer = client.metadata(None)
         nodes = {
@@ -107,9 +127,9 @@ class World:
             for row in answer["brokers"]
         }
         return {
-            f"{topic['name']}-{row['partition_index']}": sorted(
-                nodes.get(number, str(number)) for number in row["replica_nodes"]
-            )
+            topic["name"]: [
+                Placement(nodes.get(row["leader_id"], ""), sorted(nodes.get(n, str(n)) for n in row["replica_nodes"]))
+                for row in sorted(topic["partitions"], key=itemgetter("partition_index"))
+            ]
             for topic in answer["topics"]
-            for row in topic["partitions"]
         }

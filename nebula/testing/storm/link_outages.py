@@ -1,0 +1,62 @@
+"""Link outages: one link between two nodes loses all packets for a few seconds.
+
+The nodes repeat their pending calls through a third node. When the link is back, TCP delivers the first copies, which must do no harm.
+A late copy matters most if its receiver still leads, so most outages cut a link that moves no leadership of the partitions involved.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from itertools import product
+from random import Random
+
+from nebula.cluster.shares.records import TOPIC as SHARE_STATES
+from nebula.cluster.transactions.records import TOPIC as TRANSACTION_LOG
+from nebula.model import NebulaError
+from nebula.testing.storm.new_queues import GROUP_LOG
+from nebula.testing.storm.partial_faults import cut_link
+from nebula.testing.storm.transactors import TOPIC as LEDGER
+from nebula.testing.storm.world import Placement, World
+
+CALLS = (TRANSACTION_LOG, LEDGER), (GROUP_LOG, SHARE_STATES)
+"""Pairs of topics. The leaders of the first call those of the second, to write markers or to initialize share states."""
+RANDOM_SHARE = 0.2
+"""The share of outages that cut a random link."""
+
+
+def exposed_links(callers: Sequence[Placement], receivers: Sequence[Placement]) -> list[tuple[str, str]]:
+    """The links between two leaders of which neither has a replica of the other's partition."""
+    return sorted({
+        (caller.leader, receiver.leader)
+        for caller, receiver in product(callers, receivers)
+        if caller.leader and receiver.leader
+        and caller.leader not in receiver.replicas and receiver.leader not in caller.replicas
+    })  # fmt: skip
+
+
+def draw_link(placements: Mapping[str, Sequence[Placement]], names: Sequence[str], dice: Random) -> Sequence[str]:
+    """The two ends of a link: usually an exposed one, if there is any."""
+    by_call = [exposed_links(placements.get(caller, ()), placements.get(receiver, ())) for caller, receiver in CALLS]
+    exposed = [links for links in by_call if links]
+    if exposed and dice.random() >= RANDOM_SHARE:
+        return dice.choice(dice.choice(exposed))
+    return dice.sample(names, 2)
+
+
+def choose_link(world: World, dice: Random) -> Sequence[str]:
+    """The two ends of the next outage."""
+    try:
+        placements = world.placements()
+    except (NebulaError, OSError):  # the node that was asked is being restarted
+        placements = {}
+    return draw_link(placements, world.cluster.names, dice)
+
+
+@contextmanager
+def outage(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+    """Cut the link between two nodes, and tell the programs that wait for that."""
+    with cut_link(world, names, dice), ExitStack() as programs:
+        for during in world.during_outage:
+            programs.enter_context(during(names))
+        yield
