@@ -130,7 +130,9 @@ class Storm:
         return outcome
 
     def _operate(self, dice: Random) -> None:
-        kinds, weights = list(OPERATIONS), list(OPERATIONS.values())
+        # Writers may wait a minute for the records of a deleted topic, which would delay the check that the copies commit again.
+        kinds = [kind for kind in OPERATIONS if not (kind is operations.delete and self._plan.link_outages)]
+        weights = [OPERATIONS[kind] for kind in kinds]
         while not self._calm.wait(dice.random() * self._plan.pause_s):
             kind = dice.choices(kinds, weights)[0]
             try:
