@@ -92,7 +92,7 @@ class AlternatingTests(SynchronousTestCase):
 class StalledCopyTests(SynchronousTestCase):
     def test_a_copy_that_does_not_commit(self) -> None:
         """If this failed, a storm would pass although an exactly-once copy never commits after the faults."""
-        self.patch(copiers, "RESUME_S", 0.0)
+        self.patch(copiers, "RESUME_S", 0.2)
         self.patch(copiers, "_keys", lambda _world, _topic: [])
         client = SimpleNamespace(
             publish=lambda *_record, partition: {"offset": 7},

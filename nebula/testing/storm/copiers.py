@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
 from random import Random
@@ -86,7 +87,9 @@ class Copying(Thread):
         """The partitions are assigned, because a batch of `consume` that spans a rebalance can have a record twice."""
         from confluent_kafka import Consumer, TopicPartition
 
-        producer = librdkafka_producer(self._brokers, self.name)
+        # A re-bootstrap decommissions the cached group coordinator, and `send_offsets_to_transaction` then blocks beyond its
+        # timeout (confluentinc/librdkafka issues 5511 and 5456).
+        producer = librdkafka_producer(self._brokers, self.name, rebootstrap=False)
         settings = {
             "bootstrap.servers": self._brokers, "group.id": self.name, "auto.offset.reset": "earliest",
             "enable.auto.commit": False, "isolation.level": "read_committed",
@@ -139,8 +142,9 @@ class StormCopies:
             partition: world.client.publish(SOURCE, b"last %d" % partition, b"", partition=partition)["offset"] + 1
             for partition in range(PARTITIONS)
         }
-        began = time.monotonic()
-        stalled = [each for each in self._copies if not _commits(world, each, ends, began)]
+        with ThreadPoolExecutor() as pool:
+            results = list(pool.map(partial(_commits, world, ends), self._copies))
+        stalled = [copy for copy, commits in zip(self._copies, results, strict=True) if not commits]
         for copy in self._copies:
             copy.stop.set()
         found = [
@@ -162,14 +166,15 @@ class StormCopies:
         return found
 
 
-def _commits(world: World, copy: Copying, ends: dict[int, int], began: float) -> bool:
-    """Wait until a copy has committed these offsets. False if it has not, `RESUME_S` after `began`."""
+def _commits(world: World, ends: dict[int, int], copy: Copying) -> bool:
+    """Wait until a copy has committed these offsets. False if it has not within `RESUME_S`."""
+    began = time.monotonic()
 
     def has_committed() -> bool:
         return {tp.partition: offset for tp, offset in world.client.group_offsets(copy.name).items()} == ends
 
     try:
-        eventually(f"{copy.name} commits", has_committed, max(1.0, began + RESUME_S - time.monotonic()))
+        eventually(f"{copy.name} commits", has_committed, RESUME_S)
     except ClusterFailed:
         return False
     world.timeline.note(f"within {time.monotonic() - began:.1f} s, {copy.name} commits again ({copy.commits} commits)")

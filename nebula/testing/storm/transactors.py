@@ -112,14 +112,19 @@ class LibrdkafkaTransactor:
         self._producer.purge()
 
 
-def librdkafka_producer(bootstrap: str, name: str, timeout_s: int = TIMEOUT_S) -> Any:
-    """A producer with this transactional ID that is ready for its first transaction."""
+def librdkafka_producer(bootstrap: str, name: str, timeout_s: int = TIMEOUT_S, rebootstrap: bool = True) -> Any:
+    """A producer with this transactional ID that is ready for its first transaction.
+
+    Without `rebootstrap`, it keeps the brokers that it knows while all of them are down.
+    """
     from confluent_kafka import Producer
 
     settings = {
         "bootstrap.servers": bootstrap, "transactional.id": name, "transaction.timeout.ms": timeout_s * 1000,
         "message.timeout.ms": timeout_s * 1000, "linger.ms": 0,
     }  # fmt: skip
+    if not rebootstrap:
+        settings["metadata.recovery.strategy"] = "none"
     producer = Producer(settings, logger=logging.getLogger("librdkafka"))
     insist(producer.init_transactions)
     return producer
