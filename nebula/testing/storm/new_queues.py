@@ -26,7 +26,7 @@ LINGER_S = 5.0
 log = logging.getLogger(__name__)
 
 
-class NewGroup(Thread):
+class SoleMember(Thread):
     """The only member of a new share group. It accepts each task, and must never get an accepted one again."""
 
     def __init__(self, name: str, bootstrap: str, backlog: Sequence[bytes]) -> None:
@@ -65,7 +65,7 @@ class NewQueues:
 
     def __init__(self) -> None:
         self._backlog: list[bytes] = []
-        self._groups: list[NewGroup] = []
+        self._groups: list[SoleMember] = []
 
     def begin(self, world: World) -> None:
         """Write the backlog, and start a first group, which creates the internal topics.
@@ -80,8 +80,8 @@ class NewQueues:
         self._start(world, "queue-0").leave_after(0.0)
         world.during_outage.append(partial(self._during_outage, world))
 
-    def _start(self, world: World, name: str) -> NewGroup:
-        group = NewGroup(name, world.cluster.bootstrap, self._backlog)
+    def _start(self, world: World, name: str) -> SoleMember:
+        group = SoleMember(name, world.cluster.bootstrap, self._backlog)
         self._groups.append(group)
         group.start()
         return group
