@@ -377,6 +377,12 @@ class ThreadTests(Contract, TestCase):
                 last = self.other.consume("out", offset=-count, until_end=True)
                 self.assertEqual([record.text() for record in last], wanted[-count:])
 
+    def test_a_reset_includes_new_partitions(self) -> None:
+        """If this failed, a reset would succeed and leave out the partitions that another client has just added."""
+        self.other.reset_group("g", "out", "earliest")
+        self.broker.client().add_partitions("out", 3)
+        self.assertEqual(self.other.reset_group("g", "out", "earliest"), {("out", each): 0 for each in range(3)})
+
     def test_an_offset_for_each_partition(self) -> None:
         """If this failed, a position copied from the HTTP API would be refused, or "10:30" would read the whole topic."""
         client = self.other

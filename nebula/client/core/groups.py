@@ -315,7 +315,9 @@ class GroupCalls:
         :raises GroupNotEmpty: it has members. :raises NoSuchTopic: there is no such topic.
         """
         cluster = self._cluster
-        known = await cluster.topic(topic, deadline, partition=max(partitions or (0,)))
+        # The cached metadata may lack new partitions.
+        await cluster.retried(f"finding topic {topic!r}", lambda: cluster.refresh([topic]), deadline)
+        known = await cluster.topic(topic, deadline)
         wanted = range(len(known.leaders)) if partitions is None else partitions
         for number in wanted:
             if not 0 <= number < len(known.leaders):
