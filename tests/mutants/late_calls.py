@@ -24,7 +24,7 @@ EVERY_FIELD = (_scene("HelloTests.test_every_field_reaches_a_peer_that_the_node_
 # fmt: off
 LATE_CALLS = (
     Mutant("a call is executed after a later one",
-           CallOrder.unwrap, "number <= self._executed.get(caller, [])", "False",
+           CallOrder.unwrap, "number <= self._executed.get(caller, ())", "False",
            (_scene("MarkerTests.test_a_marker_from_the_buffer_of_a_cut_link_is_refused"), Seeds("late calls", (1,)))),
     Mutant("a call is executed twice",
            CallOrder.unwrap, "number <= self._executed", "number < self._executed", (ORDER,)),
@@ -41,7 +41,7 @@ LATE_CALLS = (
     Mutant("a node of 0.4.0 finds a relay to this release",
            LinkMonitor._exchange_old, "own.node in status.unanswered", "False", OLD_RELAY),
     Mutant("a marker is written in any term",
-           MarkerWriter._is_in_term, "replica.term != term", "False",
+           MarkerWriter.write_in_term, "replica is None or replica.term == row[-1]", "True",
            (_scene("MarkerTests.test_a_marker_for_an_earlier_term_is_refused"),)),
     Mutant("a share state is reset in any term",
            ShareStateShard.admit_reset, "term != self.term", "False",

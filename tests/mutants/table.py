@@ -452,7 +452,7 @@ TRANSACTIONS = (
            TransactionCoordinators.admit, " == before:", " == before or True:",
            (Test(f"{TRANSACTED}.OlderDialectTests.test_an_end_while_the_coordinator_is_asked"),)),
     Mutant("a coordinator that was replaced answers from memory",
-           TransactionCoordinators._confirm, "await shard.replica.confirmed()", "pass",
+           TransactionCoordinators._confirm, "not await shard.still_leads()", "False",
            (Test(f"{TRANSACTED}.OlderDialectTests.test_a_coordinator_that_was_replaced"),)),
     Mutant("a transaction is complete though a partition has no marker",
            MarkerSender._answered, "if not code or code in FENCED:", "if True:",

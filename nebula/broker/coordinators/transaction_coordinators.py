@@ -100,7 +100,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
 
     def serve_peers(self, serve: ServeCall) -> None:
         """Register the peer calls: markers from other coordinators, and verifications from other partition leaders."""
-        serve(MARKERS_CALL, self.markers.write_in_term, [(int, MARKER_FORM)])
+        serve(MARKERS_CALL, self.markers.write_in_term, [(*MARKER_FORM, int)])
         serve(OLD_MARKERS_CALL, self.markers.write, [MARKER_FORM])
         serve(ENTER_CALL, self._entered, (str, int, int, [(str, int)], bool))
         serve(VERIFY_CALL, self._answer, (str, int, int, [(str, int)]))

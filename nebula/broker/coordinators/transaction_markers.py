@@ -121,7 +121,7 @@ class MarkerSender:
                     calls[leader].append((ending, tp))
                     ending.flying.add(tp)
         for leader, sent in calls.items():
-            self._call(leader, [(terms[tp], ending.marker(tp)) for ending, tp in sent]).addCallbacks(
+            self._call(leader, [(*ending.marker(tp), terms[tp]) for ending, tp in sent]).addCallbacks(
                 partial(self._answered, sent), partial(self._failed, sent)
             )
         if missing:
@@ -137,9 +137,9 @@ class MarkerSender:
 
     def _call(self, leader: NodeName, rows: list[AddressedMarker]) -> Deferred[Any]:
         if leader == self._cluster.me.node:
-            return self._here([marker for _term, marker in rows])
+            return self._here([row[:-1] for row in rows])
         if self._links.level_for_calls(leader) < NUMBERED_CALLS:
-            return call_leader(self._links, self._clock, leader, OLD_MARKERS_CALL, [marker for _term, marker in rows])
+            return call_leader(self._links, self._clock, leader, OLD_MARKERS_CALL, [row[:-1] for row in rows])
         return call_leader(self._links, self._clock, leader, MARKERS_CALL, rows)
 
     def _answered(self, sent: list[tuple[PendingMarkers, TransactionPartition]], codes: list[int]) -> None:
@@ -183,8 +183,8 @@ class MarkerSender:
 MarkerRow = tuple[str, int, int, int, bool, int]
 """Topic, partition, producer id, epoch, whether the transaction counts, and the coordinator's epoch."""
 MARKER_FORM = (str, int, int, int, bool, int)
-AddressedMarker = tuple[Term, MarkerRow]
-"""A marker, and the only term of its partition in which it may be written."""
+AddressedMarker = tuple[str, int, int, int, bool, int, Term]
+"""The fields of a `MarkerRow`, and the only term of its partition in which it may be written."""
 RESPONSE_TIMEOUT_S = 1.0
 """After this time, a partition that has not committed its marker stops delaying the others' results. The coordinator retries it."""
 CODES: dict[type[Exception], int] = {
@@ -231,20 +231,16 @@ class MarkerWriter:
 
     def write_in_term(self, rows: Sequence[AddressedMarker]) -> Deferred[list[int]]:
         """Like `write`, but refuse each marker whose partition is in another term than the one that it names."""
-        is_current = [self._is_in_term(term, marker) for term, marker in rows]
+        replicas = (self._replicas.by_name.get(TopicPartition(row[0], row[1])) for row in rows)
+        is_current = [replica is None or replica.term == row[-1] for replica, row in zip(replicas, rows, strict=True)]
 
         def with_refusals(codes: list[int]) -> list[int]:
+            mark_rare("a marker arrives in another term")
             written = iter(codes)
             return [next(written) if each else errors.NOT_LEADER_OR_FOLLOWER for each in is_current]
 
-        return self.write(compress((marker for _term, marker in rows), is_current)).addCallback(with_refusals)
-
-    def _is_in_term(self, term: Term, marker: MarkerRow) -> bool:
-        replica = self._replicas.by_name.get(TopicPartition(marker[0], marker[1]))
-        if replica is not None and replica.term != term:
-            mark_rare("a marker arrives in another term")
-            return False
-        return True
+        done = self.write([row[:-1] for row in compress(rows, is_current)])
+        return done if all(is_current) else done.addCallback(with_refusals)
 
     def write(self, rows: Iterable[MarkerRow]) -> Deferred[list[int]]:
         """End these transactions; fires with Kafka's code for each, 0 once the marker is committed."""

@@ -30,7 +30,7 @@ MAX_ENTRIES = 1_000
 """The callers, and the receiving processes, that are remembered. Running nodes call each other every few seconds, and stay."""
 T = TypeVar("T")
 
-_is_numbered_call = checker((str, str, (int, int), str, object))
+_is_numbered_call = checker((str, str, int, int, str, object))
 
 
 class LateCall(NebulaError):
@@ -58,7 +58,7 @@ class CallOrder:
         self._serials = count(1)
         self._stamps: dict[str, int] = {}
         """The highest stamp of each process that has been called."""
-        self._executed: dict[NodeName, list[int]] = {}
+        self._executed: dict[NodeName, tuple[int, int]] = {}
         """The number of each caller's latest call."""
 
     @cached_property
@@ -70,7 +70,7 @@ class CallOrder:
         """The parameters of `NUMBERED_CALL` for the next call."""
         stamp = max(receiver.number, self._stamps.get(receiver.run, 0))
         _remember(self._stamps, receiver.run, stamp)
-        return [self._own[0], receiver.run, [stamp, next(self._serials)], method, params]
+        return [self._own[0], receiver.run, stamp, next(self._serials), method, params]
 
     def unwrap(self, wrapped: Any) -> tuple[str, Any]:
         """The name and the parameters of a received call, which must be executed now.
@@ -79,12 +79,13 @@ class CallOrder:
         """
         if not _is_numbered_call(wrapped):
             raise DecodeError(f"a numbered peer request is malformed: {str(wrapped)[:100]}")
-        caller, run, number, method, params = wrapped
+        caller, run, stamp, serial, method, params = wrapped
+        number = stamp, serial
         me, own_run = self._own
         if run != own_run:
             mark_rare("a call arrives for an earlier process")
             raise LateCall(f"{me} has restarted since {caller} sent the request {method!r}")
-        if number <= self._executed.get(caller, []):
+        if number <= self._executed.get(caller, ()):
             mark_rare("a call arrives after a later one")
             raise LateCall(f"the request {method!r} has reached {me} after a later request of {caller}")
         _remember(self._executed, caller, number)

@@ -26,7 +26,7 @@ class SharedOut(ManualBroker):
     def call(self, name: str, method: str, params: Any) -> Deferred[Any]:
         done: Deferred[Any] = Deferred()
         if method == MARKERS_CALL:
-            self.asked.append((name, [marker for _term, marker in params], done))
+            self.asked.append((name, [row[:-1] for row in params], done))
         return done
 
 

@@ -93,5 +93,5 @@ class CallOrderTests(SynchronousTestCase):
     def test_a_malformed_call_gets_an_error(self):
         """If this failed, a peer's invalid request would leave a traceback, or a number that no later call can be compared with."""
         receiver = Process("n2")
-        for wrapped in (None, [], ["n1", receiver.stamp().run, ["1", 1], "method", None]):
+        for wrapped in (None, [], ["n1", receiver.stamp().run, "1", 1, "method", None]):
             self.assertRaises(DecodeError, receiver.order.unwrap, wrapped)
