@@ -24,7 +24,7 @@ NEVER_ANSWERED = {
     # They stop a replica or a node.
     "InvariantBroken", "StartRefused", "AddressUnavailable", "UnsafePath",
     # Between nodes: a peer hears the text, and what asked it gets a PeerGone.
-    "ChangeRefused", "UnknownPeerCall",
+    "ChangeRefused", "LateCall", "UnknownPeerCall",
     # A mirror's: they appear in its status, or as the text of a refused order.
     "MirrorRefused", "Diverged",
     # The text of a refused order about tiered storage.
