@@ -29,7 +29,7 @@ class JudgeTests(SynchronousTestCase):
 
     def test_half_visible(self) -> None:
         """If this failed, nobody would notice that a committed transaction is aborted in one of its partitions."""
-        lie = "row.status.committed and tp[1] > 0"
+        lie = "row.status.committed and tp != ('ledger', 0)"
         self.check("torn", TRANSACTIONS, edited(PendingMarkers.marker, "row.status.committed", lie))
 
     def test_lost(self) -> None:

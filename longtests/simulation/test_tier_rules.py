@@ -369,7 +369,7 @@ class Failures(TierCase):
         for each in running:
             each.callback(None)
         self.produce(10)
-        self.scene.wait("all is uploaded", lambda: partition.uploaded > 8, 10)
+        self.scene.wait("all is uploaded", lambda: (partition.uploaded or 0) > 8, 10)
 
     def test_a_compaction_ends_during_an_upload(self):
         """A compaction from before the topic was tiered would make a healthy replica look corrupt."""
