@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from nebula.broker.coordinators.transaction_coordinators import LATE_S
 from nebula.client.core.connection import Connection
 from nebula.client.core.network import Address
 from nebula.errors.client import ClientError
@@ -205,6 +206,7 @@ class Auditor(User):
 
     async def audit(self) -> None:
         """Compare the records with what became of their transactions: each is there as a whole, or not at all."""
+        await self._wait_for_timeouts()
         found: list[tuple[bytes, int]] = []
         for partition in range(PARTITIONS):
             records = await self.client.consume(TOPIC, partition, until_end=True)
@@ -214,6 +216,14 @@ class Auditor(User):
             self.cluster.fail(f"{wrong.rule}: {wrong.what}")
         for each in self._transactors:
             await self._audit_offset(each)
+
+    async def _wait_for_timeouts(self) -> None:
+        """An abandoned transaction hides all later records from readers, until its coordinator aborts it."""
+        until = self.cluster.clock.now + TIMEOUT_MS / 1000 + 2 * LATE_S
+        while still_open := await self.client.open_transactions(TOPIC):
+            if self.cluster.clock.now > until:
+                return self.cluster.fail(f"hanging: {still_open}")
+            await self.pause(0.5)
 
     async def _audit_offset(self, each: Transactor) -> None:
         """The group's offset is that of a transaction which may have committed, and of no earlier one than must have."""
