@@ -6,19 +6,14 @@ from collections import Counter
 from collections.abc import Iterable
 
 from nebula.testing.history.judge import Violation
-
-SHOWN = 5
+from nebula.testing.history.tasks import list_first_keys
 
 
 def judge_copy(name: str, source: Iterable[bytes], copy: Iterable[bytes]) -> list[Violation]:
     """Compare the keys of both topics, once the copy has committed the source's end offsets."""
     wanted, found = Counter(source), Counter(copy)
     return [
-        Violation("not exactly once", name, f"{keys.total()} records are {what}: {_some(keys)}")
+        Violation("not exactly once", name, f"{keys.total()} records are {what}: {list_first_keys(sorted(keys))}")
         for what, keys in (("missing", wanted - found), ("surplus", found - wanted))
         if keys
     ]
-
-
-def _some(keys: Counter[bytes]) -> str:
-    return ", ".join(key.decode(errors="replace") for key in sorted(keys)[:SHOWN]) + " …" * (len(keys) > SHOWN)

@@ -84,5 +84,9 @@ class RecordedTasks:
 
 
 def _some(tasks: Sequence[bytes]) -> str:
-    names = ", ".join(task.decode(errors="replace") for task in tasks[:SHOWN])
-    return f"{len(tasks)} tasks ({names}{' …' * (len(tasks) > SHOWN)})"
+    return f"{len(tasks)} tasks ({list_first_keys(tasks)})"
+
+
+def list_first_keys(keys: Sequence[bytes]) -> str:
+    """The first few record keys as text, with an ellipsis if there are more."""
+    return ", ".join(key.decode(errors="replace") for key in keys[:SHOWN]) + " …" * (len(keys) > SHOWN)
