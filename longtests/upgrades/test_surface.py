@@ -41,7 +41,7 @@ CHANGED_UNTIL_FIFTH = {
     "*.NodeServer(runs)*": CONSTRUCTOR,
     "*.NodeServer(log_in): default": "None stands for no authentication, as the former default did",
 }
-"""The same for facts of 0.3.0 and earlier releases. These patterns excuse no difference from a later release."""
+"""Facts that are not as in 0.3.0 or an earlier release, with the reasons. These patterns excuse no difference from a later release."""
 HELPERS = {
     "NebulaNode": "caught_up wall_ms",
     "RaftNode": "outlive",

@@ -278,7 +278,7 @@ class ShareStateTests(SynchronousTestCase):
 
 
 class RelayTests(SynchronousTestCase):
-    """What a relay passes on, and what the receiver accepts from it."""
+    """The calls that a relay passes on, and those that the receiver accepts from it."""
 
     def test_a_call_in_a_paused_relay_is_refused_once_the_path_has_changed(self):
         """If this failed, a call that had long timed out, such as a topic's deletion, would be executed when its relay resumes."""

@@ -236,7 +236,7 @@ class HandoverScene(Scene):
 
 
 class HandoverComparison:
-    """One seed's two runs. By default the seed selects the number of nodes and the faults."""
+    """The two runs of one seed. By default the seed selects the number of nodes and the faults."""
 
     def __init__(self, seed: int, size: int = 0, faults: Sequence[Fault] = ()) -> None:
         self.seed = seed
