@@ -55,7 +55,7 @@ def chunks(names: Iterable[str]) -> dict[tuple[str, int], list[ChunkName]]:
     return found
 
 
-def _reaches(data: bytes, end: Offset) -> bool:
+def _reaches(data: bytes | bytearray, end: Offset) -> bool:
     return any(header.end_offset >= end for _at, header in walk(data))
 
 
@@ -68,12 +68,12 @@ def offset_ok(header: Header) -> bool:
     return header.leader_epoch >> 24 != _CHECKSUM_MARK or header.leader_epoch == _offset_checksum(header)
 
 
-def sealed(data: bytes, end: Offset) -> bytes:
-    """The content of a sealed chunk with these batches, and with the checksums of their offsets."""
-    content = bytearray(data)
-    for at, header in walk(data):
-        _EPOCH.pack_into(content, at + _EPOCH_AT, _offset_checksum(header))
-    return bytes(content if _reaches(data, end) else content + filler_batch(end - 1, end, 0))
+def seal(batches: bytearray, end: Offset) -> None:
+    """Turn these batches into the content of a sealed chunk, with the checksums of their offsets."""
+    for at, header in walk(batches):
+        _EPOCH.pack_into(batches, at + _EPOCH_AT, _offset_checksum(header))
+    if not _reaches(batches, end):
+        batches += filler_batch(end - 1, end, 0)
 
 
 def after_unsealed(store: Place, row: Iterable[ChunkName]) -> Offset:

@@ -21,7 +21,7 @@ from hashlib import sha256
 from itertools import islice
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
-from nebula.backup.chunk_files import ChunkName, after_unsealed, chunks, sealed
+from nebula.backup.chunk_files import ChunkName, after_unsealed, chunks, seal
 from nebula.backup.cluster_access import (
     TOPIC_SOURCE,
     ClusterAccess,
@@ -695,9 +695,9 @@ class BackupWriter:
 
     def _keep(self, chunk: ChunkName, data: bytearray) -> None:
         if chunk.end > chunk.first:
-            self._store.write(chunk.name, sealed(bytes(data), chunk.end))
+            seal(data, chunk.end)
+            self._store.write(chunk.name, data)
             self._extended.add(chunk.topic)
-        data.clear()
 
     def _is_recreated(self, name: str, topic: CatalogTopic) -> bool:
         """Whether new chunks of a topic may have the records of another one.

@@ -57,7 +57,7 @@ class Place(Protocol):
 
     def read(self, name: str) -> bytes: ...
 
-    def write(self, name: str, data: bytes) -> None:
+    def write(self, name: str, data: bytes | bytearray) -> None:
         """Store a file atomically. :raises BackupFailed: it cannot be written."""
         ...
 
@@ -127,7 +127,7 @@ class BackupDirectory:
         with open(self._at(name), "rb") as file:
             return file.read()
 
-    def write(self, name: str, data: bytes) -> None:
+    def write(self, name: str, data: bytes | bytearray) -> None:
         path = self._at(name)
         with _written(self.path):
             os.makedirs(self.path, 0o700, exist_ok=True)
@@ -241,7 +241,7 @@ class BackupFile:
             file.seek(at)
             return file.read(size)
 
-    def write(self, name: str, data: bytes) -> None:
+    def write(self, name: str, data: bytes | bytearray) -> None:
         member = tarfile.TarInfo(name)
         member.size, member.mode = len(data), 0o600
         with _written(self.path), open(os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
@@ -376,7 +376,7 @@ class BackupBucket:
         with store_errors(f"{self.path}/{IN_BUCKET}{name}"):
             return bytes(self.store.get(IN_BUCKET + name))
 
-    def write(self, name: str, data: bytes) -> None:
+    def write(self, name: str, data: bytes | bytearray) -> None:
         self._check_lease()
         with store_errors():
             self.store.put(IN_BUCKET + name, data)
