@@ -75,7 +75,7 @@ class TruncatedChunkTests(BackupCase):
 
     def test_chunks_of_earlier_releases(self) -> None:
         """If this failed, a whole chunk of 0.3.0 that ends before a marker would count as truncated."""
-        unsealed = mock.patch("nebula.backup.making.sealed", lambda data, _end: data)
+        unsealed = mock.patch("nebula.backup.making.seal_chunk", lambda _batches, _end: None)
         self.write()
         with unsealed:
             self.back_up()

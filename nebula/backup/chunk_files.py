@@ -68,7 +68,7 @@ def offset_ok(header: Header) -> bool:
     return header.leader_epoch >> 24 != _CHECKSUM_MARK or header.leader_epoch == _offset_checksum(header)
 
 
-def seal(batches: bytearray, end: Offset) -> None:
+def seal_chunk(batches: bytearray, end: Offset) -> None:
     """Turn these batches into the content of a sealed chunk, with the checksums of their offsets."""
     for at, header in walk(batches):
         _EPOCH.pack_into(batches, at + _EPOCH_AT, _offset_checksum(header))

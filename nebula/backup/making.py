@@ -21,7 +21,7 @@ from hashlib import sha256
 from itertools import islice
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
-from nebula.backup.chunk_files import ChunkName, after_unsealed, chunks, seal
+from nebula.backup.chunk_files import ChunkName, after_unsealed, chunks, seal_chunk
 from nebula.backup.cluster_access import (
     TOPIC_SOURCE,
     ClusterAccess,
@@ -695,7 +695,7 @@ class BackupWriter:
 
     def _keep(self, chunk: ChunkName, data: bytearray) -> None:
         if chunk.end > chunk.first:
-            seal(data, chunk.end)
+            seal_chunk(data, chunk.end)
             self._store.write(chunk.name, data)
             self._extended.add(chunk.topic)
 
