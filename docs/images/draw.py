@@ -304,18 +304,18 @@ def plot(title: str, unit: str, rows: tuple[tuple[str, float, float], ...], name
 def silences() -> Picture:
     """The pause that a producer sees when a leader is killed, by `benchmarks/failover.py`."""
     rows = (
-        ("confluent-kafka", 94, 108),
-        ("Java", 97, 115),
-        ("kafka-python", 94, 157),
-        ("aiokafka", 95, 126),
-        ("Nebula", 94, 140),
+        ("confluent-kafka", 117, 142),
+        ("Java", 135, 259),
+        ("kafka-python", 125, 184),
+        ("aiokafka", 99, 109),
+        ("Nebula", 104, 166),
     )
     return plot("Producer pause after kill -9 of the leader", "ms", rows, ("median", "maximum"))
 
 
 def clients() -> Picture:
     """Records of 100 bytes that Python clients publish and read, by `benchmarks/clients.py`."""
-    rows = (("nebula", 169, 622), ("confluent-kafka", 377, 623), ("aiokafka", 73, 353), ("kafka-python", 35, 86))
+    rows = (("nebula", 149, 375), ("confluent-kafka", 179, 274), ("aiokafka", 27, 196), ("kafka-python", 13, 44))
     return plot("Throughput (thousand records/s)", "k/s", rows, ("produce", "consume"))
 
 
