@@ -126,6 +126,21 @@ class Backups(CopyMachine):
     def restore_any_point(self, number, killed_at) -> None:
         self.restore_point(number, killed_at)
 
+    @rule(drawn=drawn, selects=st.sampled_from(["create", "restore"]))
+    def copy_one_topic(self, drawn, selects) -> None:
+        """One of the two commands has `-t`, and must name the schemas that it leaves out."""
+        self.change(drawn)
+        live, site, selection = self.world.live, self.world.start(self.world.new_site()), ["-t", TABLE]
+        before = {name: each for name, each in live.contents().items() if name in (TABLE, SCHEMAS)}
+        place = f"{site.folder}-backup"
+        ran = {
+            "create": live.run("backup", "create", place, "--strict", *selection * (selects == "create")),
+            "restore": site.run("backup", "restore", place, *selection * (selects == "restore")),
+        }
+        self.require(not any(each.code for each in ran.values()), "a command with -t failed", ran)
+        self.require_equal(f"{selects} -t", ran[selects], before, site.contents())
+        self.world.stop(site)
+
     @rule(drawn=drawn)
     def roll_back(self, drawn) -> None:
         """Put the copy of the data directory back after a backup. The applications repeat their work, with other

@@ -272,6 +272,22 @@ class Failovers(MirrorMachine):
         self.require((ran.code, has_schedules) == (0, False), "schedules are copied without their topic", ran)
         self.world.stop(site)
 
+    @rule(drawn=drawn, is_narrowed=st.booleans())
+    def promote_some_topics(self, drawn, is_narrowed) -> None:
+        """`--topics` leaves the registry out. A topic that stops matching stays mirrored, and gets schedules."""
+        world, name = self.world, self.name
+        self.apply([("recreate", LOG), *drawn])
+        self.standby = site = world.start(world.new_site(sources_file=str(self.sources)))
+        site.mirror("create", name, "--topics", LOG)
+        site.wait("the topic", lambda: LOG in site.client.topics())
+        if is_narrowed:
+            site.mirror("create", name, "--topics", TABLE)
+        self.apply([("schedule",)])
+        ran = site.run("mirror", "promote", name, "--wait", "30")
+        selected = {topic: each for topic, each in world.live.contents().items() if topic != "dlq.letters"}
+        self.require_equal("promote", ran, selected, site.contents())
+        world.stop(site)
+
     @rule(drawn=drawn, is_source_lost=st.booleans())
     def promote_a_deleted_topic(self, drawn, is_source_lost) -> None:
         world, site = self.world, self.follow(drawn)

@@ -685,6 +685,14 @@ class FailoverTests(MachineCase):
         """If this failed, the source's scheduled records would be delivered to an unrelated topic, or to none."""
         self.begin(Failovers).promote_without_a_topic([])
 
+    def test_schedules_of_a_topic_that_no_longer_matches(self) -> None:
+        """If this failed, a promotion would open a topic without its pending schedules."""
+        self.begin(Failovers).promote_some_topics([], is_narrowed=True)
+
+    def test_a_selection_without_the_registry(self) -> None:
+        """If this failed, a mirror of some topics would not say that it lacks the schemas that their records name."""
+        self.begin(Failovers).promote_some_topics([], is_narrowed=False)
+
     def test_a_known_difference(self) -> None:
         """If this failed, `promote --now` would open the copy of a deleted topic, and report no lag."""
         self.begin(Failovers).promote_a_deleted_topic([], is_source_lost=True)
@@ -708,6 +716,14 @@ class FailoverTests(MachineCase):
         machine = self.begin(Failovers)
         for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGKILL):
             machine.abandon_promotion([], number)
+
+
+class SelectionTests(MachineCase):
+    def test_a_selection_without_the_registry(self) -> None:
+        """If this failed, a backup or a restore with `-t` would not say that it lacks the schemas."""
+        machine = self.begin(Backups)
+        for command in ("create", "restore"):
+            machine.copy_one_topic([("register",), ("update", TABLE)], command)
 
 
 class RolledBackTierTests(MachineCase):

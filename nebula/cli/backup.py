@@ -105,6 +105,7 @@ def create(
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.making import BackupWriter, thin_out
     from nebula.errors.client import ClientError
+    from nebula.schemas.store import SCHEMAS_TOPIC
 
     warnings: list[str] = []
     where = _open(place, s3_keys_file, s3_role, warnings.append)
@@ -114,6 +115,8 @@ def create(
         cluster = ClusterAccess(client)
         making = BackupWriter(cluster, where)
         making.read_metadata(topics or None)
+        if topics and SCHEMAS_TOPIC not in topics and SCHEMAS_TOPIC in client.topics():  # no warning for --strict
+            _print_note(f"the schemas that records may name are not backed up without -t {SCHEMAS_TOPIC}")
         with progress("backing up", making.left) as on_progress:
             making.read(on_progress)
         thin_out(where, keep)
@@ -235,6 +238,7 @@ def restore(
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.restoring import Restorer
     from nebula.backup.tier_recovery import include_deleted_records, restore_plan
+    from nebula.schemas.store import SCHEMAS_TOPIC
 
     where = _open(place, s3_keys_file, s3_role)
     if (tier_only or cluster) and (moment is not None or not is_url(place)):
@@ -256,6 +260,8 @@ def restore(
             wishes = restoring.use_uploaded_schemas(plan.schemas, wishes)
         restoring.compare_defaults(wishes, is_whole=not topics)
         offsets = restoring.check_topics(wishes)
+        if topics and SCHEMAS_TOPIC in catalog.topics.keys() - asked and catalog.cluster != client.cluster_id():
+            restoring.notes.append(f"the schemas that records may name are not restored without -t {SCHEMAS_TOPIC}")
         for note in (*plan.notes, *restoring.notes):  # now, because the rest may take hours
             _print_note(note)
         restoring.notes.clear()

@@ -29,6 +29,7 @@ from nebula.cluster.topics import INTERNAL, Topic
 from nebula.errors.words import format_count
 from nebula.model import NodeName
 from nebula.records.schedules import target_of
+from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.wire import errors
 
 CONFIGS_PER_ROUND = 200
@@ -131,7 +132,8 @@ class TopicCopy:
         here = self._cluster.state.topics.topics
         mirrored = self._mirrored(listing)
         self.configs = {name: each for name, each in self.configs.items() if name in mirrored}
-        selected = (name for name in listing if self._matches(target_of(name) or name))  # schedules follow their target
+        # Schedules follow their target, which stays mirrored when it no longer matches.
+        selected = (name for name in listing if self._matches(target_of(name) or name) or target_of(name) in mirrored)
         matching = [name for name in selected if self._filled_by(name) != self._name]
         marked = self._mirror.cluster_id or "unknown"
         promoted = {name for name in matching if name in here and here[name].own.get(PROMOTED) == marked}
@@ -168,7 +170,19 @@ class TopicCopy:
         sources = self._mirrored(listing)
         self._compare_topics(listing, sources, found)
         self._note_leftovers(listing, sources, found)
+        self._note_schemas(listing, found)
         return sources
+
+    def _note_schemas(self, listing: Mapping[str, KnownTopic], found: Comparison) -> None:
+        """Report a registry of the source that the pattern leaves out, unless some mirror copies it."""
+        source, here = listing.get(SCHEMAS_TOPIC), self._cluster.topic(SCHEMAS_TOPIC)
+        if source is None or self._matches(SCHEMAS_TOPIC):
+            return
+        if here is None or MIRROR not in here.own or not is_same_topic(here.own, source.id):
+            found.notes.append(
+                f"the source's schemas are not copied, because --topics does not match {SCHEMAS_TOPIC}. "
+                "A schema ID in a record may be unknown here, or belong to another schema"
+            )
 
     def _note_leftovers(self, listing: Collection[str], sources: Collection[str], found: Comparison) -> None:
         """Name the fenced topics that only this cluster has, and such schedule topics of mirrored ones."""
@@ -290,6 +304,6 @@ class TopicCopy:
             why = why or await self._peers.ask_leader(placement.group, check_continuation, self._name, placement.group)
         if why:
             self._unrelated[key] = why
-            excluded = target_of(topic.name) or "it"  # --topics selects a schedule topic by its target
-            advice = f"Exclude {excluded} from --topics, or back it up and delete it"
-            raise MirrorRefused(f"it exists here with other records ({why}). {advice}")
+            # --topics cannot exclude the schedules of a mirrored topic.
+            advice = "Back it up" if target_of(topic.name) else "Exclude it from --topics, or back it up"
+            raise MirrorRefused(f"it exists here with other records ({why}). {advice} and delete it")
