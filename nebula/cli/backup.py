@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
@@ -105,7 +105,6 @@ def create(
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.making import BackupWriter, thin_out
     from nebula.errors.client import ClientError
-    from nebula.schemas.store import SCHEMAS_TOPIC
 
     warnings: list[str] = []
     where = _open(place, s3_keys_file, s3_role, warnings.append)
@@ -115,8 +114,8 @@ def create(
         cluster = ClusterAccess(client)
         making = BackupWriter(cluster, where)
         making.read_metadata(topics or None)
-        if topics and SCHEMAS_TOPIC not in topics and SCHEMAS_TOPIC in client.topics():  # no warning for --strict
-            _print_note(f"the schemas that records may name are not backed up without -t {SCHEMAS_TOPIC}")
+        if topics:
+            _note_omitted_schemas(client.topics(), topics, "backed up")
         with progress("backing up", making.left) as on_progress:
             making.read(on_progress)
         thin_out(where, keep)
@@ -238,7 +237,6 @@ def restore(
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.restoring import Restorer
     from nebula.backup.tier_recovery import include_deleted_records, restore_plan
-    from nebula.schemas.store import SCHEMAS_TOPIC
 
     where = _open(place, s3_keys_file, s3_role)
     if (tier_only or cluster) and (moment is not None or not is_url(place)):
@@ -260,8 +258,8 @@ def restore(
             wishes = restoring.use_uploaded_schemas(plan.schemas, wishes)
         restoring.compare_defaults(wishes, is_whole=not topics)
         offsets = restoring.check_topics(wishes)
-        if topics and SCHEMAS_TOPIC in catalog.topics.keys() - asked and catalog.cluster != client.cluster_id():
-            restoring.notes.append(f"the schemas that records may name are not restored without -t {SCHEMAS_TOPIC}")
+        if topics and catalog.cluster != client.cluster_id():
+            _note_omitted_schemas(catalog.topics, asked, "restored")
         for note in (*plan.notes, *restoring.notes):  # now, because the rest may take hours
             _print_note(note)
         restoring.notes.clear()
@@ -284,6 +282,14 @@ def restore(
         done = "all records are restored" if keep_closed else "everything is restored and open to producers"
         result = "the restore would lack" if dry_run else f"{done}, except for"
         raise _failure(f"{result} {join_faults(list(restoring.missing))}")
+
+
+def _note_omitted_schemas(available: Collection[str], asked: Collection[str], done: str) -> None:
+    """Say if `-t` leaves the registry out. The user has chosen that, so it is no warning for `--strict`."""
+    from nebula.schemas.store import SCHEMAS_TOPIC
+
+    if SCHEMAS_TOPIC in available and SCHEMAS_TOPIC not in asked:
+        _print_note(f"the schemas that records may name are not {done} without -t {SCHEMAS_TOPIC}")
 
 
 def _validate_restore(wishes: list[TopicToRestore], configs: Mapping[str, str]) -> None:
