@@ -128,7 +128,7 @@ class Backups(CopyMachine):
 
     @rule(drawn=drawn, selects=st.sampled_from(["create", "restore"]))
     def copy_one_topic(self, drawn, selects) -> None:
-        """One of the two commands has `-t`, and must name the schemas that it leaves out."""
+        """One of the two commands has `-t`. It and the restore must name the schemas that are left out."""
         self.change(drawn)
         live, site, selection = self.world.live, self.world.start(self.world.new_site()), ["-t", TABLE]
         before = {name: each for name, each in live.contents().items() if name in (TABLE, SCHEMAS)}
@@ -138,7 +138,8 @@ class Backups(CopyMachine):
             "restore": site.run("backup", "restore", place, *selection * (selects == "restore")),
         }
         self.require(not any(each.code for each in ran.values()), "a command with -t failed", ran)
-        self.require_equal(f"{selects} -t", ran[selects], before, site.contents())
+        for command in dict.fromkeys([selects, "restore"]):
+            self.require_equal(f"{command} after {selects} -t", ran[command], before, site.contents())
         self.world.stop(site)
 
     @rule(drawn=drawn)

@@ -288,6 +288,18 @@ class Failovers(MirrorMachine):
         self.require_equal("promote", ran, selected, site.contents())
         world.stop(site)
 
+    @rule(drawn=drawn, pattern=st.sampled_from(["other", ""]))
+    def promote_some_groups(self, drawn, pattern) -> None:
+        """Groups whose positions were copied stop matching `--groups`, and move on at the source."""
+        site = self.follow([*drawn, ("write", LOG), ("commit", LOG), ("finish_jobs", LOG)])
+        site.mirror("create", self.name, "--groups", pattern)
+        self.apply([("write", LOG), ("commit", LOG), ("finish_jobs", LOG)])
+        ran = site.run("mirror", "promote", self.name, "--wait", "30")
+        if "no group is copied" not in ran.err:
+            self.require_equal("promote", ran, self.world.live.contents(), site.contents())
+        self.require(ran.code == 0, "promote failed", ran)
+        self.world.stop(site)
+
     @rule(drawn=drawn, is_source_lost=st.booleans())
     def promote_a_deleted_topic(self, drawn, is_source_lost) -> None:
         world, site = self.world, self.follow(drawn)

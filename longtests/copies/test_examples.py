@@ -693,6 +693,12 @@ class FailoverTests(MachineCase):
         """If this failed, a mirror of some topics would not say that it lacks the schemas that their records name."""
         self.begin(Failovers).promote_some_topics([], is_narrowed=False)
 
+    def test_groups_that_no_longer_match(self) -> None:
+        """If this failed, groups would continue at outdated positions after a promotion, without a word."""
+        machine = self.begin(Failovers)
+        for pattern in ("other", ""):
+            machine.promote_some_groups([], pattern)
+
     def test_a_known_difference(self) -> None:
         """If this failed, `promote --now` would open the copy of a deleted topic, and report no lag."""
         self.begin(Failovers).promote_a_deleted_topic([], is_source_lost=True)

@@ -15,6 +15,7 @@ from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, progress, show
 
 if TYPE_CHECKING:
+    from nebula.backup.catalog import Catalog
     from nebula.backup.places import Place
     from nebula.backup.restoring import TopicToRestore
 
@@ -257,9 +258,8 @@ def restore(
         if plan.schemas is not None:
             wishes = restoring.use_uploaded_schemas(plan.schemas, wishes)
         restoring.compare_defaults(wishes, is_whole=not topics)
+        _note_selection(catalog, asked, client.cluster_id())
         offsets = restoring.check_topics(wishes)
-        if topics and catalog.cluster != client.cluster_id():
-            _note_omitted_schemas(catalog.topics, asked, "restored")
         for note in (*plan.notes, *restoring.notes):  # now, because the rest may take hours
             _print_note(note)
         restoring.notes.clear()
@@ -290,6 +290,18 @@ def _note_omitted_schemas(available: Collection[str], asked: Collection[str], do
 
     if SCHEMAS_TOPIC in available and SCHEMAS_TOPIC not in asked:
         _print_note(f"the schemas that records may name are not {done} without -t {SCHEMAS_TOPIC}")
+
+
+def _note_selection(catalog: Catalog, asked: Collection[str], cluster: str | None) -> None:
+    """Say what a restore into `cluster` lacks, because its own `-t` or that of the backup has left it out."""
+    from nebula.schemas.store import SCHEMAS_TOPIC
+
+    is_other = catalog.cluster != cluster
+    if any(topic.is_selected for topic in catalog.topics.values()):
+        schemas = " and no schemas" if is_other and SCHEMAS_TOPIC not in catalog.topics else ""
+        _print_note(f"this restore point was created with -t, so it has no other topics{schemas}. --at selects another")
+    if asked and is_other:
+        _note_omitted_schemas(catalog.topics, asked, "restored")
 
 
 def _validate_restore(wishes: list[TopicToRestore], configs: Mapping[str, str]) -> None:
@@ -354,7 +366,8 @@ def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> 
     given_up: list[str] = []
     try:
         with progress("checking", found.file_count, "files") as on_progress:
-            _print_note(f"{verify_backup(where, on_progress, found, given_up.append):,} batches verified")
+            count = verify_backup(where, on_progress, found, given_up.append)
+            _print_note(f"{count:,} {'batch' if count == 1 else 'batches'} verified")
     finally:
         if given_up:
             _print_note(f"not in the backup: {join_faults(given_up)} ({GIVEN_UP})")

@@ -175,6 +175,8 @@ class MirrorSynchronizer:
             await self._group_copy.copy(ends, taken_over, found)
             if self._cluster.finalized(STANDBY):
                 await self._group_configs.copy(found)
+        else:
+            found.notes.append("no group is copied, because --groups is empty")
         if mirror.access:
             found.notes += await copy_quotas(self._name, self._client, self._cluster, self._submit)
             if self._checks_acls():
