@@ -264,6 +264,21 @@ class CutLinkTests(SynchronousTestCase):
             world.run_for(3.5)
             self.assertNotIn("n3", safe())
 
+    def test_an_unreachable_leader_makes_its_followers_unsafe_to_stop(self) -> None:
+        """If this failed, `doctor` could report a node as missing, and count on it because it still leads."""
+        with PartialFailureWorld(1) as world:
+            world.create("orders", 1)
+            *followers, leader = world.members.values()
+            for member in followers:
+                for replica in filter(lambda each: each.leads, member.node.replicas.groups.values()):
+                    member.machine.process.later(0.0, partial(replica.members.transfer, leader.node.identity.me))
+            world.wait("n3 leads all", lambda: all(each.serving for each in leader.node.replicas.groups.values()), 5.0)
+            world.cannot_be_dialled(leader, leader)
+            for _ in range(8):
+                world.run_for(0.5)
+                rows = world.ask(followers[0], "cluster")["nodes"]
+                self.assertEqual([row["node"] for row in rows if row["state"] != "up" or row["may_stop"]], ["n3"])
+
     def test_an_isolated_node_lists_all_brokers(self) -> None:
         """If this failed, clients that ask an isolated node first would forget the nodes that work."""
         with Scene() as scene:

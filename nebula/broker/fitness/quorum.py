@@ -32,7 +32,7 @@ class PartialFailures(NamedTuple):
     """The pairs with an overdue probe or a recent cut.
     That raises no alarm, but no quorum is safe that depends on such a pair."""
     unreliable: frozenset[NodeName] = frozenset()
-    """The nodes whose disks store records now, but not for long, or may not store a vote within an election timeout."""
+    """The nodes that store records now, but perhaps not for long, or not a vote within an election timeout."""
     without_clients: frozenset[NodeName] = frozenset()
     """The nodes through which clients cannot write."""
 

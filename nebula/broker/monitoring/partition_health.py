@@ -158,8 +158,10 @@ def assess_health(
     )
     if not claims:
         indirect = _from_followers(expected, rows, before, beyond)
-        if indirect is not None:
-            return indirect._replace(isr=failures.reached_by(indirect.leader or "", indirect.isr), failures=failures)
+        if indirect is not None and indirect.leader is not None:
+            # The followers may lose this leader next, so no other node is safe to stop that leaves it needed.
+            failures = failures._replace(unreliable=failures.unreliable | {indirect.leader})
+            return indirect._replace(isr=failures.reached_by(indirect.leader, indirect.isr), failures=failures)
         voters = max((row.voters for row in rows.values()), key=len, default=expected.hosts)
         is_unopened = bool(expected.hosts) and all(name in heard for name in expected.hosts)
         state: PartitionState = "leaderless" if rows or is_unopened else "silent"
