@@ -8,6 +8,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from shlex import quote
 from typing import Any, get_args
 
@@ -53,6 +54,8 @@ GROUPS = 5
 """The maximum number of groups, and of problems of one kind, that are listed."""
 LASTS_S = 3.0
 """A contradiction of the verdict that lasts this long is not transient."""
+CURRENT_S = 1.0
+"""A report that is older when all checks have ended is too old to call a node safe to stop."""
 SETTLE_TIMEOUT_S = 8.0
 """After this time, the latest check is accepted. In an unhealthy cluster, each may take seconds."""
 CLOCKS_S, REFUSED_S = 120.0, 3600.0
@@ -145,12 +148,36 @@ def _check_nodes(client: Any, first: Any) -> list[Finding] | None:
     report = settled_report(lambda: cluster_report(client), {node for node, why in reasons.items() if why is not None})
     if report is None:
         return None
-    findings = list(_findings(client, report, addresses, reasons))
-    if consistent(findings) is findings:
-        return findings
-    time.sleep(LASTS_S)
-    report = cluster_report(client)
-    return None if report is None else lasting(findings, list(_findings(client, report, addresses, silent(report))))
+    reported_at, findings = time.monotonic(), list(_findings(client, report, addresses, reasons))
+    if consistent(findings) is not findings:
+        time.sleep(LASTS_S)
+        if (report := cluster_report(client)) is None:
+            return None
+        reported_at = time.monotonic()
+        findings = lasting(findings, list(_findings(client, report, addresses, silent(report))))
+    if time.monotonic() - reported_at > CURRENT_S and any(map(_says_safe_to_stop, findings)):
+        return _unsure_of_stopping(findings, still_safe=_safe_to_stop(client))
+    return findings
+
+
+def _safe_to_stop(client: Any) -> set[str]:
+    """The nodes that can be stopped according to a new report; none if there is no report."""
+    with suppress(ClientError):
+        return {node["node"] for node in (cluster_report(client) or {}).get("nodes", ()) if node.get("may_stop")}
+    return set()
+
+
+def _says_safe_to_stop(finding: Finding) -> bool:
+    return (finding.check, finding.status) == ("stopping", "ok")
+
+
+def _unsure_of_stopping(findings: list[Finding], still_safe: Collection[str] = ()) -> list[Finding]:
+    """The same findings, but only the nodes in `still_safe` remain safe to stop."""
+    unsure = "may not be safe to stop while the cluster's state is changing"
+    return [
+        row._replace(status="unknown", text=unsure) if _says_safe_to_stop(row) and row.node not in still_safe else row
+        for row in findings
+    ]
 
 
 def settled_report(
@@ -187,12 +214,8 @@ def consistent(findings: list[Finding]) -> list[Finding]:
     if first.status != "ok" or all(finding.status != "bad" for finding in others):
         return findings
     text = "The cluster's state is changing: it was healthy a moment ago, but some nodes now have problems."
-    unsure = "may not be safe to stop while the cluster's state is changing"
-    others = [
-        each._replace(status="unknown", text=unsure) if (each.check, each.status) == ("stopping", "ok") else each
-        for each in others
-    ]
-    return [Finding("warn", first.check, None, text, "Rerun this command in a few seconds."), *others]
+    verdict = Finding("warn", first.check, None, text, "Rerun this command in a few seconds.")
+    return [verdict, *_unsure_of_stopping(others)]
 
 
 def lasting(before: list[Finding], now: list[Finding]) -> list[Finding]:

@@ -7,10 +7,11 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
 
+from twisted.internet.task import Clock
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import reports
+from nebula.cli import doctor, reports
 from nebula.cli.doctor import _fast_path, _ready, _unreached, consistent, lasting, settled_report, summary
 from nebula.cli.findings import Finding
 from nebula.client import NebulaClient
@@ -23,6 +24,42 @@ from tests.cli.live import Live
 def told(status: str, *states: str) -> dict[str, Any]:
     """A look at the cluster."""
     return {"verdict": {"status": status}, "nodes": [{"id": n, "state": state} for n, state in enumerate(states)]}
+
+
+class SafeToStopTests(SynchronousTestCase):
+    """The checks of the nodes follow the report, and may wait ten seconds for a node whose link has just failed."""
+
+    def safe(self, verdict, checks_s, later):
+        """The nodes that are called safe to stop. Until the last check ends, the reports say that of n1 and n2."""
+        clock, ends = Clock(), []
+
+        def report(_client=None):
+            safe = later() if ends and clock.seconds() == ends[-1] else ("n1", "n2")
+            nodes = [{"id": n, "node": f"n{n}", "state": "up", "may_stop": f"n{n}" in safe} for n in (1, 2, 3)]
+            return {"verdict": {"status": verdict}, "nodes": nodes}
+
+        def findings(_client, report, *_rest):
+            clock.advance(checks_s)
+            ends.append(clock.seconds())
+            yield Finding(verdict, "cluster", None, "")
+            yield Finding("bad", "ready", "n3", "n1 does not respond")
+            yield from (Finding("ok", "stopping", row["node"], "") for row in report["nodes"] if row["may_stop"])
+
+        self.patch(doctor, "time", SimpleNamespace(monotonic=clock.seconds, sleep=clock.advance))
+        self.patch(doctor, "settled_report", lambda fetch, _silent: fetch())
+        self.patch(doctor, "cluster_report", report)
+        self.patch(doctor, "_findings", findings)
+        found = doctor._check_nodes(Mock(nodes=list), report())
+        return [each.node for each in found if (each.check, each.status) == ("stopping", "ok")]
+
+    def test_an_old_report_calls_no_node_safe(self) -> None:
+        """If this failed, `doctor` would name a failed link, and yet call a needed node safe to stop."""
+        for verdict in ("ok", "warn", "bad"):
+            self.assertEqual(self.safe(verdict, 10, lambda: ["n2", "n3"]), ["n2"], verdict)
+            self.assertEqual(self.safe(verdict, 10, Mock(side_effect=NodeSilent("no response"))), [], verdict)
+
+    def test_a_current_report_suffices(self) -> None:
+        self.assertEqual(self.safe("warn", 0, list), ["n1", "n2"])
 
 
 class ReporterTests(SynchronousTestCase):

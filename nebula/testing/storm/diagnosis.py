@@ -36,6 +36,8 @@ LIMIT_S = 45.0
 """Clients make progress, and `doctor` names a fault, within this time."""
 NOTICED_S = 15.0
 """`doctor` knows of a failure that has lasted for this long."""
+UNSEEN_S = 5.0
+"""When `doctor` calls a node safe to stop, it may miss a link that failed three seconds before it ended."""
 
 
 class Symptoms(NamedTuple):
@@ -134,9 +136,9 @@ class Diagnosis:
         waiting = {"clients make progress"}
         waiting |= {"doctor names the fault"} if self._symptoms.words else set()
         waiting |= {"/readyz fails"} if self._symptoms.unready else set()
-        asked, findings = self._began, list[dict[str, Any]]()
-        while waiting and asked < self._began + LIMIT_S:
-            asked, findings = time.monotonic(), self._doctor()
+        asked, ended, findings = self._began, self._began, list[dict[str, Any]]()
+        while (waiting or ended < self._began + UNSEEN_S) and asked < self._began + LIMIT_S:
+            asked, findings, ended = time.monotonic(), self._doctor(), time.monotonic()
             failing_s = asked - max(self._probe.ended_at, self._began)
             if findings and _says_it_works(findings[0]) and failing_s > NOTICED_S:
                 self._violation(
