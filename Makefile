@@ -32,7 +32,7 @@ native: $(VENV)/with-server  ## compile the C extension after changing its sourc
 	$(BIN)/python nebula/native/builder.py
 
 tests: $(VENV)/with-test  ## run the quick suite
-	$(BIN)/trial -j2 tests
+	$(BIN)/trial -j3 tests
 
 longtests: $(VENV)/with-dev  ## install what the long suite needs, and run it
 	$(BIN)/python -m longtests

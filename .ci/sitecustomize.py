@@ -1,4 +1,4 @@
-"""Notes how long each test of `trial -j2` takes. Python imports this by itself when its folder is on PYTHONPATH."""
+"""Notes how long each test of `trial -j3` takes. Python imports this by itself when its folder is on PYTHONPATH."""
 
 import os
 import sys

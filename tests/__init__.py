@@ -1,7 +1,7 @@
 """The quick suite, laid out as nebula/ is.
 It needs what pip installs and nothing else; only `tests.interop` starts real nodes.
 
-    .venv/bin/trial -j2 tests
+    .venv/bin/trial -j3 tests
 
 Tests that take long, or need other programs, are in `longtests`. A test belongs to the suite in whose folder it lies.
 

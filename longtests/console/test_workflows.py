@@ -7,9 +7,9 @@ from datetime import timedelta
 from functools import cache
 
 from longtests.console.browser import BrowserTestCase, Looked
+from longtests.console.test_workflows_api import ConsoleBroker
 from nebula.errors.client import ProducerFenced, TransactionAborted
 from nebula.testing.processes import eventually
-from tests.broker.http.console.test_workflows import ConsoleBroker
 
 AVRO = '{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}%s]}'
 CURRENCY = ', {"name": "currency", "type": "string", "default": "EUR"}'

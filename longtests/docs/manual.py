@@ -48,7 +48,7 @@ NODES = re.compile(r"--nodes (\d)")
 BENCHMARK = re.compile(r"python (benchmarks/\w+\.py)([^#\n]*)")
 STORM = re.compile(r"\b(nebula storm|python -m nebula\.testing\.storm)\b[^#\n]*")
 MAKE = re.compile(r"^make [^#\n]*", re.M)
-SUITE = re.compile(r"^.*\.venv/bin/trial -j2 tests$", re.M)
+SUITE = re.compile(r"^.*\.venv/bin/trial -j3 tests$", re.M)
 SECONDS = 170
 SETUP = ("README.md", "LICENSE", "pyproject.toml", "setup.cfg")
 """Files that pip reads."""

@@ -6,10 +6,10 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.cli.test_mirrors import publish
 from longtests.docs.manual import ROOT, Terminal, blocks, commands
 from tests.backup.test_state import SUBJECT, registry
 from tests.broker.mirrors.pair import Pair
-from tests.broker.mirrors.test_mirrors import publish
 
 
 class MirroringTests(SynchronousTestCase):

@@ -15,6 +15,7 @@ from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka import TopicPartition as Place
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.cli.test_mirrors import publish, transact
 from longtests.docs.manual import ROOT, Terminal, blocks, commands, missing
 from longtests.interop import java_tools
 from longtests.interop.kafka_broker import KafkaBroker
@@ -26,7 +27,6 @@ from nebula.testing.directories import new_directory, remove_directory
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.authorities import pem, sign
 from tests.backup.test_backup import records
-from tests.broker.mirrors.test_mirrors import publish, transact
 from tests.cli.running import nebula
 
 PASSWORD = "the first password"

@@ -19,6 +19,7 @@ from openapi_spec_validator import validate
 from pyarrow import csv, parquet
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.process.test_registry import framed
 from nebula import NebulaClient
 from nebula.schemas import RegistryRefusal
 from nebula.testing import Broker
@@ -30,7 +31,6 @@ from tests.interop.shared import fresh, shared
 from tests.schemas.asking import NodePort
 from tests.schemas.test_api import FIRST, OPTIONAL
 from tests.schemas.test_kinds import closed
-from tests.schemas.test_nodes import framed
 
 READERS = {
     "arrow": lambda file: pa.ipc.open_stream(file).read_all(),

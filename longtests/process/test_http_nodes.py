@@ -8,11 +8,11 @@ from threading import Event
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.process.test_registry import ThreeNodes
 from nebula.testing.processes import ProcessCluster
 from tests.schemas.asking import NodePort, events
 from tests.schemas.test_api import FIRST
 from tests.schemas.test_kinds import record
-from tests.schemas.test_nodes import ThreeNodes
 
 
 class RecordTests(ThreeNodes):

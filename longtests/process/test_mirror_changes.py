@@ -7,11 +7,11 @@ from urllib.request import urlopen
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.cli.test_mirrors import publish
 from nebula.model import TopicPartition
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import records
 from tests.broker.mirrors.pair import Pair
-from tests.broker.mirrors.test_mirrors import publish
 
 
 class MoveTests(SynchronousTestCase):

@@ -8,13 +8,13 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.cli.test_mirrors import publish, transact
 from longtests.s3_server import shared_server
 from nebula.client import NebulaClient
 from nebula.model import TopicPartition
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.backup.test_backup import records
 from tests.broker.mirrors.pair import Pair
-from tests.broker.mirrors.test_mirrors import publish, transact
 from tests.cli.running import nebula
 
 

@@ -9,6 +9,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.cli.test_mirrors import PASSWORD
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.client.core.acls import Acl
 from nebula.cluster.configs import FENCED
@@ -17,7 +18,6 @@ from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.broker.mirrors.pair import Pair
-from tests.broker.mirrors.test_mirrors import PASSWORD
 
 JOBS = TopicPartition("jobs", 0)
 

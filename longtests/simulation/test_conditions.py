@@ -14,6 +14,7 @@ from unittest.mock import Mock
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.simulation.test_fitness import RowCase, controller_of, cut, failed, others
 from longtests.simulation.test_unfit_nodes import hang_syncs
 from nebula.broker.fitness import client_ports
 from nebula.broker.fitness.checks import CHECKS, Storage
@@ -26,7 +27,6 @@ from nebula.broker.trust.own_certificates import OwnCertificates
 from nebula.raft.messages import Append
 from nebula.storage import CorruptLog
 from tests.authorities import sign
-from tests.simulation.test_fitness import RowCase, controller_of, cut, failed, others
 from tests.simulator.cluster import reactor
 from tests.simulator.cluster.member import NEVER
 from tests.simulator.cluster.partial import DIAGNOSIS_S, TOPIC, PartialFailureWorld, Prober

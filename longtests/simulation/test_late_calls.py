@@ -7,6 +7,7 @@ from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.simulation.test_late_call_scenes import CallScene
 from nebula.broker.control.calls import submit_command
 from nebula.broker.control.controller import CONTROLLER_TOPIC
 from nebula.broker.http.console.calls import run_console_request
@@ -17,7 +18,6 @@ from nebula.broker.mirrors.group_offsets import SourceOffset
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.model import NotLeading, TopicPartition
 from nebula.schemas.store import SCHEMAS_TOPIC
-from tests.simulation.test_late_calls import CallScene
 from tests.simulator.cluster import overwriters
 from tests.simulator.cluster.late_calls import never_late
 from tests.simulator.cluster.mirror_source import NAME

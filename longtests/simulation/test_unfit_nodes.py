@@ -6,8 +6,8 @@ from functools import partial
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.simulation.test_fitness import RowCase, cut, failed, others
 from nebula.broker.fitness.checks import DEAD_DISK_S
-from tests.simulation.test_fitness import RowCase, cut, failed, others
 from tests.simulator.cluster import cluster
 from tests.simulator.cluster.member import NEVER
 from tests.simulator.cluster.partial import PartialFailureWorld, Prober

@@ -19,11 +19,11 @@ from tests.mutants.mutation import Mutant
 
 
 def _by(name: str) -> tuple[Test]:
-    return (Test(f"simulation.test_fitness.{name}"),)
+    return (Test(f"simulation.test_fitness.{name}", suite="longtests"),)
 
 
 def _by_handover(name: str) -> tuple[Test]:
-    return (Test(f"simulation.test_handover.{name}"),)
+    return (Test(f"simulation.test_handover_limits.{name}", suite="longtests"),)
 
 
 UNFIT = "simulation.test_unfit_nodes"
@@ -49,10 +49,10 @@ FITNESS = (
            (Test(f"{UNFIT}.RowTests.test_nodes_whose_disks_are_all_slow_stay_fit", suite="longtests"),)),
     Mutant("a node whose client port is blocked is fit",
            checks._client_ports, "if seen.blocked_ports", "if False",
-           (Test(f"{PORTS}.test_a_blocked_node_is_named_and_hands_over"),)),
+           (Test(f"{PORTS}.test_a_blocked_node_is_named_and_hands_over", suite="longtests"),)),
     Mutant("a rule on every client port makes all nodes unfit",
            checks._client_ports, "seen.reaches_client_ports", "True",
-           (Test(f"{PORTS}.test_a_rule_on_all_nodes_leaves_them_ready"),)),
+           (Test(f"{PORTS}.test_a_rule_on_all_nodes_leaves_them_ready", suite="longtests"),)),
     Mutant("a node with many unreadable replicas is fit",
            checks._reads, "seen.repairs <= MAX_REPAIRS", "True",
            _by("RowTests.test_a_node_with_several_unreadable_replicas_hands_over_the_others")),

@@ -25,7 +25,7 @@ ORDER = Test("broker.network.test_call_order.CallOrderTests.test_only_late_and_r
 
 
 def _scene(name: str) -> Test:
-    return Test(f"simulation.test_late_calls.{name}")
+    return Test(f"simulation.test_late_call_scenes.{name}", "longtests")
 
 
 def _long_scene(name: str) -> Test:

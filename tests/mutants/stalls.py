@@ -12,7 +12,7 @@ from tests.mutants.mutation import Mutant
 
 
 def _by(name: str) -> tuple[Test]:
-    return (Test(f"simulation.test_fitness.{name}"),)
+    return (Test(f"simulation.test_fitness.{name}", suite="longtests"),)
 
 
 def _by_long(name: str) -> tuple[Test]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.simulation.test_fitness import cut, others
 from nebula.broker.calls.declaration import CALL_NUMBER, peer_call
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.control.controller import CONTROLLER_TOPIC
@@ -23,7 +24,6 @@ from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS
 from nebula.levels import SIXTH
 from nebula.model import TopicPartition
 from nebula.wire import errors
-from tests.simulation.test_fitness import cut, others
 from tests.simulator.cluster.late_call_worlds import JOBS, QueueStarter
 from tests.simulator.cluster.late_calls import intercepting
 from tests.simulator.cluster.scene import Scene

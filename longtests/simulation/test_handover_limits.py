@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import contextmanager
 from functools import partial
 
+from longtests.simulation.test_fitness import RowCase, controller_of, failed
 from nebula.broker.fitness.recent_cuts import HOLD_S, RecentCuts
 from nebula.broker.network import link_monitor
 from nebula.broker.replicas.environment import CONTROLLER
-from tests.simulation.test_fitness import RowCase, controller_of, failed
 from tests.simulator.cluster import cluster, reactor
 from tests.simulator.cluster.handovers import Fault, HandoverScene
 
