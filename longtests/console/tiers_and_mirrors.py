@@ -47,6 +47,7 @@ MIRROR: dict[str, Any] = {
     "report": ["compared: 2 offsets of 1 group"],
     "lag_records": 100_000,
     "lag_known": True,
+    "lost_tombstones": [],
     "lag_seconds": 312.5,
     "skipped_records": 7,
     "partitions": [MIRRORED],

@@ -5,16 +5,30 @@ from __future__ import annotations
 import json
 import re
 from contextlib import suppress
+from unittest import mock
 
 from hypothesis import Phase, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
 
 from longtests.copies.contents import GROUP, QUEUE, SCHEMAS, Contents, copied_topics, differences
-from longtests.copies.world import ARCHIVE, CONFIGS, LOG, TABLE, TIERED, Killed, Site, World, at_call, kill
+from longtests.copies.world import (
+    ARCHIVE,
+    COMPACTION_CHANGES,
+    CONFIGS,
+    LOG,
+    TABLE,
+    TIERED,
+    Killed,
+    Site,
+    World,
+    at_call,
+    kill,
+)
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import BackupBucket, BackupDirectory
 from nebula.backup.restoring import Restorer
+from nebula.backup.state_reader import StateReader
 from nebula.cluster.config_edits import topic_defaults
 from nebula.records.schedules import schedule_topic
 from nebula.records.tier_metadata import PositionsSnapshot
@@ -141,6 +155,41 @@ class Backups(CopyMachine):
         for command in dict.fromkeys([selects, "restore"]):
             self.require_equal(f"{command} after {selects} -t", ran[command], before, site.contents())
         self.world.stop(site)
+
+    @rule(drawn=drawn, change=st.sampled_from(sorted(COMPACTION_CHANGES)))
+    def change_compaction(self, drawn, change) -> None:
+        """Tombstones expire between two backups, which see different configs."""
+        self.change([*drawn, ("write", TABLE)])
+        self.world.set_compaction(COMPACTION_CHANGES[change][0])
+        self.create_backup(100)
+        self.world.lose_tombstones(change)
+        self.create_backup(100)
+        self.restore_point(-1)
+        self.world.set_compaction({})
+
+    @rule(drawn=drawn, is_open=st.booleans())
+    def back_up_during_transactions(self, drawn, is_open) -> None:
+        """A record is behind an open transaction, or transactions never pause. Each command must name the topic."""
+        self.change(drawn)
+        world, site, read = self.world, self.world.start(self.world.new_site()), StateReader.read_positions
+        place = f"{site.folder}-backup"
+
+        def read_and_commit(*arguments) -> None:
+            read(*arguments)
+            world.transact(LOG)
+
+        with (
+            world.transaction(LOG, is_aborted=True)
+            if is_open
+            else mock.patch.object(StateReader, "read_positions", read_and_commit),
+            mock.patch("nebula.backup.transaction_cut.MARKERS_S", 0.2),
+        ):
+            world.write(LOG)
+            created = world.live.run("backup", "create", place, "--strict")
+        for ran in (created, nebula("backup", "check", place), site.run("backup", "restore", place)):
+            self.require(re.search(rf"transaction.* in {LOG}\b", ran.err), "an inexact copy is not named", ran)
+            self.require(ran.code == (ran is created), "another status", ran)
+        world.stop(site)
 
     @rule(drawn=drawn)
     def roll_back(self, drawn) -> None:

@@ -13,7 +13,7 @@ from hypothesis.stateful import initialize, rule
 
 from longtests.copies.contents import QUEUE, SCHEMAS, copied_topics
 from longtests.copies.machines import IN_LOG, IN_TABLE, QUEUE_IN_LOG, CopyMachine, changes
-from longtests.copies.world import LOG, TABLE, Killed, Site, at_call, kill
+from longtests.copies.world import COMPACTION_CHANGES, LOG, TABLE, Killed, Site, at_call, kill
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.cli import mirror
 from nebula.cluster.configs import FENCED
@@ -298,6 +298,40 @@ class Failovers(MirrorMachine):
         if "no group is copied" not in ran.err:
             self.require_equal("promote", ran, self.world.live.contents(), site.contents())
         self.require(ran.code == 0, "promote failed", ran)
+        self.world.stop(site)
+
+    @rule(drawn=drawn, change=st.sampled_from(sorted(COMPACTION_CHANGES)))
+    def change_compaction(self, drawn, change) -> None:
+        """Tombstones expire, and the configs change, while the standby is down. It is backed up afterwards."""
+        world = self.world
+        self.apply([("create", TABLE), ("update", TABLE), ("abort", TABLE)])
+        world.live.client.publish(TABLE, "tick", "", partition=0)  # the last record, which compaction removes
+        world.set_compaction(COMPACTION_CHANGES[change][0])
+        site = self.follow(drawn)
+        world.stop(site)
+        world.lose_tombstones(change)
+        world.start(site)
+        refused = self.wait_for_mirror()
+        self.require(not refused or change == "disabled", "compaction stops a mirror", site.status(self.name))
+        site.wait("a round", lambda: site.contents()[TABLE].configs == world.live.contents()[TABLE].configs)
+        ran = site.run("mirror", "promote", self.name, "--wait", "2")
+        self.require(ran.code and f"deleted keys remain: {TABLE}-0" in ran.err, "lost tombstones are not named", ran)
+        site.run("backup", "create", place := f"{site.folder}-backup")
+        world.stop(site)
+        ran = world.start(copy := world.new_site()).run("backup", "restore", place)
+        self.require(f"deleted keys remain: {TABLE}-0" in ran.err, "a restore forgets a known loss", ran)
+        world.stop(copy)
+        self.apply([("delete", TABLE)])
+
+    @rule(drawn=drawn)
+    def promote_behind_a_transaction(self, drawn) -> None:
+        """An open transaction holds records back, but not the offsets of their application."""
+        site = self.follow(drawn)
+        with self.world.transaction(LOG, is_aborted=True):
+            self.apply([("write", LOG), ("commit", LOG)])
+            site.wait("the lag", lambda: site.partition(self.name, LOG)["lag_records"])
+            output = site.mirror("promote", self.name, "--now")
+        self.require(f"the last records of {LOG}" in output and "skip" in output, "skipped input is not named", output)
         self.world.stop(site)
 
     @rule(drawn=drawn, is_source_lost=st.booleans())

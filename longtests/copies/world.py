@@ -33,6 +33,14 @@ CONFIGS = {
 }
 TOGGLED = "nebula.retention.segments"
 KEYS = "abcd"
+TOMBSTONE_MS = "delete.retention.ms"
+COMPACTION_CHANGES = {
+    "raised": ({}, {TOMBSTONE_MS: "2592000000"}),
+    "lowered": ({TOMBSTONE_MS: "2592000000"}, {}),
+    "enabled": ({"cleanup.policy": "delete"}, {}),
+    "disabled": ({}, {"cleanup.policy": "delete"}),
+}
+"""The configs of the table before and after a change, as far as they differ from its usual ones."""
 TIMEOUT_S = 60.0
 
 
@@ -267,6 +275,17 @@ class World(ExitStack):
             site.broker.advance(days=2)
         self.live.client.publish(TABLE, "tick", "", partition=0)
         self.compact()
+
+    def set_compaction(self, configs: dict[str, str]) -> None:
+        """Give the table its usual configs, except for these."""
+        self.live.client.alter_topic_configs(TABLE, {TOMBSTONE_MS: None, **CONFIGS[TABLE], **configs})
+
+    def lose_tombstones(self, change: str) -> None:
+        """Delete keys, and let their tombstones expire before or after one of the `COMPACTION_CHANGES`."""
+        self.set_compaction({})
+        self.delete_keys(TABLE)
+        self.expire_tombstones()
+        self.set_compaction(COMPACTION_CHANGES[change][1])
 
     def trim(self, topic: str) -> None:
         """Delete the older half of the first partition."""

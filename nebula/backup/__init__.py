@@ -19,7 +19,7 @@ Committed offsets are read before the partitions' end offsets, and none is resto
 - `transaction_cut`: end offsets that include the transactions that were committed before the backup.
 - `schedule_cut`: end offsets that divide no delivery of scheduled records.
   `schedule_reconciliation`: corrects a copy that does.
-- `making`, `restoring`: create a backup, and restore one.
+- `making`, `restoring`: create a backup, and restore one. `restore_notes`: how the result differs from the original.
 - `continuation`: checks that the cluster still has the history that a backup continues.
 - `closed_topics`: compares the topics that an earlier restore has left closed with a newer backup.
 - `cluster_defaults`: keeps the defaults of either cluster from deleting records.

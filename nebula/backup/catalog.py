@@ -66,6 +66,8 @@ class CatalogTopic:
     """Whether the restore point has only the topics that were named with -t."""
     is_mirrored: bool | None = None
     """Whether a mirror was filling the topic; None if that is unknown."""
+    doubts: list[str] = field(default_factory=list)
+    """The known reasons why the copy may not be exact, which `restore` and `check` repeat."""
 
     def schedule_target(self, name: str) -> str:
         """The topic whose schedules this one holds under `name`; empty if it is an ordinary topic."""
@@ -173,6 +175,7 @@ class Catalog:
                     row.get("checksums", {}),
                     row.get("is_selected", False),
                     row.get("is_mirrored"),
+                    row.get("doubts", []),
                 )
                 for name, row in fields.pop("topics").items()
             }

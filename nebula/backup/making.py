@@ -68,7 +68,7 @@ Each costs a timeout."""
 MAX_ROUNDS, SHORT_ROUND_S = 10, 1.0
 """The rounds in which an overtaken partition is read up to its end, and the length of one in which no record is both
 written and compacted."""
-TIERED = "remote.storage.enable"
+TIERED, TOMBSTONE_MS = "remote.storage.enable", "delete.retention.ms"
 CATALOG_NAME = re.compile(r"catalogs/(.+)\.json")
 MOMENT = "%Y-%m-%dT%H-%M-%SZ"
 LISTED = re.compile(r"\d{4}-\d\d(-\d\dT\d\d(-\d\d(-\d\dZ?)?|:\d\d:\d\dZ))?")
@@ -177,6 +177,8 @@ class BackupWriter:
         """Compacted partitions that lacked some of the offsets that were read last."""
         self._unread: set[TopicPartition] = set()
         """Partitions that stay as the previous backup has them."""
+        self._doubts: dict[str, list[str]] = {}
+        """The warnings that the catalog keeps, by topic."""
         self.notes: list[str] = []
         if self._made != now.strftime(MOMENT):
             self.notes.append(
@@ -231,9 +233,12 @@ class BackupWriter:
         tiered = self._list_tier(found)
         self._schedule_topics = {name for name, (topic, _configs) in found.items() if topic.schedule_target(name)}
         offsets = self._choose_ends(state, partitions)
+        self.notes += dict.fromkeys(doubt for row in self._doubts.values() for doubt in row)
+        losses = state.mirror_losses() if any(topic.is_mirrored for topic, _configs in found.values()) else {}
         side_by_side(lambda tp: self._check_continues(found[tp.topic][0], tp, *offsets[tp]), offsets)
         for name, (topic, configs) in found.items():
             topic.partitions[:] = [self._span(topic, tp, offsets.get(tp)) for tp in partitions[name]]
+            topic.doubts.extend([*self._doubts.get(name, ()), *losses.get(name, ())])
             if name in tiered:
                 self._refer_to_tier(name, topic)
             self.catalog.topics[name] = topic = replace(
@@ -264,16 +269,18 @@ class BackupWriter:
                 divided = sorted({tp.topic for tp, span in offsets.items() if span[1] > before[tp][1]})
             if not divided:
                 return offsets
-        self.notes.append(
-            f"transactions kept committing in {divided[0]}{' and other topics' * (len(divided) > 1)}, so the backup "
-            "may have the last ones in part, or without their offsets. For an exact copy, pause their application"
-        )
+        for name in divided:
+            self._doubts.setdefault(name, []).append(
+                f"transactions kept committing in {divided[0]}{' and other topics' * (len(divided) > 1)}, so the backup"
+                " may have the last ones in part, or without their offsets. For an exact copy, pause their application"
+            )
         return offsets
 
     def _cut_transactions(self, available: PartitionSpans) -> PartitionSpans:
         """The offsets that include all transactions whose group offsets the backup has."""
+        self._doubts = {}
         try:
-            spans, held = after_committed(self._cluster, available) if available else ({}, [])
+            spans, held, plain = after_committed(self._cluster, available) if available else ({}, [], [])
         except ClientError as failed:
             what = "a check that it has all records of committed transactions"
             self.catalog.incomplete.append(["", f"{what} ({failed.text or failed.what})"])
@@ -283,6 +290,9 @@ class BackupWriter:
             self.catalog.incomplete.append(
                 [tp.topic, f"committed transactions in {tp} from offset {spans[tp][1]} on ({why})"]
             )
+        for name in sorted({tp.topic for tp in plain}):
+            lacking = f"the backup lacks acknowledged records behind an open transaction in {name}"
+            self._doubts[name] = [f"{lacking}, and a group that wrote them may skip their input. See `nebula txn list`"]
         return spans
 
     def _cut_schedules(
@@ -495,15 +505,18 @@ class BackupWriter:
     def _folder(self, name: str, topic: CatalogTopic, configs: Mapping[str, Config]) -> str:
         """Under which name a topic's chunks are filed: that of its earlier ones, unless it has to be copied afresh.
 
-        The record that deletes a key stays in a compacted topic for `delete.retention.ms`. A copy that is older may
-        have the key, and never learn of its deletion. Half of that time is left for reading. Nor is a copy continued
-        whose history is unknown.
+        The record that deletes a key stays in a compacted topic for `delete.retention.ms`, as it is now or was at
+        the previous backup. A copy that is older may have the key, and never learn of its deletion. Half of that time
+        is left for reading. Nor is a copy continued whose history is unknown.
         """
         folder = self._copies.get(topic.id, topic.id)
         copied = [self._begin(folder, number, first) >= end for number, (first, end) in enumerate(topic.partitions)]
         if name not in self._compacted:
             return folder
-        begun_ms, stays_ms = int(folder[ID_DIGITS:] or "0", 16), int(configs["delete.retention.ms"].value or 0)
+        begun_ms, stays_ms = int(folder[ID_DIGITS:] or "0", 16), int(configs[TOMBSTONE_MS].value or 0)
+        if (previous := self._previous.topics.get(name)) is not None:
+            in_force = {**topic_defaults(self._previous.defaults), **previous.configs}
+            stays_ms = min(stays_ms, int(effective_config(in_force, TOMBSTONE_MS)))
         is_recent = 0 <= self._now_ms - begun_ms < stays_ms // 2
         if begun_ms and name not in self._unverified and (all(copied) or is_recent):
             return folder

@@ -182,6 +182,16 @@ class StateReader:
                 keys = ["name", "topics", "groups", "access", *["users"] * mirror.get("users", False)]
                 self.catalog.mirrors.append({key: mirror[key] for key in keys})
 
+    def mirror_losses(self) -> dict[str, list[str]]:
+        """By topic, what the mirrors know to differ from their sources. A restored mirror could not find that out."""
+        found: dict[str, list[str]] = {}
+        with suppress(InvalidRequest, NotAuthorised):  # a backup of some topics needs no permission on the cluster
+            for mirror in (require_report(self._client, "mirrors") or {}).get("mirrors", ()):
+                for partition in mirror.get("lost_tombstones", ()):
+                    text = f"the mirror may have lost tombstones, so that deleted keys remain: {partition}"
+                    found.setdefault(partition.rpartition("-")[0], []).append(text)
+        return found
+
     def _rules(self) -> list[Acl] | None:
         """The ACLs; None if authorization is disabled, or this user may not describe them."""
         try:

@@ -7,6 +7,7 @@ all its records, would make an exactly-once application lose output. So after th
 1. Read the high watermarks, which are beyond the records of all transactions that have committed.
 2. Wait briefly for the last stable offsets to reach them. By then, each committed transaction has its markers.
 3. Where a transaction is still open, look for a committed one behind it. If there is one, wait longer.
+4. Report the partitions in which records without a transaction remain behind an open one.
 
 A transaction that commits meanwhile may be included in only some partitions, and without its group offsets. So the
 backup reads the groups and the end offsets again, until `topics_with_commits` finds none.
@@ -15,6 +16,7 @@ backup reads the groups and the end offsets again, until `topics_with_commits` f
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
 
 from nebula.backup.cluster_access import ClusterAccess, PartitionSpans, side_by_side
 from nebula.model import Offset, TopicPartition
@@ -28,22 +30,31 @@ MARKERS_S = 2.0
 OPEN_S = 75.0
 """Seconds to wait for an open transaction: the clients' default transaction timeout,
 and time for the coordinator to abort it."""
+_Batch = tuple[Header, memoryview]
 
 
-def after_committed(
-    cluster: ClusterAccess, partitions: Iterable[TopicPartition]
-) -> tuple[PartitionSpans, list[TopicPartition]]:
-    """Return the start and end offsets of the partitions, and those whose end is still before a committed transaction.
+class TransactionCut(NamedTuple):
+    spans: PartitionSpans
+    """The start and end offsets of the partitions."""
+    before_committed: list[TopicPartition]
+    """Those whose end is still before a committed transaction."""
+    before_plain: list[TopicPartition]
+    """Those whose end is before acknowledged records without a transaction."""
 
-    :raises ClientError: a partition does not respond.
-    """
+
+def after_committed(cluster: ClusterAccess, partitions: Iterable[TopicPartition]) -> TransactionCut:
+    """Choose the end offsets. :raises ClientError: a partition does not respond."""
     written = cluster.high_watermarks(partitions)
     spans = cluster.offsets_when_stable(written, MARKERS_S)
     held = {tp: end for tp, end in written.items() if _has_committed(cluster, tp, spans[tp][1], end)}
     if held:
         cluster.offsets_when_stable(held, OPEN_S)
         spans = cluster.offsets(written)
-    return spans, [tp for tp, end in held.items() if _has_committed(cluster, tp, spans[tp][1], end)]
+    return TransactionCut(
+        spans,
+        [tp for tp, end in held.items() if _has_committed(cluster, tp, spans[tp][1], end)],
+        [tp for tp, end in written.items() if _has_plain_records(cluster, tp, spans[tp][1], end)],
+    )
 
 
 def topics_with_commits(
@@ -65,17 +76,22 @@ def topics_with_commits(
     return sorted({tp.topic for tp in grown if found[tp] - delivering})
 
 
-def _transactional_batches(
-    cluster: ClusterAccess, tp: TopicPartition, first: Offset, end: Offset
-) -> Iterator[tuple[Header, memoryview]]:
+def _batches(cluster: ClusterAccess, tp: TopicPartition, first: Offset, end: Offset) -> Iterator[_Batch]:
     while first < end:
         data = cluster.fetch_uncommitted(tp, first)
         for at, header in walk(data):
             if header.base_offset >= end:
                 return
             first = header.end_offset
-            if header.is_transactional:
-                yield header, data[at : at + header.size]
+            yield header, data[at : at + header.size]
+
+
+def _transactional_batches(cluster: ClusterAccess, tp: TopicPartition, first: Offset, end: Offset) -> Iterator[_Batch]:
+    return (each for each in _batches(cluster, tp, first, end) if each[0].is_transactional)
+
+
+def _has_plain_records(cluster: ClusterAccess, tp: TopicPartition, first: Offset, end: Offset) -> bool:
+    return any(header.count and not header.is_transactional for header, _batch in _batches(cluster, tp, first, end))
 
 
 def _has_committed(cluster: ClusterAccess, tp: TopicPartition, first: Offset, end: Offset) -> bool:

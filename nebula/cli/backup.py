@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +15,6 @@ from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, progress, show
 
 if TYPE_CHECKING:
-    from nebula.backup.catalog import Catalog
     from nebula.backup.places import Place
     from nebula.backup.restoring import TopicToRestore
 
@@ -105,6 +104,7 @@ def create(
     from nebula.backup.checking import join_faults
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.making import BackupWriter, thin_out
+    from nebula.backup.restore_notes import omitted_schemas
     from nebula.errors.client import ClientError
 
     warnings: list[str] = []
@@ -115,8 +115,8 @@ def create(
         cluster = ClusterAccess(client)
         making = BackupWriter(cluster, where)
         making.read_metadata(topics or None)
-        if topics:
-            _note_omitted_schemas(client.topics(), topics, "backed up")
+        for note in omitted_schemas(client.topics(), topics, "backed up") if topics else ():
+            _print_note(note)  # the user has chosen that, so it is no warning for --strict
         with progress("backing up", making.left) as on_progress:
             making.read(on_progress)
         thin_out(where, keep)
@@ -236,6 +236,7 @@ def restore(
     """
     from nebula.backup.checking import join_faults
     from nebula.backup.cluster_access import ClusterAccess
+    from nebula.backup.restore_notes import restore_notes
     from nebula.backup.restoring import Restorer
     from nebula.backup.tier_recovery import include_deleted_records, restore_plan
 
@@ -246,8 +247,7 @@ def restore(
         raise click.UsageError("--with-deleted needs the URL of a bucket, and the topics as -t NAME=NEW_NAME")
     asked = [each.partition("=")[0] for each in topics]
     plan = restore_plan(where, moment, tier_only, cluster, asked, lambda: _cluster_id(brokers))
-    catalog, is_latest = plan.catalog, moment is None
-    wishes = _wishes(topics, list(catalog.topics), plan.names)
+    catalog, is_latest, wishes = plan.catalog, moment is None, _wishes(topics, list(plan.catalog.topics), plan.names)
     if with_deleted:
         include_deleted_records(where, catalog, [wish.name for wish in wishes])
         configs = (*UNLIMITED, *configs)
@@ -258,9 +258,9 @@ def restore(
         if plan.schemas is not None:
             wishes = restoring.use_uploaded_schemas(plan.schemas, wishes)
         restoring.compare_defaults(wishes, is_whole=not topics)
-        _note_selection(catalog, asked, client.cluster_id())
         offsets = restoring.check_topics(wishes)
-        for note in (*plan.notes, *restoring.notes):  # now, because the rest may take hours
+        differences = restore_notes(catalog, asked, client.cluster_id(), len(client.nodes()))
+        for note in (*differences, *plan.notes, *restoring.notes):  # now, because the rest may take hours
             _print_note(note)
         restoring.notes.clear()
         source = f"as of {catalog.made}" if catalog.made else "from tiered storage"
@@ -282,26 +282,6 @@ def restore(
         done = "all records are restored" if keep_closed else "everything is restored and open to producers"
         result = "the restore would lack" if dry_run else f"{done}, except for"
         raise _failure(f"{result} {join_faults(list(restoring.missing))}")
-
-
-def _note_omitted_schemas(available: Collection[str], asked: Collection[str], done: str) -> None:
-    """Say if `-t` leaves the registry out. The user has chosen that, so it is no warning for `--strict`."""
-    from nebula.schemas.store import SCHEMAS_TOPIC
-
-    if SCHEMAS_TOPIC in available and SCHEMAS_TOPIC not in asked:
-        _print_note(f"the schemas that records may name are not {done} without -t {SCHEMAS_TOPIC}")
-
-
-def _note_selection(catalog: Catalog, asked: Collection[str], cluster: str | None) -> None:
-    """Say what a restore into `cluster` lacks, because its own `-t` or that of the backup has left it out."""
-    from nebula.schemas.store import SCHEMAS_TOPIC
-
-    is_other = catalog.cluster != cluster
-    if any(topic.is_selected for topic in catalog.topics.values()):
-        schemas = " and no schemas" if is_other and SCHEMAS_TOPIC not in catalog.topics else ""
-        _print_note(f"this restore point was created with -t, so it has no other topics{schemas}. --at selects another")
-    if asked and is_other:
-        _note_omitted_schemas(catalog.topics, asked, "restored")
 
 
 def _validate_restore(wishes: list[TopicToRestore], configs: Mapping[str, str]) -> None:
@@ -360,6 +340,7 @@ def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> 
     from nebula.backup.checking import GIVEN_UP, join_faults, take_inventory, verify_backup
     from nebula.backup.making import choose_catalog
     from nebula.backup.places import BackupFile
+    from nebula.backup.restore_notes import doubts
 
     where = _open(place, s3_keys_file, s3_role)
     found = take_inventory(where)
@@ -374,8 +355,10 @@ def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> 
     if found.unverified:
         why = "Below cluster level 6, the bucket does not say whether retention has deleted them"
         _print_note(f"not verified: {join_faults(found.unverified)} are no longer in the tier. {why}")
-    if strict:
-        doubts = [what for _topic, what in choose_catalog(where, None).incomplete] + found.unverified
-        doubts += ["the end of the file"] if isinstance(where, BackupFile) and where.is_cut_off() else []
-        if doubts:
-            raise _failure(f"the backup lacks {join_faults(doubts)}. Run `nebula backup create` again")
+    newest = choose_catalog(where, None)
+    for note in doubts(newest, newest.topics):
+        _print_note(note)
+    lacking = [what for _topic, what in newest.incomplete] + found.unverified
+    lacking += ["the end of the file"] if isinstance(where, BackupFile) and where.is_cut_off() else []
+    if strict and lacking:
+        raise _failure(f"the backup lacks {join_faults(lacking)}. Run `nebula backup create` again")

@@ -22,9 +22,11 @@ from nebula.cli.schedules import promotion_state, reconcile_and_report
 from nebula.cluster.configs import FENCED, UNFINISHED, UNRECONCILED
 from nebula.cluster.mirrors import NOT_FENCED
 from nebula.errors.client import ClientError, InvalidRequest
+from nebula.errors.words import join_names
 from nebula.platforms import POSIX
 from nebula.records.schedules import schedule_topic, target_of
 
+MAX_NAMES = 10
 AT = "nebula.cli.mirror:"
 COMMANDS = {
     "create": (AT + "create", "Start mirroring a cluster from the nodes' sources file."),
@@ -301,6 +303,8 @@ def promote(name: str, now: bool, wait: float, fence: bool, accept: tuple[str, .
         for line in _promotion_report(client, name) or ([] if now else found.get("report", [])):
             click.echo(printable(line), err=True)
         click.echo(outcome, err=True)
+        if now:
+            _note_lagging_topics(found)
         _note_paused_schedules(client, found)
         schedules.reconcile()
 
@@ -324,6 +328,15 @@ def _promoted_targets(client: Any, mirror: dict[str, Any]) -> list[str]:
         for name, target in targets.items()
         if re.fullmatch(mirror["topics"], target) and client.topic_configs(name)["nebula.restoring"].value != "true"
     ]
+
+
+def _note_lagging_topics(mirror: dict[str, Any]) -> None:
+    """Name the topics that are known to lack records. Offsets are copied apart from records, and may be newer."""
+    rows = (row for row in mirror["partitions"] if (row["source_end"] or 0) > (row["end"] or 0))
+    if names := sorted({row["topic"] for row in rows}):
+        shown = join_names(names if len(names) <= MAX_NAMES else [*names[:MAX_NAMES], "others"])
+        advice = "A group whose application wrote them may skip their input; `nebula group reset` rewinds it"
+        click.echo(f"note: the last records of {shown} were not copied. {advice}", err=True)
 
 
 def _note_paused_schedules(client: Any, mirror: dict[str, Any]) -> None:

@@ -157,6 +157,9 @@ class MirrorLosses:
     tombstones: bool = False
 
 
+NO_LOSSES = MirrorLosses()
+
+
 class MirrorRegistry:
     """All mirrors. Only `apply` changes them."""
 
@@ -250,7 +253,7 @@ class MirrorRegistry:
         return outcome
 
     def _report(self, command: ReportMirrorLoss, topics: TopicManager) -> Result:
-        before = self.losses.get(command.group, MirrorLosses())
+        before = self.losses.get(command.group, NO_LOSSES)
         first, end = command.expired
         self.losses[command.group] = replace(
             before,

@@ -140,7 +140,7 @@ class GroupCopy:
         listing = await self._client.call(self._client.core.groups.of_all_coordinators)
         self._check_listing(found)
         matching = [group for group in listing if self._matches(group.name)]
-        if others := [group.name for group in listing if not self._matches(group.name)]:
+        if others := {group.name for group in listing}.difference(group.name for group in matching):
             text = "groups do not match --groups, so their positions here are missing or outdated"
             found.notes.append(f"{text}: {some(others)}")
         await self._read_queues([group for group in matching if group.kind == "share"], ends, found)

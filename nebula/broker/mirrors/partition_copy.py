@@ -29,7 +29,7 @@ from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.turns import Pace
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.configs import effective_config
-from nebula.cluster.mirrors import MIRROR, MirroredLog, MirrorLosses, ReportMirrorLoss
+from nebula.cluster.mirrors import MIRROR, NO_LOSSES, MirroredLog, MirrorLosses, ReportMirrorLoss
 from nebula.cluster.topics import Topic
 from nebula.levels import CHECKED_MIRRORS
 from nebula.model import InvalidBatch, NotLeading, Offset, Position
@@ -40,7 +40,6 @@ from nebula.records.entries import follow_entry
 BATCH_UNITS, BYTES_PER_UNIT = 10, 2000
 """The cost of reading a batch, and that of appending it, in units of `Pace`.
 Reading joined batches takes one more for each."""
-NO_LOSSES = MirrorLosses()
 
 
 class PartitionCopy:

@@ -71,8 +71,8 @@ from nebula.broker.services.service import NodeService
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.mirrors import (
     MIRROR,
+    NO_LOSSES,
     PROMOTED,
-    MirrorLosses,
     PromoteMirror,
     RecordPromotion,
     SetMirror,
@@ -463,7 +463,7 @@ class Mirrors(NodeService):
 
     def _row(self, tp: TopicPartition, group: GroupID, reason: str) -> MirroredPartitionStatus:
         """The status of a partition that no node copies."""
-        losses = self._cluster.state.mirrors.losses.get(group) or MirrorLosses()
+        losses = self._cluster.state.mirrors.losses.get(group, NO_LOSSES)
         return {
             "topic": tp.topic,
             "partition": tp.partition,
@@ -579,6 +579,12 @@ class Mirrors(NodeService):
             "lag_known": not is_active or (is_examined and all(row["lag_records"] is not None for row in rows)),
             "lag_seconds": max((row["lag_seconds"] or 0.0 for row in rows), default=0.0),
             "skipped_records": sum(row["skipped_records"] for row in rows),
+            "lost_tombstones": [
+                f"{topic.name}-{number}"
+                for topic in mirrored_topics(state.topics, mirror.name)
+                for number, placement in enumerate(topic.partitions)
+                if state.mirrors.losses.get(placement.group, NO_LOSSES).tombstones
+            ],
             **synchronization,
             "partitions": rows,
         }

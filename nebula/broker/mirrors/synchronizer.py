@@ -83,7 +83,9 @@ class MirrorSynchronizer:
     def _follow(self, mirror: SetMirror) -> None:
         self._forget()
         self._mirror = mirror
-        self._topic_copy = TopicCopy(mirror, self._client, self._cluster, self._topics, self._peers, self._submit)
+        self._topic_copy = TopicCopy(
+            mirror, self._client, self._cluster, self._clock, self._topics, self._peers, self._submit
+        )
         self._group_copy = GroupCopy(mirror, self._client, self._cluster, self._clock, self._topics, self._peers)
         self._group_configs = GroupConfigCopy(mirror, self._client, self._cluster, self._submit)
         self._logs = LogComparison(self._client, self._cluster, self._clock)
@@ -167,6 +169,7 @@ class MirrorSynchronizer:
         sources = await self._topic_copy.copy(found)
         self.left_out = self._topic_copy.left_out
         rows, logs = await self._peers.partitions(self._name)
+        self._topic_copy.compaction.note_lags(rows, self._clock.seconds())
         if mirror.groups:
             ends = {tp: row["end"] or 0 if row["state"] == "copying" else NOT_COPYING for tp, row in rows.items()}
             ends |= {tp: NOT_COPYING for tp in rows if tp.topic not in sources}

@@ -21,6 +21,10 @@ MAX_SEARCH_STEP = 1024
 """The maximum number of offsets by which the search for the last batch with records goes back at once."""
 
 
+class MissingRecord(Diverged):
+    """The source lacks a record of a topic that was not compacted here when the comparison began."""
+
+
 def is_compacted(topic: Topic) -> bool:
     return "compact" in effective_config(topic.configs, "cleanup.policy")
 
@@ -98,7 +102,7 @@ class TailComparison:
         self._decode()
         missing = [offset for offset in self._expected if offset >= source_start]
         if missing and not self._compacted:
-            raise Diverged(f"the source no longer has the record at offset {missing[0]}")
+            raise MissingRecord(f"the source no longer has the record at offset {missing[0]}")
         self.has_mismatch |= bool(self._expected)
 
 

@@ -14,16 +14,26 @@ from attrs import define
 from nebula.broker.control.creation import TopicCreation, count_leaderships, place_partitions
 from nebula.broker.control.view import ClusterView
 from nebula.broker.mirrors.calls import check_continuation
+from nebula.broker.mirrors.compaction_changes import CompactionChanges
 from nebula.broker.mirrors.comparison import Comparison, some
 from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
 from nebula.broker.mirrors.types import MirrorPeers, MirrorRefused
+from nebula.broker.process.clock import DatedClock
 from nebula.client.core.admin import Config
 from nebula.client.core.cluster import KnownTopic
 from nebula.cluster.commands import AddPartitions, Command, EditConfigs
 from nebula.cluster.config_edits import INHERITED, validate_topic
 from nebula.cluster.configs import FENCED, FENCED_BY, INT64_MAX, BadConfig, effective_config, find_definition
 from nebula.cluster.equality import config_differences, inherited_differences, missing_partitions
-from nebula.cluster.mirrors import MIRROR, PROMOTED, SetMirror, is_same_topic, mirror_origin, mirrored_topics
+from nebula.cluster.mirrors import (
+    MIRROR,
+    PROMOTED,
+    ReportMirrorLoss,
+    SetMirror,
+    is_same_topic,
+    mirror_origin,
+    mirrored_topics,
+)
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.errors.words import format_count
@@ -107,6 +117,7 @@ class TopicCopy:
     _mirror: SetMirror
     _client: SourceClient
     _cluster: ClusterView
+    _clock: DatedClock
     _topics: TopicCreation
     _peers: MirrorPeers
     _submit: Callable[[Command], Awaitable[None]]
@@ -118,6 +129,7 @@ class TopicCopy:
         """The topics that match the pattern and are not mirrored, and why."""
         self.configs: dict[str, CopiedConfigs] = {}
         """The configs of each mirrored topic, as last read. The topic that was read longest ago comes first."""
+        self.compaction = CompactionChanges()
         self._unrelated: dict[tuple[str, bytes], str] = {}
         """Why an existing topic cannot be adopted, by its id and that of the source's topic."""
 
@@ -273,6 +285,7 @@ class TopicCopy:
             await self._update(topic, len(source.leaders), configs, load)
         self.configs.pop(name, None)
         self.configs[name] = copied
+        self.compaction.note_configs(name, self._clock.seconds())
 
     async def _update(self, topic: Topic, partitions: int, configs: dict[str, str], load: dict[NodeName, int]) -> None:
         state = self._cluster.state
@@ -285,7 +298,11 @@ class TopicCopy:
             await self._topics.create(AddPartitions(topic.name, count, tuple((0, nodes) for nodes in added)))
         if edits or deletions:
             validate_topic(configs, state.cluster_configs, state.level)
-            validate_tiering(topic.name, topic.own, {**state.topics.defaults, **configs}, state.level, has_tier=True)
+            in_force, now = {**state.topics.defaults, **configs}, self._clock.seconds()
+            validate_tiering(topic.name, topic.own, in_force, state.level, has_tier=True)
+            if MIRROR in topic.own and self.compaction.risks_tombstones(topic.name, topic.configs, in_force, now):
+                for partition in topic.partitions:
+                    await self._submit(ReportMirrorLoss(partition.group, self._clock.wall_ms(), tombstones=True))
             await self._submit(EditConfigs("topic", topic.name, (*edits, *deletions)))
 
     async def _check_adoptable(self, topic: Topic, source: KnownTopic, described: Mapping[str, Config]) -> None:
