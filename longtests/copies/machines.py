@@ -156,14 +156,37 @@ class Backups(CopyMachine):
             self.require_equal(f"{command} after {selects} -t", ran[command], before, site.contents())
         self.world.stop(site)
 
-    @rule(drawn=drawn, change=st.sampled_from(sorted(COMPACTION_CHANGES)))
-    def change_compaction(self, drawn, change) -> None:
-        """Tombstones expire between two backups, which see different configs."""
+    @rule(
+        drawn=drawn,
+        change=st.sampled_from(sorted(COMPACTION_CHANGES)),
+        has_selection=st.booleans(),
+        keeps_last=st.booleans(),
+    )
+    def change_compaction(self, drawn, change, has_selection, keeps_last=False) -> None:
+        """Tombstones expire between two backups, and the configs change. A backup of another topic may be between."""
         self.change([*drawn, ("write", TABLE)])
+        if keeps_last:  # compaction does not change the last batch of the first backup
+            self.world.live.client.publish(TABLE, "last", "", partition=0)
         self.world.set_compaction(COMPACTION_CHANGES[change][0])
         self.create_backup(100)
         self.world.lose_tombstones(change)
+        if has_selection:
+            self.world.live.run("backup", "create", self.place, "-t", LOG, "--keep", "100")
         self.create_backup(100)
+        self.restore_point(-1)
+        self.world.set_compaction({})
+
+    @rule(drawn=drawn)
+    def stop_compacting(self, drawn) -> None:
+        """Compaction changes the last batch of a backup, and is switched off. The later backups must succeed."""
+        self.change(drawn)
+        self.world.live.client.publish_many(TABLE, [("twice", "1"), ("twice", "2")])
+        self.create_backup(100)
+        self.world.compact()
+        self.world.set_compaction({"cleanup.policy": "delete"})
+        for _ in range(2):
+            self.create_backup(100)
+            self.world.write(TABLE)
         self.restore_point(-1)
         self.world.set_compaction({})
 
@@ -176,18 +199,18 @@ class Backups(CopyMachine):
 
         def read_and_commit(*arguments) -> None:
             read(*arguments)
-            world.transact(LOG)
+            world.transact(TABLE)
 
         with (
-            world.transaction(LOG, is_aborted=True)
+            world.transaction(TABLE, is_aborted=True)
             if is_open
             else mock.patch.object(StateReader, "read_positions", read_and_commit),
             mock.patch("nebula.backup.transaction_cut.MARKERS_S", 0.2),
         ):
-            world.write(LOG)
+            world.write(TABLE)
             created = world.live.run("backup", "create", place, "--strict")
         for ran in (created, nebula("backup", "check", place), site.run("backup", "restore", place)):
-            self.require(re.search(rf"transaction.* in {LOG}\b", ran.err), "an inexact copy is not named", ran)
+            self.require(re.search(rf"transaction.* in {TABLE}\b", ran.err), "an inexact copy is not named", ran)
             self.require(ran.code == (ran is created), "another status", ran)
         world.stop(site)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
@@ -13,8 +14,9 @@ from hypothesis.stateful import initialize, rule
 
 from longtests.copies.contents import QUEUE, SCHEMAS, copied_topics
 from longtests.copies.machines import IN_LOG, IN_TABLE, QUEUE_IN_LOG, CopyMachine, changes
-from longtests.copies.world import COMPACTION_CHANGES, LOG, TABLE, Killed, Site, at_call, kill
+from longtests.copies.world import COMPACTION_CHANGES, CONFIGS, LOG, TABLE, Killed, Site, at_call, kill
 from nebula.backup.cluster_access import ClusterAccess
+from nebula.broker.mirrors.partition_copy import PartitionCopy
 from nebula.cli import mirror
 from nebula.cluster.configs import FENCED
 from nebula.errors.client import ClientError
@@ -22,6 +24,8 @@ from nebula.model import TopicPartition
 from nebula.records.schedules import schedule_topic, target_of
 from tests.backup.test_state import registry
 from tests.cli.running import Ran
+
+LASTING_CHANGES = [name for name, (before, after) in COMPACTION_CHANGES.items() if before != after]
 
 
 def register(site: Site, kind: str) -> int:
@@ -300,7 +304,7 @@ class Failovers(MirrorMachine):
         self.require(ran.code == 0, "promote failed", ran)
         self.world.stop(site)
 
-    @rule(drawn=drawn, change=st.sampled_from(sorted(COMPACTION_CHANGES)))
+    @rule(drawn=drawn, change=st.sampled_from(LASTING_CHANGES))
     def change_compaction(self, drawn, change) -> None:
         """Tombstones expire, and the configs change, while the standby is down. It is backed up afterwards."""
         world = self.world
@@ -312,26 +316,57 @@ class Failovers(MirrorMachine):
         world.lose_tombstones(change)
         world.start(site)
         refused = self.wait_for_mirror()
-        self.require(not refused or change == "disabled", "compaction stops a mirror", site.status(self.name))
+        self.require(not refused, "compaction stops a mirror", site.status(self.name))
         site.wait("a round", lambda: site.contents()[TABLE].configs == world.live.contents()[TABLE].configs)
         ran = site.run("mirror", "promote", self.name, "--wait", "2")
-        self.require(ran.code and f"deleted keys remain: {TABLE}-0" in ran.err, "lost tombstones are not named", ran)
+        self.require(ran.code and re.search(rf"{TABLE}-0.*\[losses]", ran.err), "lost tombstones are not named", ran)
         site.run("backup", "create", place := f"{site.folder}-backup")
         world.stop(site)
-        ran = world.start(copy := world.new_site()).run("backup", "restore", place)
+        self.standby = world.start(world.new_site(sources_file=str(self.sources)))
+        ran = self.standby.run("backup", "restore", place)
         self.require(f"deleted keys remain: {TABLE}-0" in ran.err, "a restore forgets a known loss", ran)
-        world.stop(copy)
+        if change != "disabled":
+            self.require(self.wait_for_mirror() == [TABLE], "deleted keys are adopted", self.standby.status(self.name))
+        world.stop(self.standby)
         self.apply([("delete", TABLE)])
 
-    @rule(drawn=drawn)
-    def promote_behind_a_transaction(self, drawn) -> None:
+    @rule(drawn=drawn, compacts=st.sampled_from(["source", "standby", "neither"]), is_restarted=st.booleans())
+    def stop_compacting(self, drawn, compacts, is_restarted) -> None:
+        """Only one cluster has compacted when compaction is switched off. A promotion waits only if they differ."""
+        world = self.world
+        world.live.client.create_topic(TABLE, 1, 1, {**CONFIGS[TABLE], "min.compaction.lag.ms": "3600000"})
+        world.live.client.publish_many(TABLE, [("twice", "1"), ("twice", "2")])
+        if compacts == "standby":  # a record that only the source has in the last batch stops the partition
+            world.write(TABLE)
+        site = self.follow(drawn)
+        if compacts != "neither":
+            (compacting := site if compacts == "standby" else world.live).broker.advance(hours=2)
+            compacting.compact()
+        world.set_compaction({"cleanup.policy": "delete"})
+        site.wait("a round", lambda: site.contents()[TABLE].configs == world.live.contents()[TABLE].configs)
+        if is_restarted:
+            world.stop(site)
+            world.start(site)
+        self.require(not self.wait_for_mirror(), "compaction stops a mirror", site.status(self.name))
+        is_equal = site.contents()[TABLE].records == world.live.contents()[TABLE].records
+        ran = site.run("mirror", "promote", self.name, "--wait", "30" if is_equal else "2")
+        self.require((ran.code == 0) == is_equal and (is_equal or "[losses]" in ran.err), "a wrong result", ran)
+        world.stop(site)
+        self.apply([("delete", TABLE)])
+
+    @rule(drawn=drawn, is_lag_known=st.booleans())
+    def promote_behind_a_transaction(self, drawn, is_lag_known) -> None:
         """An open transaction holds records back, but not the offsets of their application."""
         site = self.follow(drawn)
         with self.world.transaction(LOG, is_aborted=True):
             self.apply([("write", LOG), ("commit", LOG)])
             site.wait("the lag", lambda: site.partition(self.name, LOG)["lag_records"])
-            output = site.mirror("promote", self.name, "--now")
-        self.require(f"the last records of {LOG}" in output and "skip" in output, "skipped input is not named", output)
+            with nullcontext() if is_lag_known else mock.patch.object(PartitionCopy, "prepare", lambda *_: False):
+                if not is_lag_known:
+                    self.world.stop(site)
+                    self.world.start(site)
+                output = site.mirror("promote", self.name, "--now")
+        self.require(re.search(rf"the last records of .*{LOG}.*skip", output), "skipped input is not named", output)
         self.world.stop(site)
 
     @rule(drawn=drawn, is_source_lost=st.booleans())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from longtests.copies import test_examples
 from longtests.copies.machines import Backups
-from longtests.copies.mirror_machines import Failovers
+from longtests.copies.mirror_machines import LASTING_CHANGES, Failovers
 from longtests.copies.world import COMPACTION_CHANGES, TABLE
 
 
@@ -13,7 +13,16 @@ class BackupTests(test_examples.MachineCase):
         """If this failed, a restore would bring back keys whose tombstones have expired under other configs."""
         machine = self.begin(Backups)
         for change in COMPACTION_CHANGES:
-            machine.change_compaction([], change)
+            machine.change_compaction([], change, has_selection=False)
+        machine.change_compaction([], "undone", has_selection=False, keeps_last=True)
+
+    def test_a_selection_between_two_backups(self) -> None:
+        """If this failed, a backup with -t would make the next full one forget the earlier configs."""
+        self.begin(Backups).change_compaction([], "raised", has_selection=True)
+
+    def test_compaction_is_switched_off(self) -> None:
+        """If this failed, later backups would take the compacted records for lost ones, and fail."""
+        self.begin(Backups).stop_compacting([])
 
     def test_records_behind_an_open_transaction(self) -> None:
         """If this failed, a backup would lack acknowledged records without a word."""
@@ -28,19 +37,33 @@ class MirrorTests(test_examples.MachineCase):
     def test_changed_compaction(self) -> None:
         """If this failed, a promoted or restored standby would have deleted keys without a word."""
         machine = self.begin(Failovers)
-        for change in COMPACTION_CHANGES:
+        for change in LASTING_CHANGES:
             machine.change_compaction([], change)
 
+    def test_only_the_source_has_compacted(self) -> None:
+        """If this failed, a mirror would stop at its next restart after compaction was switched off."""
+        self.begin(Failovers).stop_compacting([], "source", is_restarted=True)
+
+    def test_only_the_standby_has_compacted(self) -> None:
+        """If this failed, a promoted topic without compaction would lack records of its source without a word."""
+        self.begin(Failovers).stop_compacting([], "standby", is_restarted=False)
+
+    def test_equal_records_are_no_obstacle(self) -> None:
+        """If this failed, a changed config would hold a promotion back although nothing is lost."""
+        self.begin(Failovers).stop_compacting([], "neither", is_restarted=True)
+
     def test_a_change_that_the_mirror_follows(self) -> None:
-        """If this failed, each change of a compaction config would be an obstacle to the promotion."""
+        """If this failed, each change of delete.retention.ms would raise an alert."""
         machine = self.begin(Failovers)
         machine.apply([("create", TABLE)])
         site = machine.follow([])
-        for configs in (each for pair in COMPACTION_CHANGES.values() for each in pair):
+        for configs in (*COMPACTION_CHANGES["raised"], {}):
             self.world.set_compaction(configs)
             site.wait("a round", lambda: site.contents()[TABLE].configs == self.world.live.contents()[TABLE].configs)
-        self.assertIn("promoted", site.mirror("promote", machine.name, "--wait", "30"))
+        self.assertEqual(site.status(machine.name)["lost_tombstones"], [])
 
     def test_a_promotion_behind_an_open_transaction(self) -> None:
         """If this failed, nobody would know that a group skips input whose output was not copied."""
-        self.begin(Failovers).promote_behind_a_transaction([])
+        machine = self.begin(Failovers)
+        for is_lag_known in (True, False):
+            machine.promote_behind_a_transaction([], is_lag_known)

@@ -39,6 +39,7 @@ COMPACTION_CHANGES = {
     "lowered": ({TOMBSTONE_MS: "2592000000"}, {}),
     "enabled": ({"cleanup.policy": "delete"}, {}),
     "disabled": ({}, {"cleanup.policy": "delete"}),
+    "undone": ({"cleanup.policy": "delete"}, {"cleanup.policy": "delete"}),
 }
 """The configs of the table before and after a change, as far as they differ from its usual ones."""
 TIMEOUT_S = 60.0

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from threading import BoundedSemaphore
 
-from nebula.backup.catalog import CatalogTopic
+from nebula.backup.catalog import Catalog, CatalogTopic
 from nebula.backup.chunk_files import ChunkName
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import Place
+from nebula.client.core.admin import Config
+from nebula.cluster.config_edits import topic_defaults
+from nebula.cluster.configs import effective_config
 from nebula.cluster.equality import compare_records, readable_records
 from nebula.errors.client import ClientError
 from nebula.model import InvalidBatch, Offset, TopicPartition
@@ -17,8 +20,37 @@ from nebula.records.batch import Header, crc_ok, walk
 from nebula.records.history import batch_fingerprint, is_same_batch
 from nebula.records.record import Record
 
+TOMBSTONE_MS = "delete.retention.ms"
 _READING = BoundedSemaphore(4)
 """Limits the chunks that are in memory."""
+
+
+def max_copy_age_ms(previous: Catalog, name: str, configs: Mapping[str, Config]) -> int:
+    """The age up to which the copy of a compacted topic can be continued.
+
+    The record that deletes a key stays for `delete.retention.ms`, as it is now or was at the previous backup. An older
+    copy may have the key, and never learn of its deletion. Half of that time is left for reading.
+    """
+    stays_ms = int(configs[TOMBSTONE_MS].value or 0)
+    if (topic := previous.topics.get(name)) is None:
+        return 0 if previous.made else stays_ms // 2  # a backup of other topics does not have its earlier configs
+    in_force = {**topic_defaults(previous.defaults), **topic.configs}
+    return min(stays_ms, int(effective_config(in_force, TOMBSTONE_MS))) // 2
+
+
+def has_gaps(batches: memoryview, at: Offset, end: Offset) -> bool:
+    """Whether these batches, which were fetched from `at` on, lack a record before `end`."""
+    for _position, header in walk(batches):
+        if at < end and (header.base_offset > at or header.count < header.width):
+            return True
+        at = header.end_offset
+    return False
+
+
+def is_compacted_at(cluster: ClusterAccess, tp: TopicPartition, offset: Offset) -> bool:
+    """Whether the batch with this offset has lost records."""
+    header = cluster.header_at(tp, offset)
+    return header is not None and header.count < header.width
 
 
 def note_last_batch(topic: CatalogTopic, partition: int, header: Header) -> None:

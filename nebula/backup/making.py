@@ -31,7 +31,14 @@ from nebula.backup.cluster_access import (
     configs_set_at,
     side_by_side,
 )
-from nebula.backup.continuation import has_last_batch, has_last_records, note_last_batch
+from nebula.backup.continuation import (
+    has_gaps,
+    has_last_batch,
+    has_last_records,
+    is_compacted_at,
+    max_copy_age_ms,
+    note_last_batch,
+)
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.schedule_cut import consistent_offsets
 from nebula.backup.state_reader import StateReader
@@ -55,7 +62,6 @@ from nebula.errors.client import (
 )
 from nebula.levels import SCHEDULES
 from nebula.model import DecodeError, Offset, TopicPartition
-from nebula.records.batch import walk
 from nebula.records.schedules import target_of
 
 WAS_MIRRORED = "mirror"
@@ -68,7 +74,7 @@ Each costs a timeout."""
 MAX_ROUNDS, SHORT_ROUND_S = 10, 1.0
 """The rounds in which an overtaken partition is read up to its end, and the length of one in which no record is both
 written and compacted."""
-TIERED, TOMBSTONE_MS = "remote.storage.enable", "delete.retention.ms"
+TIERED = "remote.storage.enable"
 CATALOG_NAME = re.compile(r"catalogs/(.+)\.json")
 MOMENT = "%Y-%m-%dT%H-%M-%SZ"
 LISTED = re.compile(r"\d{4}-\d\d(-\d\dT\d\d(-\d\d(-\d\dZ?)?|:\d\d:\d\dZ))?")
@@ -139,15 +145,6 @@ def _topic_id(name: str, reported: bytes = b"") -> str:
     return reported.hex() if any(reported) else sha256(name.encode()).hexdigest()[:ID_DIGITS]
 
 
-def _has_gaps(batches: memoryview, at: Offset, end: Offset) -> bool:
-    """Whether these batches, which were fetched from `at` on, lack a record before `end`."""
-    for _position, header in walk(batches):
-        if at < end and (header.base_offset > at or header.count < header.width):
-            return True
-        at = header.end_offset
-    return False
-
-
 class BackupWriter:
     """Writes one backup. `notes` collects warnings for the user,
     and `catalog.incomplete` lists what could not be copied."""
@@ -175,6 +172,8 @@ class BackupWriter:
         """Topics of which it is unknown whether the cluster still has the history that was copied."""
         self._with_gaps: set[TopicPartition] = set()
         """Compacted partitions that lacked some of the offsets that were read last."""
+        self._outdated: set[str] = set()
+        """Topics that were compacted only between two backups, as their gaps show. They are copied afresh."""
         self._unread: set[TopicPartition] = set()
         """Partitions that stay as the previous backup has them."""
         self._doubts: dict[str, list[str]] = {}
@@ -431,6 +430,8 @@ class BackupWriter:
             is_same = has_last_records(self._cluster, self._store, tp, row, first, may_lack)
             if is_same is None:
                 self._unverified.add(tp.topic)
+            elif not is_same and not may_lack and is_compacted_at(self._cluster, tp, chunks_end - 1):
+                return self._outdated.add(tp.topic)
         if is_same is False and (key := f"{topic.id}/{tp.partition}") not in self.catalog.diverged:
             self.catalog.diverged.append(key)
 
@@ -505,22 +506,21 @@ class BackupWriter:
     def _folder(self, name: str, topic: CatalogTopic, configs: Mapping[str, Config]) -> str:
         """Under which name a topic's chunks are filed: that of its earlier ones, unless it has to be copied afresh.
 
-        The record that deletes a key stays in a compacted topic for `delete.retention.ms`, as it is now or was at
-        the previous backup. A copy that is older may have the key, and never learn of its deletion. Half of that time
-        is left for reading. Nor is a copy continued whose history is unknown.
+        That is so if its copy may have missed a tombstone, or has an unknown history, and after compaction was
+        switched off.
         """
         folder = self._copies.get(topic.id, topic.id)
-        copied = [self._begin(folder, number, first) >= end for number, (first, end) in enumerate(topic.partitions)]
+        begun_ms = int(folder[ID_DIGITS:] or "0", 16)
+        fresh = f"{topic.id}{max(self._now_ms, begun_ms + 1):012x}"
         if name not in self._compacted:
-            return folder
-        begun_ms, stays_ms = int(folder[ID_DIGITS:] or "0", 16), int(configs[TOMBSTONE_MS].value or 0)
-        if (previous := self._previous.topics.get(name)) is not None:
-            in_force = {**topic_defaults(self._previous.defaults), **previous.configs}
-            stays_ms = min(stays_ms, int(effective_config(in_force, TOMBSTONE_MS)))
-        is_recent = 0 <= self._now_ms - begun_ms < stays_ms // 2
-        if begun_ms and name not in self._unverified and (all(copied) or is_recent):
-            return folder
-        return f"{topic.id}{max(self._now_ms, begun_ms + 1):012x}"
+            is_outdated = name in self._outdated
+            self._outdated.discard(name)
+            return fresh if is_outdated else folder
+        if not begun_ms or name in self._unverified or "compact" not in (configs["cleanup.policy"].value or ""):
+            return fresh
+        copied = [self._begin(folder, number, first) >= end for number, (first, end) in enumerate(topic.partitions)]
+        is_recent = 0 <= self._now_ms - begun_ms < max_copy_age_ms(self._previous, name, configs)
+        return folder if all(copied) or is_recent else fresh
 
     def _begin(self, topic: str, number: int, first: Offset) -> Offset:
         """Where reading begins: behind what earlier backups have, or where the partition begins."""
@@ -539,8 +539,9 @@ class BackupWriter:
             is_overtaken = self._first_pass is None and bool(self._overtaken(self._with_gaps))
         except ClientError:
             is_overtaken = True
-        if is_overtaken:
+        if is_overtaken or (self._outdated and self._first_pass is None):
             second = BackupWriter(self._cluster, self._store, self._now, self.catalog)
+            second._outdated = self._outdated
             second.read_metadata(self._selection)
             second.read(lambda _count: None)
             self.catalog, self.referenced, self.left = second.catalog, second.referenced, self.left + second.left
@@ -682,6 +683,8 @@ class BackupWriter:
         Return how far the copy reaches, and the error that has ended it early."""
         begun, data = at, bytearray()
         last = topic.partitions[tp.partition][1] - 1
+        may_have_gaps = tp.topic in self._compacted or topic.is_mirrored or tp in self._tier_status
+        needs_all = not may_have_gaps and self._first_pass is None and (topic.id, tp.partition) in self._chunks
         while at < end:
             try:
                 fetched = self._cluster.fetch(tp, at)
@@ -692,11 +695,14 @@ class BackupWriter:
                 return at, failed
             self._check_cluster()
             size, behind = measure_whole_batches(fetched.data)
+            if needs_all and has_gaps(fetched.data[:size], at, end):
+                self._outdated.add(tp.topic)
+                break
             for _header, batch in committed_between(fetched.data[:size], fetched.aborted, at, end):
                 data += batch
             if behind > last and (header := header_at(fetched.data[:size], last)) is not None:
                 note_last_batch(topic, tp.partition, header)
-            if tp.topic in self._compacted and _has_gaps(fetched.data[:size], at, end):
+            if tp.topic in self._compacted and has_gaps(fetched.data[:size], at, end):
                 self._with_gaps.add(tp)
             if behind > at:
                 on_progress(min(behind, end) - at)

@@ -331,12 +331,12 @@ def _promoted_targets(client: Any, mirror: dict[str, Any]) -> list[str]:
 
 
 def _note_lagging_topics(mirror: dict[str, Any]) -> None:
-    """Name the topics that are known to lack records. Offsets are copied apart from records, and may be newer."""
-    rows = (row for row in mirror["partitions"] if (row["source_end"] or 0) > (row["end"] or 0))
+    """Name the topics that may lack records. Offsets are copied apart from records, and may be newer."""
+    rows = (row for row in mirror["partitions"] if row["source_end"] is None or row["source_end"] > (row["end"] or 0))
     if names := sorted({row["topic"] for row in rows}):
         shown = join_names(names if len(names) <= MAX_NAMES else [*names[:MAX_NAMES], "others"])
         advice = "A group whose application wrote them may skip their input; `nebula group reset` rewinds it"
-        click.echo(f"note: the last records of {shown} were not copied. {advice}", err=True)
+        click.echo(f"note: the last records of {shown} may not have been copied. {advice}", err=True)
 
 
 def _note_paused_schedules(client: Any, mirror: dict[str, Any]) -> None:

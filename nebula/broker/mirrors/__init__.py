@@ -31,7 +31,7 @@ On the controller's leader:
 
 - `synchronizer`: the rounds, the verification and the planned promotion.
 - `topic_copy`, `group_copy`, `group_config_copy`, `access_copy`, `log_comparison`: the parts of a round.
-  `comparison`: what they find. `compaction_changes`: finds changed configs under which tombstones may be lost.
+  `comparison`: what they find. `compaction_changes`: the partitions that compaction may have made unequal.
 - `requests`: the requests of `nebula mirror`.
 - `calls`: the calls between nodes that this package serves.
 

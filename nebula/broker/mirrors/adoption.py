@@ -25,8 +25,8 @@ async def check_adoptable(
 ) -> None:
     """Check that the source continues a partition. Unlike a running mirror, this needs a record in common as evidence.
 
-    :param compare_all: returns the result of a `RecordComparison`. It decides if compaction has changed the last
-        records.
+    :param compare_all: returns the result of a `RecordComparison`. A compacted topic needs it, because its last
+        records do not show whether it has missed a tombstone.
     :raises Diverged: the source does not. :raises NebulaError: that cannot be found out now, or adoption would delete
         records.
     """
@@ -51,9 +51,9 @@ async def check_adoptable(
     if is_unproven and not is_compacted(topic):
         raise Diverged("the source has none of its last records")
     await _check_start(replica, topic, min(start, tail.end), now_ms)
-    if is_unproven or tail.has_extra or (tail.unexplained > 0 and is_compacted(topic)):
+    if is_compacted(topic) and tail.end:
         count, difference = await compare_all()
-        if difference or not count:
+        if difference or (tail.has_records and not tail.has_match and not count):
             raise Diverged(difference or "the source has none of its records")
 
 

@@ -92,8 +92,6 @@ class Comparison:
         if losses.skipped:
             text = "records expired at the source before they were copied"
             self.add_partition("losses", text, tp, format_count(losses.skipped, "offset"))
-        if losses.tombstones:
-            self.add_partition("losses", "tombstones may be lost, so that deleted keys remain", tp)
 
     def blocking(self, accepted: Collection[str] = ()) -> list[str]:
         """The lines of the obstacles that are not accepted."""

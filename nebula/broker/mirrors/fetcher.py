@@ -23,8 +23,7 @@ from nebula.broker.mirrors.fetch_session import MAX_FETCH_BYTES, FetchedRows, Fe
 from nebula.broker.mirrors.partition_copy import PartitionCopy
 from nebula.broker.mirrors.source_logs import NO_EPOCH, Diverged, EpochEnd, epoch_ends, source_ranges
 from nebula.broker.mirrors.sources import SourceClient, describe_error
-from nebula.broker.mirrors.tail_comparison import MissingRecord
-from nebula.broker.mirrors.types import CopyState, MirrorRefused
+from nebula.broker.mirrors.types import CopyState
 from nebula.broker.process.clock import DatedClock, with_timeout
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
@@ -351,8 +350,6 @@ class MirrorFetcher:
                 await work
             except Diverged as diverged:
                 each.copy.reset()
-                if isinstance(diverged, MissingRecord):
-                    await self._check_not_compacted(each.copy.tp.topic)
                 await each.copy.report(diverged=str(diverged))
                 text = "{place} of mirror {name} is stopped: {why}"
                 self.log.error(text, place=str(each.copy.tp), name=self._name, why=str(diverged))
@@ -361,12 +358,6 @@ class MirrorFetcher:
         except Exception:
             each.copy.reset()  # the position may be beyond the log's end
             raise
-
-    async def _check_not_compacted(self, topic: str) -> None:
-        """:raises NebulaError: the source compacts the topic now, so the comparison must wait for that config."""
-        described = await self._client.call(partial(self._client.core.admin.configs, topic))
-        if "compact" in (described["cleanup.policy"].value or ""):
-            raise MirrorRefused(f"the source compacts {topic} now, and that config is not copied yet")
 
     def _fail(self, each: FetchedCopy, error: NebulaError) -> None:
         each.copy.reset()

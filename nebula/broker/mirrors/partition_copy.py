@@ -6,7 +6,7 @@ records. So after every leader change on either side, and after every error, two
 
 1. The source's leader says where the epoch of the mirror's last batch ends, as it does for Kafka's consumer (KIP-320).
 2. Copying resumes at the last local batch with records.
-   The source must have the same committed records up to the mirror's end.
+   Up to the mirror's end, the source must have no other committed records, and no marker in the place of one.
 
 Batches get this cluster's terms, so the source's epochs are kept by the controller.
 A response is handled in two steps, `read` and `append`, and new epochs are committed between them.
@@ -236,8 +236,7 @@ class PartitionCopy:
             if pace.spend(BATCH_UNITS + header.length // BYTES_PER_UNIT + max_batches):
                 await pace.rest()
         if self._comparison is not None and self.position >= self._comparison.end:
-            self._comparison.finish(self._source_start)
-            self._comparison = None
+            self._comparison = None  # a record that the source lacks was compacted, perhaps under an earlier config
         # After `adjust`, the position may be inside a batch that the response has left out. The source's end never is.
         if end < self.position == self.source_end:
             _extend(epochs, NO_EPOCH, end)

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from twisted.internet.defer import Deferred, TimeoutError
+from twisted.internet.defer import CancelledError, Deferred, TimeoutError
 from twisted.python.failure import Failure
 
 from nebula.broker.mirrors.types import MirrorRefused
@@ -51,6 +51,8 @@ class PolledJobs:
             return None
         self._jobs.pop(key, None)
         if isinstance(job.outcome[0], Failure):
+            if job.outcome[0].check(CancelledError):
+                raise MirrorRefused("the comparison was cancelled. Run the command again")
             job.outcome[0].raiseException()
         return job.outcome[0]
 

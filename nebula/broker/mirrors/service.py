@@ -649,8 +649,8 @@ class Mirrors(NodeService):
         if losses.tombstones:
             yield problem(
                 tp,
-                f"{tp} was behind for longer than delete.retention.ms, so it may keep deleted keys",
-                copy_again,
+                f"{tp} may keep deleted keys, or differ otherwise, because of compaction",
+                f"`nebula mirror verify --records` compares its records. {copy_again}",
             )
 
 

@@ -8,7 +8,7 @@ So a new leader needs nothing from the former one. `status`, `verify` and `promo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
 from attrs import define
@@ -19,6 +19,7 @@ from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
 from nebula.broker.mirrors.access_copy import copy_acls, copy_quotas, copy_users
 from nebula.broker.mirrors.calls import poll_record_comparison
+from nebula.broker.mirrors.compaction_changes import PARTITIONS_AT_ONCE, PossibleLosses
 from nebula.broker.mirrors.comparison import ACTIVITY, LASTING, NEEDS_FENCE, Comparison, ObstacleKind, limited
 from nebula.broker.mirrors.fencing import unfenced_topics
 from nebula.broker.mirrors.group_config_copy import GroupConfigCopy
@@ -28,10 +29,16 @@ from nebula.broker.mirrors.log_comparison import LogComparison
 from nebula.broker.mirrors.promotion import hold_commands
 from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
 from nebula.broker.mirrors.topic_copy import TopicCopy
-from nebula.broker.mirrors.types import MirrorPeers, MirrorRefused, MirrorVerification, SynchronizationStatus
+from nebula.broker.mirrors.types import (
+    MirroredPartitionStatus,
+    MirrorPeers,
+    MirrorRefused,
+    MirrorVerification,
+    SynchronizationStatus,
+)
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.cluster.commands import Command
-from nebula.cluster.mirrors import NOT_FENCED, PromoteMirror, RecordPromotion, SetMirror, mirrored_topics
+from nebula.cluster.mirrors import NO_LOSSES, NOT_FENCED, PromoteMirror, RecordPromotion, SetMirror, mirrored_topics
 from nebula.errors.client import ClientError
 from nebula.errors.words import format_count
 from nebula.levels import CHECKED_MIRRORS, STANDBY
@@ -43,8 +50,6 @@ PROMOTION_LEASE_S = 5.0
 The command repeats it, so that the request does not outlive a killed command."""
 SETTLE_S = 12.0
 """How long a verification repeats its comparison while the only obstacles are ones that pass by themselves."""
-PARTITIONS_AT_ONCE = 4
-"""The number of partitions whose records are compared at the same time."""
 
 
 @define(eq=False, repr=False, slots=False)
@@ -89,6 +94,7 @@ class MirrorSynchronizer:
         self._group_copy = GroupCopy(mirror, self._client, self._cluster, self._clock, self._topics, self._peers)
         self._group_configs = GroupConfigCopy(mirror, self._client, self._cluster, self._submit)
         self._logs = LogComparison(self._client, self._cluster, self._clock)
+        self._losses = PossibleLosses()
         self._hides: dict[str, bool] = {}
         """For "topic" and "group", whether the source may hide some from the mirror's user."""
 
@@ -126,6 +132,7 @@ class MirrorSynchronizer:
         is_new = mirror != self._mirror
         if is_new:
             self._follow(mirror)
+        await self._losses.compare(partial(self._compare_partition, f"losses at {self._clock.wall_ms()}"))
         now = self._clock.seconds()
         found = Comparison(now, is_complete=self._is_promoting or self._verifications > 0)
         if not is_new and now - self._round_at < (PROMOTING_ROUND_S if found.is_complete else ROUND_S):
@@ -144,7 +151,7 @@ class MirrorSynchronizer:
             self.error = describe_error(error)
             known = [each for each in self._latest.obstacles if each.kind in LASTING]
             found = Comparison(now, found.is_complete, obstacles=known, notes=self._latest.notes)
-            found.add("error", self.error)
+            found.add("checking" if isinstance(error, NotLeading) else "error", self.error)
         self._latest = found
         self._round_at = self._clock.seconds()
         return POLL_S
@@ -196,9 +203,17 @@ class MirrorSynchronizer:
             self._group_copy.compare_ends(source_ends, found)
         except ClientError as failed:
             found.add("error", f"the source's ends are unknown: {describe_error(failed)}")
+        self._report_losses(rows, found)
+
+    def _report_losses(self, rows: Mapping[TopicPartition, MirroredPartitionStatus], found: Comparison) -> None:
+        state, accepted = self._cluster.state, self._accepted if self._is_promoting else ()
         for tp, group in self._raft_groups().items():
-            if group in self._cluster.state.mirrors.losses:
-                found.add_losses(tp, self._cluster.state.mirrors.losses[group])
+            losses = state.mirrors.losses.get(group, NO_LOSSES)
+            found.add_losses(tp, losses)
+            if losses.tombstones:
+                end = rows[tp]["end"] if tp in rows else None
+                self._losses.report(state.topics.topics[tp.topic], tp, (end, losses.time_ms), found, accepted)
+        self._losses.end_round(found)
 
     async def _check_visibility(self, mirror: SetMirror, found: Comparison) -> None:
         """Report that the source may hide names. That is an obstacle if the mirror is to copy all of them.
@@ -262,14 +277,14 @@ class MirrorSynchronizer:
             self._verifications -= 1
         return self._latest
 
-    async def _compare_records(self, job: str, found: Comparison) -> None:
-        async def compare(group: GroupID) -> tuple[int, str]:
-            result = None
-            while result is None:  # each request waits for a while
-                result = await self._peers.ask_leader(group, poll_record_comparison, self._name, job, group)
-            return result
+    async def _compare_partition(self, job: str, group: GroupID) -> tuple[int, str]:
+        result = None
+        while result is None:  # each request waits for a while
+            result = await self._peers.ask_leader(group, poll_record_comparison, self._name, job, group)
+        return result
 
-        groups = self._raft_groups()
+    async def _compare_records(self, job: str, found: Comparison) -> None:
+        groups, compare = self._raft_groups(), partial(self._compare_partition, job)
         outcomes = await concurrently([partial(compare, group) for group in groups.values()], PARTITIONS_AT_ONCE)
         for tp, outcome in zip(groups, outcomes, strict=True):
             if isinstance(outcome, Exception):

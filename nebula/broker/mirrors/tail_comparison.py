@@ -21,10 +21,6 @@ MAX_SEARCH_STEP = 1024
 """The maximum number of offsets by which the search for the last batch with records goes back at once."""
 
 
-class MissingRecord(Diverged):
-    """The source lacks a record of a topic that was not compacted here when the comparison began."""
-
-
 def is_compacted(topic: Topic) -> bool:
     return "compact" in effective_config(topic.configs, "cleanup.policy")
 
@@ -37,19 +33,12 @@ class TailComparison:
         header = read_header(batch) if batch else None
         self.first = header.base_offset if header else start
         self.end = end
-        self._records_end = header.end_offset if header else end
-        self.unexplained = end - self._records_end
-        """The offsets after the last record for which the source has shown no record or marker either. It may have
-        compacted tombstones there."""
         self.newest_ms = header.newest_ms if header else -1
         self.has_records = header is not None
         self.batch = batch or bytearray()
         """The local batch, until it is compared."""
         self._expected: dict[Offset, Record] = {}
         self._compacted = compacted
-        self.has_extra = False
-        """Whether the source has a record that this compacted log lacks. Either compaction has removed it here, or it
-        is of another history."""
         self.has_match = False
         self.has_mismatch = False
         """Whether only one side has some record, presumably because the other has compacted it."""
@@ -67,8 +56,6 @@ class TailComparison:
 
     def add(self, header: Header, batch: bytearray | None) -> None:
         """Compare a `SourceBatch` that begins before `end`. :raises Diverged: it differs."""
-        if header.base_offset >= self._records_end:
-            self.unexplained -= header.count
         if batch is None:
             return self._add_hidden(header)
         if header.end_offset > self.end:
@@ -85,7 +72,7 @@ class TailComparison:
             if expected == record:
                 self.has_match = True
             elif expected is None and self._compacted:
-                self.has_mismatch = self.has_extra = True
+                self.has_mismatch = True
             else:
                 raise Diverged(f"the source has another record at offset {record.offset}")
 
@@ -102,7 +89,7 @@ class TailComparison:
         self._decode()
         missing = [offset for offset in self._expected if offset >= source_start]
         if missing and not self._compacted:
-            raise MissingRecord(f"the source no longer has the record at offset {missing[0]}")
+            raise Diverged(f"the source no longer has the record at offset {missing[0]}")
         self.has_mismatch |= bool(self._expected)
 
 

@@ -300,7 +300,7 @@ class TopicCopy:
             validate_topic(configs, state.cluster_configs, state.level)
             in_force, now = {**state.topics.defaults, **configs}, self._clock.seconds()
             validate_tiering(topic.name, topic.own, in_force, state.level, has_tier=True)
-            if MIRROR in topic.own and self.compaction.risks_tombstones(topic.name, topic.configs, in_force, now):
+            if MIRROR in topic.own and self.compaction.may_differ(topic.name, topic.configs, in_force, now):
                 for partition in topic.partitions:
                     await self._submit(ReportMirrorLoss(partition.group, self._clock.wall_ms(), tombstones=True))
             await self._submit(EditConfigs("topic", topic.name, (*edits, *deletions)))

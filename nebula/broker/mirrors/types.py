@@ -57,7 +57,7 @@ class MirrorStatus(SynchronizationStatus):
     lag_known: Annotated[bool, "whether the source has been examined, and the lag of every partition is known"]
     lag_seconds: Annotated[float, "the maximum over its partitions"]
     skipped_records: Annotated[int, "the sum over its partitions"]
-    lost_tombstones: Annotated[list[str], "the partitions whose tombstones may have expired before they were copied"]
+    lost_tombstones: Annotated[list[str], "the partitions that may keep deleted keys, or differ by compaction"]
     partitions: Annotated[list[MirroredPartitionStatus], "sorted by topic and number"]
 
 

@@ -55,13 +55,6 @@ class ComparisonTests(SynchronousTestCase):
         tail.add(read_header(batch(7, b"marker")), None)
         self.assertRaises(Diverged, tail.add, read_header(batch(6, b"marker")), None)
 
-    def test_records_that_only_the_source_has(self) -> None:
-        """If this failed, a compacted topic would be adopted without a comparison of its keys, although it lacks values
-        or tombstones."""
-        own = batch(5, b"a", b"b")
-        found = [compare(own, *more, compacted=True).has_extra for more in ([], [batch(8, b"v")], [batch(8, None)])]
-        self.assertEqual(found, [False, True, True])
-
 
 class ResponseTests(SynchronousTestCase):
     def test_cut_off_and_corrupt(self) -> None:
