@@ -12,10 +12,11 @@ from unittest import mock
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
-from longtests.copies.contents import QUEUE, SCHEMAS, copied_topics
+from longtests.copies.contents import QUEUE, SCHEMAS, copied_topics, differences
 from longtests.copies.machines import IN_LOG, IN_TABLE, QUEUE_IN_LOG, CopyMachine, changes
 from longtests.copies.world import COMPACTION_CHANGES, CONFIGS, LOG, TABLE, Killed, Site, at_call, kill
 from nebula.backup.cluster_access import ClusterAccess
+from nebula.broker.mirrors import fetcher
 from nebula.broker.mirrors.partition_copy import PartitionCopy
 from nebula.cli import mirror
 from nebula.cluster.configs import FENCED
@@ -26,6 +27,8 @@ from tests.backup.test_state import registry
 from tests.cli.running import Ran
 
 LASTING_CHANGES = [name for name, (before, after) in COMPACTION_CHANGES.items() if before != after]
+HISTORIES = ["same", "other record", "missing record"]
+"""What the source has in the place of an earlier record of the mirror."""
 
 
 def register(site: Site, kind: str) -> int:
@@ -352,6 +355,62 @@ class Failovers(MirrorMachine):
         ran = site.run("mirror", "promote", self.name, "--wait", "30" if is_equal else "2")
         self.require((ran.code == 0) == is_equal and (is_equal or "[losses]" in ran.err), "a wrong result", ran)
         world.stop(site)
+        self.apply([("delete", TABLE)])
+
+    @rule(drawn=drawn, history=st.sampled_from(HISTORIES), is_slow=st.booleans())
+    def compact_the_last_record(self, drawn, history, is_slow) -> None:
+        """While the standby is down, the source compacts the mirror's last record, perhaps after a rollback.
+        The comparison of the two logs may take too long."""
+        world, source = self.world, self.world.live
+        self.apply([*drawn, ("create", TABLE)])
+        world.copy_directory(world.live.folder, world.folder / "saved")
+        for key in ("abandoned", "tick"):
+            source.client.publish(TABLE, key, "old")
+        site = self.follow([])
+        world.stop(site)
+        if history != "same":
+            world.copy_directory(world.folder / "saved", world.live.folder)
+            source.client.publish(TABLE, "new" if history == "other record" else "tick", "new")
+        for _ in range(2):
+            source.client.publish(TABLE, "tick", "new")
+        world.compact()
+        with mock.patch.object(fetcher, "COMPARISON_S", 0.0) if is_slow else nullcontext():
+            world.start(site)
+            state = bool(self.wait_for_mirror()), bool(site.status(self.name)["lost_tombstones"])
+        expected = history == "other record" and not is_slow, history == "missing record" or is_slow
+        self.require(state == expected, "a wrong state", site.status(self.name))
+        ran = site.run("mirror", "promote", self.name, "--wait", "30" if history == "same" else "2")
+        is_named = ran.code and f"{TABLE}-0" in ran.err
+        self.require(ran.code == 0 if history == "same" else is_named, "two histories are joined", ran)
+        world.stop(site)
+        self.apply([("delete", TABLE)])
+
+    @rule(drawn=drawn)
+    def back_up_before_late_tombstones(self, drawn) -> None:
+        """Tombstones reach the standby shortly before they expire at the source, between two of its backups."""
+        world = self.world
+        self.apply([("create", TABLE)])
+        site = self.follow(drawn)
+        place = f"{site.folder}-backup"
+        with mock.patch.object(PartitionCopy, "prepare", lambda *_: False):
+            world.stop(site)
+            world.start(site)
+            self.apply([("delete_keys", TABLE), ("compact",)])
+            world.advance(hours=20)
+            site.run("backup", "create", place)
+        self.wait_for_mirror()
+        world.advance(hours=6)
+        for _ in range(2):
+            world.live.client.publish(TABLE, "tick", "")
+            self.wait_for_mirror()
+            site.compact()
+        before, copy = {TABLE: site.contents()[TABLE]}, world.start(world.new_site())
+        site.run("backup", "create", place)
+        ran = copy.run("backup", "restore", place, "-t", TABLE)
+        found = list(differences(before, copy.contents()))
+        self.require(not found, "a restore has deleted keys", (found, ran))
+        for each in (site, copy):
+            world.stop(each)
         self.apply([("delete", TABLE)])
 
     @rule(drawn=drawn, is_lag_known=st.booleans())

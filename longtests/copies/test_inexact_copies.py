@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from longtests.copies import test_examples
 from longtests.copies.machines import Backups
-from longtests.copies.mirror_machines import LASTING_CHANGES, Failovers
+from longtests.copies.mirror_machines import HISTORIES, LASTING_CHANGES, Failovers
 from longtests.copies.world import COMPACTION_CHANGES, TABLE
 
 
@@ -61,6 +61,17 @@ class MirrorTests(test_examples.MachineCase):
             self.world.set_compaction(configs)
             site.wait("a round", lambda: site.contents()[TABLE].configs == self.world.live.contents()[TABLE].configs)
         self.assertEqual(site.status(machine.name)["lost_tombstones"], [])
+
+    def test_the_last_record_is_compacted(self) -> None:
+        """If this failed, a mirror would join two histories after a rollback, or report a loss after an outage."""
+        machine = self.begin(Failovers)
+        for history in HISTORIES:
+            machine.compact_the_last_record([], history, is_slow=False)
+        machine.compact_the_last_record([], "same", is_slow=True)
+
+    def test_late_tombstones(self) -> None:
+        """If this failed, a standby would keep a tombstone for less time than its backups and consumers rely on."""
+        self.begin(Failovers).back_up_before_late_tombstones([])
 
     def test_a_promotion_behind_an_open_transaction(self) -> None:
         """If this failed, nobody would know that a group skips input whose output was not copied."""

@@ -189,6 +189,12 @@ class World(ExitStack):
         self._ahead += timedelta(minutes=1)
         return datetime.now(UTC) + self._ahead
 
+    def advance(self, hours: int) -> None:
+        """Move the clocks of the commands and of the running clusters."""
+        self._ahead += timedelta(hours=hours)
+        for site in self.sites:
+            site.broker.advance(hours=hours)
+
     def new_site(self, **settings: Any) -> Site:
         """A cluster that is not started yet."""
         if "tier" in settings:
@@ -271,9 +277,7 @@ class World(ExitStack):
     def expire_tombstones(self) -> None:
         """Let more than `delete.retention.ms` pass between two compactions."""
         self.compact()
-        self._ahead += timedelta(days=2)
-        for site in self.sites:
-            site.broker.advance(days=2)
+        self.advance(hours=48)
         self.live.client.publish(TABLE, "tick", "", partition=0)
         self.compact()
 

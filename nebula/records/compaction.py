@@ -46,6 +46,8 @@ DIGEST = 16
 probability of that is 2**-64."""
 WIDEST = 1 << 30
 """How many offsets one filler covers at most: its width is an int32."""
+LAST_HORIZON_MS = 1 << 62
+"""`delete.retention.ms` may be the largest int64, and the horizon and the times relative to it must fit into one."""
 
 
 class RecordSummary(NamedTuple):
@@ -170,9 +172,20 @@ def with_delete_horizon(batch: Buffer, header: Header, horizon_ms: int) -> bytes
     return _rebuilt(header, data, found, horizon_ms)
 
 
+def with_later_horizon(batch: Buffer, header: Header, horizon_ms: int) -> bytes | None:
+    """The batch with its tombstones kept until this time; None if none of them could be removed before."""
+    if not header.attributes & HORIZON or header.base_timestamp >= horizon_ms:
+        return None
+    try:
+        data, found = locate_records(batch, header)
+    except InvalidBatch:  # rule 6
+        return None
+    return _rebuilt(header, data, found, horizon_ms) if any(row.tombstone for row in found) else None
+
+
 def _rebuilt(header: Header, data: bytes, kept: list[RecordSummary], horizon_ms: int | None) -> bytes:
     """The batch with only the records in `kept`. With `horizon_ms` their times become relative to it."""
-    base = header.base_timestamp if horizon_ms is None else horizon_ms
+    base = header.base_timestamp if horizon_ms is None else min(horizon_ms, LAST_HORIZON_MS)
     if horizon_ms is None:
         body = b"".join([data[row.at : row.end] for row in kept])
     else:

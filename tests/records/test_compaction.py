@@ -8,7 +8,15 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import InvalidBatch
 from nebula.records.batch import HORIZON, crc_ok, read_header, stamp
-from nebula.records.compaction import compact_batch, filler_batch, filler_from, is_filler, key_or_digest, locate_records
+from nebula.records.compaction import (
+    compact_batch,
+    filler_batch,
+    filler_from,
+    is_filler,
+    key_or_digest,
+    locate_records,
+    with_later_horizon,
+)
 from nebula.records.record import Record, build_batch, read_records
 
 NOW = 10_000
@@ -77,6 +85,24 @@ class BatchTests(SynchronousTestCase):
 
 class TombstoneTests(SynchronousTestCase):
     """Keys without values."""
+
+    def test_the_longest_retention(self) -> None:
+        """Broken: a topic that keeps its tombstones for ever cannot be compacted."""
+        data = batch((b"a", None))
+        kept = run(data, {b"a": 0}, delete_after_ms=(1 << 63) - 1)
+        self.assertEqual(records(kept), records(data))
+        self.assertIs(run(kept, {b"a": 0}, now_ms=1 << 61), kept)
+
+    def test_a_later_horizon(self) -> None:
+        """Broken: a mirror changes a record, shortens a tombstone's life, or rewrites batches for nothing."""
+        for codec in range(5):
+            data = batch((b"a", None), (b"b", b"1"), codec=codec)
+            marked = run(data, {})
+            later = with_later_horizon(marked, read_header(marked), NOW + 900)
+            self.assertEqual(records(run(later, {}, now_ms=NOW + 899)), records(data))
+            self.assertEqual(records(expired := run(later, {}, now_ms=NOW + 900)), records(data)[1:])
+            for unchanged, horizon_ms in ((data, NOW + 900), (marked, NOW + 500), (expired, NOW + 999)):
+                self.assertIsNone(with_later_horizon(unchanged, read_header(unchanged), horizon_ms))
 
     def test_a_life(self) -> None:
         """Broken: a deletion is gone before readers saw it, or stays for ever; or other records' times change."""

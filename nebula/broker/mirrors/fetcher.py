@@ -14,16 +14,17 @@ from functools import partial
 from typing import Any
 
 from attrs import define
-from twisted.internet.defer import Deferred, TimeoutError
+from twisted.internet.defer import Deferred, DeferredLock, TimeoutError
 from twisted.logger import Logger
 
 from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.view import ClusterView
 from nebula.broker.mirrors.fetch_session import MAX_FETCH_BYTES, FetchedRows, FetchSession, WantedPartition
 from nebula.broker.mirrors.partition_copy import PartitionCopy
+from nebula.broker.mirrors.record_comparison import RecordComparison
 from nebula.broker.mirrors.source_logs import NO_EPOCH, Diverged, EpochEnd, epoch_ends, source_ranges
 from nebula.broker.mirrors.sources import SourceClient, describe_error
-from nebula.broker.mirrors.types import CopyState
+from nebula.broker.mirrors.types import CopyState, MirrorRefused
 from nebula.broker.process.clock import DatedClock, with_timeout
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
@@ -48,6 +49,8 @@ COMMIT_WAIT_S = 0.5
 """How long a loop waits for commits. A partition that takes longer is left out of the next fetch."""
 ASSIGN_S, ASSIGN_PER_PARTITION_S, MAX_ASSIGN_S = 0.2, 0.0005, 1.0
 """The interval at which changes of leaders are looked for. Each look takes some CPU time for every partition."""
+COMPARISON_S = 30.0
+"""How long a partition waits for a comparison of all its records. After that, a possible loss is reported."""
 METADATA_S, URGENT_METADATA_S = 5.0, 0.5
 FIRST_RETRY_S, MAX_RETRY_S = 0.1, 5.0
 DELETED = "the source no longer has the topic"
@@ -116,6 +119,7 @@ class MirrorFetcher:
         """The brokers that have a loop."""
         self._refreshed_at = -METADATA_S
         self._refresh_failures = 0
+        self._comparing = DeferredLock()
         self._client.repeat(self._assign)
         self._client.repeat(self._claim)
 
@@ -313,6 +317,27 @@ class MirrorFetcher:
         each.stable_end = row["last_stable_offset"]
         each.error = ""
         each.failures = 0
+        if each.copy.needs_comparison:
+            self._client.repeat(lambda: self._guarded(each, self._compare_logs(each.copy)))
+
+    async def _compare_logs(self, copy: PartitionCopy) -> None:
+        """Compare all records of a partition, while the others go on. :raises Diverged: two of them differ."""
+        comparison = RecordComparison(self._client, copy.replica, copy.topic, Pace(self._turns))
+        try:
+            is_equal = False
+            with suppress(TimeoutError, MirrorRefused):
+                running = self._comparing.run(lambda: Deferred.fromCoroutine(comparison.run()))
+                _count, difference = await with_timeout(self._clock, COMPARISON_S, running)
+                is_equal = not difference
+            if not copy.is_current:
+                return
+            if comparison.is_other_history:
+                raise Diverged(difference)
+            if not is_equal:
+                await copy.report(tombstones=True)
+            copy.is_compared = True
+        finally:
+            copy.needs_comparison = False
 
     async def _store_logs(self, changed: list[FetchedCopy]) -> None:
         """Commit each partition's `next_log`. A partition for which that fails appends nothing."""

@@ -13,7 +13,16 @@ from crc32c import crc32c
 from nebula.client.core.committed_batches import NOBODY
 from nebula.model import InvalidBatch, Term
 from nebula.native import follow
-from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, LENGTH_FROM, PRODUCER_AT, TRANSACTIONAL, Header
+from nebula.records.batch import (
+    CONTROL,
+    CRC_FROM,
+    HEADER_SIZE,
+    HORIZON,
+    LENGTH_FROM,
+    PRODUCER_AT,
+    TRANSACTIONAL,
+    Header,
+)
 
 MAX_JOINED_BYTES = 128 << 10
 """Joined batches are one step of a reactor turn, and go to one segment."""
@@ -24,7 +33,7 @@ _NOBODY = struct.pack(">qhi", *NOBODY)
 
 
 def joined(data: memoryview, first: Header, term: Term) -> tuple[Header, bytearray] | None:
-    """Join the leading batches that are outside of transactions, have one leader epoch,
+    """Join the leading batches that are outside of transactions, have one leader epoch and no delete horizon,
     and have a record at every offset.
 
     :param first: the header of the first batch.
@@ -40,7 +49,7 @@ def joined(data: memoryview, first: Header, term: Term) -> tuple[Header, bytearr
         end = at + LENGTH_FROM + length
         if base != offset or epoch != source_epoch or magic != 2 or not at + HEADER_SIZE <= end <= size:
             break
-        if attributes & (CONTROL | TRANSACTIONAL) or not 0 < count == delta + 1:
+        if attributes & (CONTROL | TRANSACTIONAL | HORIZON) or not 0 < count == delta + 1:
             break
         batches.append((at, end, crc, producer))
         offset += count

@@ -7,6 +7,7 @@ records. So after every leader change on either side, and after every error, two
 1. The source's leader says where the epoch of the mirror's last batch ends, as it does for Kafka's consumer (KIP-320).
 2. Copying resumes at the last local batch with records.
    Up to the mirror's end, the source must have no other committed records, and no marker in the place of one.
+   If it has compacted all records of that batch, the whole logs are compared.
 
 Batches get this cluster's terms, so the source's epochs are kept by the controller.
 A response is handled in two steps, `read` and `append`, and new epochs are committed between them.
@@ -33,13 +34,13 @@ from nebula.cluster.mirrors import MIRROR, NO_LOSSES, MirroredLog, MirrorLosses,
 from nebula.cluster.topics import Topic
 from nebula.levels import CHECKED_MIRRORS
 from nebula.model import InvalidBatch, NotLeading, Offset, Position
-from nebula.records.batch import HEADER_SIZE, Header, read_header
-from nebula.records.compaction import WIDEST, filler_batch
+from nebula.records.batch import HEADER_SIZE, HORIZON, Header, read_header
+from nebula.records.compaction import WIDEST, filler_batch, with_later_horizon
 from nebula.records.entries import follow_entry
 
-BATCH_UNITS, BYTES_PER_UNIT = 10, 2000
+BATCH_UNITS, BYTES_PER_UNIT, RECORD_UNITS = 10, 2000, 5
 """The cost of reading a batch, and that of appending it, in units of `Pace`.
-Reading joined batches takes one more for each."""
+Reading joined batches takes one more for each, and a new delete horizon some for each record."""
 
 
 class PartitionCopy:
@@ -64,6 +65,10 @@ class PartitionCopy:
         self._comparison: TailComparison | None = None
         self._loading: list[TailComparison | Failure] | None = None
         """Receives the next comparison. If the last batch is in tiered storage, that takes a download."""
+        self.needs_comparison = False
+        """The source has none of the log's last records, so nothing is fetched until all records are compared."""
+        self.is_compared = False
+        """That comparison has ended, and holds for the next fetch."""
         self._pending: list[tuple[Header, bytearray]] = []
         """The batches that `read` has left for `append`."""
         self._pending_end: Offset = 0
@@ -130,6 +135,8 @@ class PartitionCopy:
         """
         replica = self.replica
         end = replica.end.offset
+        if self.needs_comparison:
+            return False
         if self.log is None or not (replica.serving and self.committed.called and end == replica.high_watermark):
             return False
         if self._loading is None and (self._end != end or source_leader != self._source_leader):
@@ -224,7 +231,7 @@ class PartitionCopy:
             if self._comparison is not None and header.base_offset < self._comparison.end:
                 self._compare(header, batch, epochs)
             elif batch is not None:
-                self._pending.append((header, batch))
+                self._pending.append(self._with_own_horizon(header, batch))
             if after > end:
                 if risks_tombstones and (header.base_offset > self.position or header.count < header.width):
                     risks_tombstones = False
@@ -233,10 +240,13 @@ class PartitionCopy:
                 end = after
             self.position = after
             max_batches = min(header.count, header.size // HEADER_SIZE)
-            if pace.spend(BATCH_UNITS + header.length // BYTES_PER_UNIT + max_batches):
+            rewritten = RECORD_UNITS * header.count if header.attributes & HORIZON else 0
+            if pace.spend(BATCH_UNITS + header.length // BYTES_PER_UNIT + max_batches + rewritten):
                 await pace.rest()
         if self._comparison is not None and self.position >= self._comparison.end:
-            self._comparison = None  # a record that the source lacks was compacted, perhaps under an earlier config
+            self._end_comparison(self._comparison)
+            if self.needs_comparison:
+                return self.reset()
         # After `adjust`, the position may be inside a batch that the response has left out. The source's end never is.
         if end < self.position == self.source_end:
             _extend(epochs, NO_EPOCH, end)
@@ -245,6 +255,20 @@ class PartitionCopy:
         is_known = all(each in log.epochs for each in epochs) and log.epochs[-1:] == tuple(epochs[-1:])
         log = log if is_known else log._replace(epochs=tuple(epochs))
         self.next_log = log if log != self.log else None
+
+    def _end_comparison(self, tail: TailComparison) -> None:
+        """Decide whether the last records suffice. After a possible loss they do, because a promotion compares all."""
+        is_settled = self.is_compared or self.losses.tombstones or self._source_start >= self._end
+        self.needs_comparison = tail.is_unproven and not is_settled
+        self.is_compared, self._comparison = False, None
+
+    def _with_own_horizon(self, header: Header, batch: bytearray) -> tuple[Header, bytearray]:
+        """Keep a batch's tombstones for `delete.retention.ms` from now, which consumers and backups here rely on."""
+        if not header.attributes & HORIZON:
+            return header, batch
+        horizon_ms = self._clock.wall_ms() + int(effective_config(self.topic.configs, "delete.retention.ms"))
+        later = with_later_horizon(batch, read_header(batch), horizon_ms)
+        return (header, batch) if later is None else (read_header(later), bytearray(later))
 
     def _compare(self, header: Header, batch: bytearray | None, epochs: list[tuple[int, Offset]]) -> None:
         """Compare a batch that begins before the log's end.

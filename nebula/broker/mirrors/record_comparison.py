@@ -28,6 +28,10 @@ BATCH_UNITS, RECORD_UNITS = 10, 5
 Batch = tuple[Header, bytearray]
 
 
+class OtherRecord(Diverged):
+    """The two logs have different records at one offset."""
+
+
 class RecordComparison:
     """Holds one response of each log. It reads a log twice only if that lacks a tombstone of the other."""
 
@@ -45,6 +49,8 @@ class RecordComparison:
         self._local_end: Offset = 0
         self._expected: deque[Record] = deque()
         """The decoded local records that are not compared yet."""
+        self.is_other_history = False
+        """Whether `run` has found a difference that no compaction can cause."""
 
     async def run(self) -> tuple[int, str]:
         """The number of equal records, and the first difference or nothing.
@@ -58,6 +64,7 @@ class RecordComparison:
             left = (each for each in self._equality.key_differences() if each.offset >= self._start)
             _check(min(left, key=lambda each: each.offset, default=None))
         except Diverged as diverged:
+            self.is_other_history = isinstance(diverged, OtherRecord)
             return self._equality.equal_count, str(diverged)
         return self._equality.equal_count, ""
 
@@ -168,7 +175,7 @@ class RecordComparison:
 def _check(found: RecordDifference | None) -> None:
     """:raises Diverged: there is a difference."""
     if found is not None and found.only_in is None:
-        raise Diverged(f"the records at offset {found.offset:,} differ")
+        raise OtherRecord(f"the records at offset {found.offset:,} differ")
     if found is not None:
         side = "the mirror" if found.only_in == "copy" else "the source"
         raise Diverged(f"only {side} has the record at offset {found.offset:,}")

@@ -49,6 +49,11 @@ class TailComparison:
         start, end = replica.log_start, replica.high_watermark
         return cls(await last_committed_batch(replica, start, end), start, end, is_compacted(topic))
 
+    @property
+    def is_unproven(self) -> bool:
+        """Whether either side has records, and none was found in both."""
+        return (self.has_records or self.has_mismatch) and not self.has_match
+
     def _decode(self) -> None:
         if self.batch:
             self._expected = {record.offset: record for record in readable_records(self.batch)}
