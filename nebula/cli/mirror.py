@@ -26,7 +26,6 @@ from nebula.errors.words import join_names
 from nebula.platforms import POSIX
 from nebula.records.schedules import schedule_topic, target_of
 
-MAX_NAMES = 10
 AT = "nebula.cli.mirror:"
 COMMANDS = {
     "create": (AT + "create", "Start mirroring a cluster from the nodes' sources file."),
@@ -331,10 +330,12 @@ def _promoted_targets(client: Any, mirror: dict[str, Any]) -> list[str]:
 
 
 def _note_lagging_topics(mirror: dict[str, Any]) -> None:
-    """Name the topics that may lack records. Offsets are copied apart from records, and may be newer."""
+    """Name the topics that are known to lack records. Any other may lack those written after the last fetch.
+    Offsets are copied apart from records, and may be newer."""
     rows = (row for row in mirror["partitions"] if row["source_end"] is None or row["source_end"] > (row["end"] or 0))
-    if names := sorted({row["topic"] for row in rows}):
-        shown = join_names(names if len(names) <= MAX_NAMES else [*names[:MAX_NAMES], "others"])
+    names = sorted({row["topic"] for row in rows})
+    if mirror["partitions"]:
+        shown = join_names([*names, "any other topic" if names else "any topic"])
         advice = "A group whose application wrote them may skip their input; `nebula group reset` rewinds it"
         click.echo(f"note: the last records of {shown} may not have been copied. {advice}", err=True)
 
