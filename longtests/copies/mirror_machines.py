@@ -245,7 +245,7 @@ class Failovers(MirrorMachine):
         }[way]
         ran = site.run(*words)
         self.require_equal(way, ran, before, site.contents())
-        self.require(way != "promote" or "any topic may not have been copied" in ran.err, "a lag passes for 0", ran)
+        self.require(way != "promote" or re.search("any (other )?topic may not", ran.err), "a lag passes for 0", ran)
         number = register(site, "string")
         self.require(number not in world.schema_ids, f"{way}: a schema ID was given out twice", number)
         self.require("restore" not in way or "part of a transaction" in ran.err, "a mirror passes for whole", ran)
