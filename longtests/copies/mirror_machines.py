@@ -414,6 +414,26 @@ class Failovers(MirrorMachine):
             world.stop(each)
         self.apply([("delete", TABLE)])
 
+    @rule(drawn=drawn)
+    def copy_contradicting_configs(self, drawn) -> None:
+        """A later default of the source contradicts a config of its schedule topic. Each kind of copy must take it."""
+        world, default = self.world, "log.cleaner.max.compaction.lag.ms"
+        self.apply([*drawn, ("schedule",)])
+        ClusterAccess(world.live.client).set_configs(None, {default: "120000"})
+        before, place = world.live.contents(), f"{world.new_site().folder}-backup"
+        world.live.run("backup", "create", place)
+        site = world.start(world.new_site())
+        self.require_equal("restore", site.run("backup", "restore", place), before, site.contents())
+        world.stop(site)
+        site = self.follow([])
+        site.mirror("promote", self.name, "--wait", "30", "--fence")
+        copied = site.contents()[schedule_topic(LOG)].last_values
+        self.require(copied == before[schedule_topic(LOG)].last_values, "other schedules", copied)
+        world.stop(site)
+        for topic in copied_topics(world.live.client):
+            world.live.client.alter_topic_configs(topic, {FENCED: None})
+        ClusterAccess(world.live.client).set_configs(None, {default: None})
+
     @rule(drawn=drawn, is_lag_known=st.booleans())
     def promote_behind_a_transaction(self, drawn, is_lag_known) -> None:
         """An open transaction holds records back, but not the offsets of their application."""

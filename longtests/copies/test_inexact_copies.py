@@ -73,6 +73,10 @@ class MirrorTests(test_examples.MachineCase):
         """If this failed, a standby would keep a tombstone for less time than its backups and consumers rely on."""
         self.begin(Failovers).back_up_before_late_tombstones([])
 
+    def test_contradicting_configs(self) -> None:
+        """If this failed, a backup that has succeeded could not be restored, and a mirror would leave topics out."""
+        self.begin(Failovers).copy_contradicting_configs([])
+
     def test_a_promotion_behind_an_open_transaction(self) -> None:
         """If this failed, nobody would know that a group skips input whose output was not copied."""
         machine = self.begin(Failovers)

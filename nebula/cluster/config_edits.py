@@ -12,8 +12,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from nebula.cluster.configs import (
+    COMPACTION_LAGS,
     DEFINITIONS,
     INT32_MAX,
+    RESTORING,
     BadConfig,
     ConfigValue,
     Definition,
@@ -135,14 +137,22 @@ def _listed(definition: Definition, current: str, operation: str, value: str) ->
     return definition.plain(text) if text else text
 
 
-def validate_topic(configs: Mapping[str, str], cluster: Mapping[str, str], level: Level) -> None:
+def validate_topic(
+    configs: Mapping[str, str], cluster: Mapping[str, str], level: Level, before: Mapping[str, str] | None = None
+) -> None:
     """Check that a topic's configs do not contradict each other or the cluster's defaults,
     and that all its nodes know them.
 
-    :param level: the cluster's finalized one. :raises BadConfig: they do, or some node may not know one.
+    As in Kafka, a later default can contradict a topic. Such a topic must still be restored, mirrored and fenced, so
+    a copy may have the contradiction, and a change of other configs may keep it.
+
+    :param level: the cluster's finalized one. :param before: the topic's configs, unless it is new.
+    :raises BadConfig: they do, or some node may not know one.
     """
     check_level(configs, level)
-    validate_together({**topic_defaults(cluster), **configs})
+    is_copy = any(each.get(RESTORING) == "true" or each.get("nebula.mirror") for each in (configs, before or {}))
+    if not is_copy and (before is None or any(configs.get(name) != before.get(name) for name in COMPACTION_LAGS)):
+        validate_together({**topic_defaults(cluster), **configs})
 
 
 def in_force(definition: Definition, configs: Mapping[str, str]) -> ConfigValue:

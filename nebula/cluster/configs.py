@@ -239,6 +239,7 @@ confluent.value.schema.validation boolean default=false choices=true,false since
   Whether each non-null value must refer to a schema of the subject TOPIC-value in the registry.
 """  # noqa: E501
 UNRECONCILED, MAX_PENDING = "nebula.schedules.unreconciled", "nebula.schedules.max.pending"
+COMPACTION_LAGS = "min.compaction.lag.ms", "max.compaction.lag.ms"
 ORDINARY, RESTORING = "nebula.schedules.ordinary", "nebula.restoring"
 PROMOTION, FENCED, FENCED_BY = "nebula.mirror.promotion", "nebula.mirror.fenced", "nebula.mirror.fenced.by"
 UNFINISHED = "unfinished:"
@@ -362,9 +363,7 @@ def validate_together(configs: Mapping[str, str]) -> None:
 
     :raises BadConfig: a record would have to stay uncompacted for longer than it may.
     """
-    minimum, maximum = (
-        int(effective_config(configs, name)) for name in ("min.compaction.lag.ms", "max.compaction.lag.ms")
-    )
+    minimum, maximum = (int(effective_config(configs, name)) for name in COMPACTION_LAGS)
     if minimum > maximum:
         raise BadConfig(
             f"conflict topic config setting min.compaction.lag.ms ({minimum}) > max.compaction.lag.ms ({maximum})"

@@ -365,7 +365,7 @@ class ConfigApi:
             _check_mirror_compaction(state.topics.topics[edit.name], {**state.topics.defaults, **after})
             if state.topics.topics[edit.name].holds_schedules:
                 validate_schedule_configs(edit.name, after)
-            validate_topic(after, state.cluster_configs, state.level)
+            validate_topic(after, state.cluster_configs, state.level, current)
             in_force = {**state.topics.defaults, **after}
             validate_tiering(edit.name, current, in_force, state.level, bool(self.settings.tier))
             schedules = state.topics.schedules_of(edit.name)
