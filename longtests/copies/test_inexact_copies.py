@@ -24,6 +24,17 @@ class BackupTests(test_examples.MachineCase):
         """If this failed, later backups would take the compacted records for lost ones, and fail."""
         self.begin(Backups).stop_compacting([])
 
+    def test_configs_on_the_command_line(self) -> None:
+        """If this failed, a mistyped -c would leave a topic that the corrected command refuses to restore."""
+        machine = self.begin(Backups)
+        machine.create_backup()
+        site, command = self.world.live, ("backup", "restore", machine.place, "-t", "log=copy", "-c")
+        for wrong in ("retention.ms=soon", "retention.ms=-5", "cleanup.policy=never"):
+            self.assertNotEqual(site.run(*command, wrong).code, 0)
+            self.assertNotIn("copy", site.client.topics())
+        self.assertEqual(site.run(*command, "retention.ms=30d").code, 0)
+        self.assertEqual(site.client.topic_configs("copy")["retention.ms"].value, "2592000000")
+
     def test_records_behind_an_open_transaction(self) -> None:
         """If this failed, a backup would lack acknowledged records without a word."""
         self.begin(Backups).back_up_during_transactions([], is_open=True)

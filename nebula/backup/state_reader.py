@@ -188,7 +188,7 @@ class StateReader:
         with suppress(InvalidRequest, NotAuthorised):  # a backup of some topics needs no permission on the cluster
             for mirror in (require_report(self._client, "mirrors") or {}).get("mirrors", ()):
                 for partition in mirror.get("lost_tombstones", ()):
-                    text = f"the mirror may have lost tombstones, so that deleted keys remain: {partition}"
+                    text = f"the mirror may differ or have lost tombstones, so that deleted keys remain: {partition}"
                     found.setdefault(partition.rpartition("-")[0], []).append(text)
         return found
 

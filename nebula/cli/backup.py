@@ -239,6 +239,7 @@ def restore(
     from nebula.backup.restore_notes import restore_notes
     from nebula.backup.restoring import Restorer
     from nebula.backup.tier_recovery import include_deleted_records, restore_plan
+    from nebula.cli.topics import parse_configs
 
     where = _open(place, s3_keys_file, s3_role)
     if (tier_only or cluster) and (moment is not None or not is_url(place)):
@@ -250,9 +251,10 @@ def restore(
     catalog, is_latest, wishes = plan.catalog, moment is None, _wishes(topics, list(plan.catalog.topics), plan.names)
     if with_deleted:
         include_deleted_records(where, catalog, [wish.name for wish in wishes])
-        configs = (*UNLIMITED, *configs)
+    given = parse_configs((*UNLIMITED, *configs) if with_deleted else configs)
+    _validate_restore(wishes if dry_run else [], given)  # a real restore skips a refused topic, and names it
     with connect(brokers) as client:
-        restoring = Restorer(ClusterAccess(client), where, catalog, parse_configs(configs), is_latest, with_deleted)
+        restoring = Restorer(ClusterAccess(client), where, catalog, given, is_latest, with_deleted)
         if not topics:
             restoring.missing |= dict.fromkeys(plan.left_out)
         if plan.schemas is not None:
@@ -265,7 +267,6 @@ def restore(
         restoring.notes.clear()
         source = f"as of {catalog.made}" if catalog.made else "from tiered storage"
         if dry_run:
-            _validate_restore(wishes, parse_configs(configs))
             what = f"{format_count(offsets, 'offset')} of the cluster {catalog.cluster} {source}"
             click.echo(printable(f"would restore {what}: {join_faults(_names(wishes), ', ') or 'no topic'}"))
         else:
@@ -313,17 +314,6 @@ def _wishes(given: tuple[str, ...], every: list[str], by_id: Mapping[str, str]) 
     return [
         TopicToRestore(name if name in every else by_id.get(name, name), new or name) for name, _, new in pairs
     ] or [TopicToRestore(name, name) for name in every]
-
-
-def parse_configs(given: tuple[str, ...]) -> dict[str, str]:
-    """The values of an option -c NAME=VALUE."""
-    found = {}
-    for each in given:
-        name, equals, value = each.partition("=")
-        if not equals:
-            raise click.BadParameter(f"{each!r} is not NAME=VALUE", param_hint="-c")
-        found[name] = value
-    return found
 
 
 @click.command()

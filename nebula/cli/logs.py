@@ -228,7 +228,7 @@ def rescue(
     from nebula.backup.checking import join_faults
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.rescue import Rescue, Survivor
-    from nebula.cli.backup import parse_configs
+    from nebula.cli.topics import parse_configs
 
     work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs))
     names = {tp.topic for tp, _files in work.partitions}

@@ -77,7 +77,7 @@ class PossibleLosses:
         compared, difference = self._results.get(group, (None, ""))
         if compared == state and not difference:
             return
-        text = "tombstones may be lost, so that deleted keys remain"
+        text = "records may differ, or tombstones may be lost, so that deleted keys remain"
         if _tombstone_s(topic.configs) is None:
             text = "compaction was switched off, and may have left other records than at the source"
         detail = f"{tp} ({difference})" if compared == state else str(tp)
