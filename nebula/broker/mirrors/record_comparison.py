@@ -28,10 +28,6 @@ BATCH_UNITS, RECORD_UNITS = 10, 5
 Batch = tuple[Header, bytearray]
 
 
-class OtherRecord(Diverged):
-    """The two logs have different records at one offset."""
-
-
 class RecordComparison:
     """Holds one response of each log. It reads a log twice only if that lacks a tombstone of the other."""
 
@@ -62,9 +58,8 @@ class RecordComparison:
             for side in self._equality.sides_to_reread():
                 await self._reread(side)
             left = (each for each in self._equality.key_differences() if each.offset >= self._start)
-            _check(min(left, key=lambda each: each.offset, default=None))
+            self._check(min(left, key=lambda each: each.offset, default=None))
         except Diverged as diverged:
-            self.is_other_history = isinstance(diverged, OtherRecord)
             return self._equality.equal_count, str(diverged)
         return self._equality.equal_count, ""
 
@@ -127,7 +122,7 @@ class RecordComparison:
             await self._only_here(record.offset)
             if await self._has_local(record.offset + 1):
                 local_record = self._expected.popleft()
-                _check(self._equality.add_pair(record, local_record) if record.offset >= self._start else None)
+                self._check(self._equality.add_pair(record, local_record) if record.offset >= self._start else None)
             elif record.offset < self._end:
                 self._add_single("source", record)
             else:
@@ -158,7 +153,7 @@ class RecordComparison:
 
     def _add_single(self, side: LogSide, record: Record) -> None:
         if record.offset >= self._start:
-            _check(self._equality.add_single(side, record))
+            self._check(self._equality.add_single(side, record))
         if self._equality.open_keys > MAX_KEYS:
             raise MirrorRefused(f"only one cluster has compacted more than {MAX_KEYS:,} keys. Compare them later")
 
@@ -171,11 +166,11 @@ class RecordComparison:
         if self._pace.spend(BATCH_UNITS + RECORD_UNITS * records):
             await self._pace.rest()
 
-
-def _check(found: RecordDifference | None) -> None:
-    """:raises Diverged: there is a difference."""
-    if found is not None and found.only_in is None:
-        raise OtherRecord(f"the records at offset {found.offset:,} differ")
-    if found is not None:
-        side = "the mirror" if found.only_in == "copy" else "the source"
-        raise Diverged(f"only {side} has the record at offset {found.offset:,}")
+    def _check(self, found: RecordDifference | None) -> None:
+        """:raises Diverged: there is a difference."""
+        if found is not None and found.only_in is None:
+            self.is_other_history = True
+            raise Diverged(f"the records at offset {found.offset:,} differ")
+        if found is not None:
+            side = "the mirror" if found.only_in == "copy" else "the source"
+            raise Diverged(f"only {side} has the record at offset {found.offset:,}")
