@@ -28,7 +28,7 @@ from tests.cli.running import Ran
 
 LASTING_CHANGES = [name for name, (before, after) in COMPACTION_CHANGES.items() if before != after]
 HISTORIES = ["same", "other record", "missing record"]
-"""What the source has in the place of an earlier record of the mirror."""
+"""The source's histories: it has an earlier record of the mirror, another one at that offset, or none."""
 
 
 def register(site: Site, kind: str) -> int:

@@ -431,7 +431,8 @@ class BackupWriter:
             if is_same is None:
                 self._unverified.add(tp.topic)
             elif not is_same and not may_lack and is_compacted_at(self._cluster, tp, chunks_end - 1):
-                return self._outdated.add(tp.topic)
+                self._outdated.add(tp.topic)
+                return
         if is_same is False and (key := f"{topic.id}/{tp.partition}") not in self.catalog.diverged:
             self.catalog.diverged.append(key)
 

@@ -17,7 +17,7 @@ def omitted_schemas(available: Collection[str], asked: Collection[str], done: st
         yield f"the schemas that records may name are not {done} without -t {SCHEMAS_TOPIC}"
 
 
-def doubts(catalog: Catalog, names: Iterable[str]) -> list[str]:
+def inexact_copy_notes(catalog: Catalog, names: Iterable[str]) -> list[str]:
     """The known reasons why the copies of these topics may not be exact."""
     topics = (catalog.topics[name] for name in names if name in catalog.topics)
     found = list(dict.fromkeys(doubt for topic in topics for doubt in topic.doubts))
@@ -33,7 +33,7 @@ def restore_notes(catalog: Catalog, asked: Collection[str], cluster: str | None,
     if asked and is_other:
         yield from omitted_schemas(catalog.topics, asked, "restored")
     names = [name for name in catalog.topics if not asked or name in asked]
-    yield from doubts(catalog, names)
+    yield from inexact_copy_notes(catalog, names)
     if nodes >= USUAL_REPLICAS and (few := [name for name in names if catalog.topics[name].replicas < USUAL_REPLICAS]):
         yield (
             f"as in the backup, these topics get fewer than {USUAL_REPLICAS} replicas, and stop if one of their nodes "

@@ -37,9 +37,9 @@ class TransactionCut(NamedTuple):
     spans: PartitionSpans
     """The start and end offsets of the partitions."""
     before_committed: list[TopicPartition]
-    """Those whose end is still before a committed transaction."""
+    """The partitions whose end is still before a committed transaction."""
     before_plain: list[TopicPartition]
-    """Those whose end is before acknowledged records without a transaction."""
+    """The partitions whose end is before acknowledged records without a transaction."""
 
 
 def after_committed(cluster: ClusterAccess, partitions: Iterable[TopicPartition]) -> TransactionCut:

@@ -330,7 +330,7 @@ def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> 
     from nebula.backup.checking import GIVEN_UP, join_faults, take_inventory, verify_backup
     from nebula.backup.making import choose_catalog
     from nebula.backup.places import BackupFile
-    from nebula.backup.restore_notes import doubts
+    from nebula.backup.restore_notes import inexact_copy_notes
 
     where = _open(place, s3_keys_file, s3_role)
     found = take_inventory(where)
@@ -346,7 +346,7 @@ def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> 
         why = "Below cluster level 6, the bucket does not say whether retention has deleted them"
         _print_note(f"not verified: {join_faults(found.unverified)} are no longer in the tier. {why}")
     newest = choose_catalog(where, None)
-    for note in doubts(newest, newest.topics):
+    for note in inexact_copy_notes(newest, newest.topics):
         _print_note(note)
     lacking = [what for _topic, what in newest.incomplete] + found.unverified
     lacking += ["the end of the file"] if isinstance(where, BackupFile) and where.is_cut_off() else []

@@ -47,8 +47,7 @@ async def check_adoptable(
                 tail.add(header, batch)
         position = batches[-1][0].end_offset if batches else position + 1
     tail.finish(start)
-    is_unproven = tail.has_mismatch and not tail.has_match
-    if is_unproven and not is_compacted(topic):
+    if tail.has_mismatch and not tail.has_match and not is_compacted(topic):
         raise Diverged("the source has none of its last records")
     await _check_start(replica, topic, min(start, tail.end), now_ms)
     if is_compacted(topic) and tail.end:

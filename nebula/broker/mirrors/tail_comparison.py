@@ -51,7 +51,7 @@ class TailComparison:
 
     @property
     def is_unproven(self) -> bool:
-        """Whether either side has records, and none was found in both."""
+        """Whether either side has records, and the two have none in common."""
         return (self.has_records or self.has_mismatch) and not self.has_match
 
     def _decode(self) -> None:
