@@ -14,6 +14,7 @@ import gc
 import os
 
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from nebula.testing import fork_server
 
@@ -27,3 +28,7 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("nebula")
+if settings.default.derandomize:
+    # Hypothesis would parse every imported module of the project for constants to draw. That takes seconds in each
+    # process, and the examples would depend on which tests have run before. There is no setting for it.
+    providers.is_local_module_file = lambda path: False
