@@ -30,7 +30,7 @@ class BackupTests(test_examples.MachineCase):
         machine.create_backup()
         site, command = self.world.live, ("backup", "restore", machine.place, "-t", "log=copy", "-c")
         for wrong in ("retention.ms=soon", "retention.ms=-5", "cleanup.policy=never"):
-            self.assertNotEqual(site.run(*command, wrong).code, 0)
+            self.assertEqual(site.run(*command, wrong).code, 1)
             self.assertNotIn("copy", site.client.topics())
         self.assertEqual(site.run(*command, "retention.ms=30d").code, 0)
         self.assertEqual(site.client.topic_configs("copy")["retention.ms"].value, "2592000000")

@@ -251,7 +251,7 @@ def restore(
     catalog, is_latest, wishes = plan.catalog, moment is None, _wishes(topics, list(plan.catalog.topics), plan.names)
     if with_deleted:
         include_deleted_records(where, catalog, [wish.name for wish in wishes])
-    given = parse_configs((*UNLIMITED, *configs) if with_deleted else configs)
+    given = parse_configs((*UNLIMITED, *configs) if with_deleted else configs, click.ClickException)
     _validate_restore(wishes if dry_run else [], given)  # a real restore skips a refused topic, and names it
     with connect(brokers) as client:
         restoring = Restorer(ClusterAccess(client), where, catalog, given, is_latest, with_deleted)

@@ -230,7 +230,7 @@ def rescue(
     from nebula.backup.rescue import Rescue, Survivor
     from nebula.cli.topics import parse_configs
 
-    work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs))
+    work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs, click.ClickException))
     names = {tp.topic for tp, _files in work.partitions}
     absent = [name for name in topics if name not in names]
     if absent or not names:

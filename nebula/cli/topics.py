@@ -41,8 +41,12 @@ LIST_HEADINGS = {"last_record_s_ago": "last_record", "behind": "under-replicated
 """The columns of `topic list` whose heading is not their JSON key."""
 
 
-def parse_configs(texts: tuple[str, ...]) -> dict[str, str]:
-    """:raises click.UsageError: one is not NAME=VALUE, or has a unit that there is not."""
+def parse_configs(texts: tuple[str, ...], bad_value: type[click.ClickException] = click.UsageError) -> dict[str, str]:
+    """The values of the option -c, with times in milliseconds and sizes in bytes.
+
+    :param bad_value: raised for a malformed time or size. Its class determines the exit status.
+    :raises click.UsageError: one is not NAME=VALUE.
+    """
     pairs = [text.partition("=") for text in texts]
     for name, equals, value in pairs:
         if not name or not equals:
@@ -50,7 +54,7 @@ def parse_configs(texts: tuple[str, ...]) -> dict[str, str]:
     try:
         return {name: plain_number(name, value) for name, _, value in pairs}
     except BadConfig as wrong:
-        raise click.UsageError(f"-c {wrong}") from None
+        raise bad_value(f"-c {wrong}") from None
 
 
 @click.command()
