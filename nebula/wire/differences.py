@@ -82,6 +82,8 @@ DIFFERENCES = (
             "A config that cannot work is rejected."),
         Row("Many configs can be set for a single broker.",
             "Few can.", "Replicas must agree."),
+        Row("If a topic's compaction lag contradicts a later default, none of its other configs can be changed.",
+            "They can.", "A mirror's promotion changes them to fence the topic."),
     )),
     Difference("retention", "Retention", "", (
         Row("Records are deleted by age and size.",
