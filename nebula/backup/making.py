@@ -245,6 +245,7 @@ class BackupWriter:
             )
             read = (tp for tp in partitions[name] if tp not in self._unread)
             self.left += sum(end - first for tp in read for first, end in self._uncopied(topic, tp))
+        self._outdated.clear()  # these topics have new folders now
 
     def _choose_ends(self, state: StateReader, partitions: Mapping[str, list[TopicPartition]]) -> PartitionSpans:
         """Read the groups' positions and then the partitions' offsets, until no transaction has committed meanwhile."""
@@ -514,9 +515,7 @@ class BackupWriter:
         begun_ms = int(folder[ID_DIGITS:] or "0", 16)
         fresh = f"{topic.id}{max(self._now_ms, begun_ms + 1):012x}"
         if name not in self._compacted:
-            is_outdated = name in self._outdated
-            self._outdated.discard(name)
-            return fresh if is_outdated else folder
+            return fresh if name in self._outdated else folder
         if not begun_ms or name in self._unverified or "compact" not in (configs["cleanup.policy"].value or ""):
             return fresh
         copied = [self._begin(folder, number, first) >= end for number, (first, end) in enumerate(topic.partitions)]
@@ -542,7 +541,7 @@ class BackupWriter:
             is_overtaken = True
         if is_overtaken or (self._outdated and self._first_pass is None):
             second = BackupWriter(self._cluster, self._store, self._now, self.catalog)
-            second._outdated = self._outdated
+            second._outdated |= self._outdated
             second.read_metadata(self._selection)
             second.read(lambda _count: None)
             self.catalog, self.referenced, self.left = second.catalog, second.referenced, self.left + second.left

@@ -183,7 +183,10 @@ class StateReader:
                 self.catalog.mirrors.append({key: mirror[key] for key in keys})
 
     def mirror_losses(self) -> dict[str, list[str]]:
-        """By topic, what the mirrors know to differ from their sources. A restored mirror could not find that out."""
+        """By topic, what the mirrors know to differ from their sources. A restored mirror could not find that out.
+
+        The report is requested again, because it must be at least as recent as the end offsets of the backup.
+        """
         found: dict[str, list[str]] = {}
         with suppress(InvalidRequest, NotAuthorised):  # a backup of some topics needs no permission on the cluster
             for mirror in (require_report(self._client, "mirrors") or {}).get("mirrors", ()):
