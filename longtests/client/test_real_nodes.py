@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.interop.test_nebula_client import ConsumeCase, nodes
 from nebula.client import NebulaClient
 from nebula.errors import (
     ClientError,
@@ -11,7 +12,6 @@ from nebula.errors import (
     NotKafka,
     TimedOut,
 )
-from tests.interop.test_nebula_client import ConsumeCase, nodes
 
 
 class PublishTests(SynchronousTestCase):

@@ -7,8 +7,8 @@ import threading
 from twisted.internet import defer, threads
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.interop.test_nebula_client import client
 from nebula.testing.processes import ProcessCluster
-from tests.interop.test_nebula_client import client
 from tests.interop.test_nebula_deferred import DeferredCase
 
 

@@ -19,10 +19,10 @@ from longtests.interop.cases.share_groups import WHOLE, session, twenty
 from longtests.interop.java_tools import POMS, QUICK, classpath, jars
 from longtests.interop.kafka_broker import KafkaBroker
 from longtests.interop.test_differential import DIFFERS, plain
+from longtests.interop.test_nebula_client import client
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
-from tests.interop.test_nebula_client import client
 
 PARTITIONS = 4
 

@@ -9,10 +9,10 @@ from typing import Any
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from longtests.interop.test_secured import SecuredCase, replace, the_cluster
 from nebula.broker.trust.client_trust import client_authorities
 from nebula.broker.trust.secret import Secret, admin_password
 from nebula.testing.processes import eventually
-from tests.interop.test_secured import SecuredCase, replace, the_cluster
 
 
 class SecuredTests(SecuredCase):

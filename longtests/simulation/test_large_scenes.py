@@ -6,8 +6,8 @@ from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.simulation.test_scenes import ASLEEP_S
 from nebula.broker.control.membership import MAX_REOPENS_AT_ONCE
-from tests.simulation.test_scenes import ASLEEP_S
 from tests.simulator.cluster.member import Member
 from tests.simulator.cluster.scene import Scene
 

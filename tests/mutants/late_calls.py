@@ -91,7 +91,7 @@ LATE_CALLS = (
            ShareStateShard.replace, "state.serial <= known.serial", "False", (SHARE_WRITES,)),
     Mutant("a late call begins the rotation to an earlier secret",
            Rotation.begin, " or new.rank < max(each.rank for each in mine)", "",
-           (Test("broker.cluster_secret.test_rotation.RotationTests.test_old_news"),)),
+           (Test("simulation.test_secret_rotation.RotationTests.test_old_news", suite="longtests"),)),
     Mutant("a marker is written in any term",
            MarkerWriter.write_in_term, "replica is None or replica.term == row[-1]", "True",
            (_scene("MarkerTests.test_a_marker_for_an_earlier_term_is_refused"),)),
