@@ -59,6 +59,11 @@ class Deliveries(RuleBasedStateMachine):
         return receiver, self.sent, json.dumps(self.caller.order.wrap(stamp, "method", self.sent))
 
     @rule(call=calls)
+    def deliver_twice(self, call):
+        self.deliver(call)
+        self.deliver(call)
+
+    @rule(call=calls)
     def deliver(self, call):
         receiver, position, text = call
         try:
