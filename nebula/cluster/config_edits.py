@@ -146,7 +146,8 @@ def validate_topic(
     As in Kafka, a later default can contradict a topic. Such a topic must still be restored, mirrored and fenced, so
     a copy may have the contradiction, and a change of other configs may keep it.
 
-    :param level: the cluster's finalized one. :param before: the topic's configs, unless it is new.
+    :param level: the cluster's finalized one.
+    :param before: the topic's configs, or those that Nebula presets for a new schedule topic.
     :raises BadConfig: they do, or some node may not know one.
     """
     check_level(configs, level)

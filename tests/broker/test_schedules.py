@@ -173,6 +173,14 @@ class ScheduleTopicTests(ScheduleTopicCase):
         self.assertRaises(NoSuchTopic, self.broker.client(topic_wait=0.01).cancel_schedule, "mistyped", "a")
         self.assertEqual((status(client).pending, client.topics()), (3, ["jobs"]))
 
+    def test_a_low_default_of_the_compaction_lag(self):
+        """If this failed, a cluster default would contradict the configs that Nebula chooses, and block schedules."""
+        ClusterAccess(self.client).set_configs(None, {"log.cleaner.max.compaction.lag.ms": "60000"})
+        self.assertRaises(InvalidConfig, self.client.create_topic, SCHEDULES, configs={"min.compaction.lag.ms": 70000})
+        self.client.publish("jobs", "k", "v", at=HOUR)
+        self.broker.advance(hours=2)
+        self.assertEqual(len(values(self.client)), 1)
+
     def test_another_kafka_client(self):
         """If this failed, only the Python client could schedule and cancel records."""
         producer, errors = Producer({"bootstrap.servers": self.broker.bootstrap}), []

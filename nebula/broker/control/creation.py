@@ -105,18 +105,16 @@ class TopicCreation:
         if (other := state.topics.colliding(name)) is not None:
             raise BadTopicName(f"Topic '{name}' collides with existing topic: {other}")
         holds_schedules = bool(target_of(name)) and not is_created_ordinary(name, validate_configs(asked))
-        if holds_schedules:
+        preset = default_configs(self._view.topic(target_of(name))) if holds_schedules else None
+        if preset is not None:
             validate_new(name, state.level)
             if partitions not in (-1, 1) or len(assignments) > 1:
                 raise PartitionCountRefused(ONE_PARTITION)
-            asked, partitions = (
-                {**default_configs(self._view.topic(target_of(name))), **asked},
-                -1 if assignments else 1,
-            )
+            asked, partitions = {**preset, **asked}, -1 if assignments else 1
         valid = validate_configs(asked)
         if holds_schedules:
             validate_schedule_configs(name, valid)
-        validate_topic(valid, state.cluster_configs, state.level)
+        validate_topic(valid, state.cluster_configs, state.level, preset)
         validate_tiering(name, {}, {**state.topics.defaults, **valid}, state.level, bool(self._settings.tier))
         if not assignments:
             replicas = self._placed(state, partitions, replication, load)
