@@ -15,12 +15,13 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from glob import escape, glob
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, NamedTuple
 
-from nebula.backup.catalog import Catalog
+from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.cluster_defaults import values_to_keep
+from nebula.backup.rescue_target import TargetComparison, compare
 from nebula.backup.state_writer import StateWriter
 from nebula.broker.disk.offline import (
     CONTROLLER,
@@ -35,8 +36,9 @@ from nebula.client.core.acls import KINDS, OPERATIONS, Acl
 from nebula.client.core.groups import GROUP_TOPICS
 from nebula.client.core.values import KeptTime
 from nebula.cluster.access.acls import Pattern, Rule
+from nebula.cluster.admission import Admission
 from nebula.cluster.config_edits import INHERITED, topic_defaults
-from nebula.cluster.configs import DEFINITIONS, effective_config
+from nebula.cluster.configs import DEFINITIONS, BadConfig, effective_config, validate_configs
 from nebula.cluster.equality import config_differences, missing_partitions, without_closing_configs
 from nebula.cluster.groups import records as group_records
 from nebula.cluster.shares import records as share_records
@@ -52,6 +54,8 @@ MAX_RECORDS_IN_FLIGHT = 5000
 """Records that are published before their responses are awaited."""
 MAX_UNKNOWN_PARTITIONS = 100_000
 """The partitions that a topic may have if the controller's log is unreadable."""
+TRANSACTION_WAIT_S = 30.0
+"""How long to wait for the open transactions in a partition that exists already."""
 WHILE_PUBLISHED = {
     "cleanup.policy": "delete",
     "retention.ms": "-1",
@@ -234,7 +238,12 @@ class Rescue:
         :param target: publish to this topic instead, and set no group's position.
         :param undecided: also publish transactions whose end is not in the files.
         :param configs: other values for configs of the topics.
+        :raises BackupFailed: one of them is not valid.
         """
+        try:
+            validate_configs(configs or {})
+        except BadConfig as bad:
+            raise BackupFailed(f"the rescue would fail: {bad}") from None
         self._survivor = survivor
         self._target = target
         self._states = ("", UNDECIDED) if undecided else ("",)
@@ -254,11 +263,16 @@ class Rescue:
         """The number of other records, by the state of their transactions."""
         self.skipped = 0
         """The number of records that the cluster had already."""
+        self.published = 0
         self.notes: list[str] = []
         self.missing: dict[str, None] = {}
         self._topics: dict[str, PlannedTopic] = {}
         """The topics, by their names in the new cluster."""
-        self._existing: set[str] = set()
+        self._existing: dict[str, dict[str, str]] = {}
+        """The configs in force of those topics that the new cluster has already."""
+        self._continued: dict[TopicPartition, tuple[int, Translation]] = {}
+        """For the old partitions whose new ones exist: how many of their records are there, and where."""
+        self._refused: set[TopicPartition] = set()
         self._interrupted: set[str] = set()
         """Existing topics that an earlier rescue has created, and has left with their temporary configs."""
 
@@ -271,12 +285,14 @@ class Rescue:
     def plan(self, cluster: ClusterAccess) -> None:
         """Count the records, and decide on the topics. Nothing is changed."""
         state = self._survivor.state
-        self._existing = set(cluster.client.topics(internal=True))
         names = {tp.topic for tp, _files in self.partitions}
         if self.everything and state is not None:
             names |= state.topics.topics.keys() - INTERNAL
+        existing = sorted({self._target or name for name in names} & set(cluster.client.topics(internal=True)))
+        for name, configs in zip(existing, side_by_side(cluster.client.topic_configs, existing), strict=True):
+            self._existing[name] = {key: each.value for key, each in configs.items() if each.value is not None}
         self._topics = {self._target or name: self._planned(name) for name in sorted(names)}
-        self._find_interrupted(cluster)
+        self._compare_configs()
         if state is not None and (self._created or self.everything):
             kept = values_to_keep(cluster, _catalog(state), self._created, self.everything, self.notes)
             for name in self._created:
@@ -291,10 +307,11 @@ class Rescue:
                 "are not rescued"
             )
         expired = Counter[str]()
-        horizons = {name: self._horizon_ms(cluster, name, defaults) for name in self._topics}
+        horizons = {name: self._horizon_ms(name, defaults) for name in self._topics}
+        spans = self._spans(cluster)
         for tp, files in self.partitions:
             name = self.into(tp).topic
-            count = 0
+            count, newest_ms = 0, -1
             start = files.start.log_start
             if start < files.start.position.offset:
                 self.notes.append(
@@ -307,12 +324,14 @@ class Rescue:
                 if batch_state not in self._states:
                     self.left_out[batch_state] += records
                     continue
-                count += records
+                count, newest_ms = count + records, max(newest_ms, batch.header.max_timestamp)
                 if 0 <= batch.header.max_timestamp < horizons[name]:
                     expired[name] += records
             if files.corruptions or files.quarantined:
                 self.notes.append(f"{tp}: this replica is corrupt or incomplete. Another one may have more records")
             self.counts.append(sum(1 for _ in self._records(tp, files)) if target_of(name) else count)
+            if name in self._existing:
+                self._compare_records(cluster, tp, files, spans.get(self.into(tp)), newest_ms)
         for name, count in (+expired).items():
             self.notes.append(
                 f"{name}: retention.ms will soon delete {count:,} of the records, which keep their timestamps. "
@@ -323,14 +342,61 @@ class Rescue:
     @property
     def _created(self) -> set[str]:
         """The topics that get their configs from this rescue."""
-        return (self._topics.keys() - self._existing) | self._interrupted
+        return (self._topics.keys() - self._existing.keys()) | self._interrupted
 
-    def _find_interrupted(self, cluster: ClusterAccess) -> None:
-        names = sorted(self._topics.keys() & self._existing)
-        for name, configs in zip(names, side_by_side(cluster.client.topic_configs, names), strict=True):
-            if not config_differences(_temporary(name), {key: each.value for key, each in configs.items()}):
+    def _given(self, name: str) -> dict[str, str]:
+        """The configs on the command line that apply to a topic. Schemas and schedules stay compacted."""
+        is_compacted = name == SCHEMAS_TOPIC or target_of(name)
+        return {key: value for key, value in self._configs.items() if not (is_compacted and key == "cleanup.policy")}
+
+    def _compare_configs(self) -> None:
+        """Find the topics of an interrupted rescue, and name the configs that other topics will lack."""
+        for name, configs in self._existing.items():
+            if not config_differences(_temporary(name), configs):
                 self._interrupted.add(name)
                 self.notes.append(f"{name}: an earlier rescue was interrupted, and is continued")
+            elif lacking := config_differences(self._topics[name].configs, configs | self._given(name)):
+                listed = ", ".join(f"{key}={value}" for key, value in sorted(lacking.items()))
+                self.notes.append(f"{name} exists already, and keeps its configs. A new topic would get {listed}")
+        if skipped := [name for name in self._topics if self._given(name) != self._configs]:
+            self.notes.append(f"-c cleanup.policy is not applied to schemas and schedules: {', '.join(skipped)}")
+
+    def _spans(self, cluster: ClusterAccess) -> dict[TopicPartition, tuple[Offset, Offset]]:
+        """The first and end offsets of the new partitions, except for those that cannot be read to their end."""
+        counts = {name: cluster.partition_count(name) for name in self._existing}
+        partitions = [self.into(tp) for tp, _files in self.partitions]
+        existing = [tp for tp in partitions if tp.partition < counts.get(tp.topic, 0)]
+        ends = cluster.high_watermarks(cluster.available_offsets(existing))
+        spans = cluster.offsets_when_stable(ends, TRANSACTION_WAIT_S)
+        readable = {tp: span for tp, span in spans.items() if span[1] >= ends[tp]}
+        return dict.fromkeys(set(partitions).difference(existing), (0, 0)) | readable
+
+    def _compare_records(
+        self,
+        cluster: ClusterAccess,
+        tp: TopicPartition,
+        files: PartitionFiles,
+        span: tuple[Offset, Offset] | None,
+        newest_ms: int,
+    ) -> None:
+        """Find the records that an earlier rescue has published to a topic, and whether the others can follow."""
+        new = self.into(tp)
+        given = {} if new.topic in self._interrupted else self._given(new.topic)
+        admission = Admission.of(self._existing[new.topic] | given)
+        if span is None:
+            found = TargetComparison(0, "it has no leader, or an open transaction hides its last records; rerun later")
+        else:
+            stored, translation = cluster.committed_records(new, *span), self._translation(tp, span[0])
+            found = compare(new, admission, span, stored, self._records(tp, files), newest_ms, translation.published)
+            self._continued[tp] = found.present, translation
+        self.skipped += found.present
+        if found.refusal:
+            self._refused.add(tp)
+            self.missing[f"the records of {new} ({found.refusal})"] = None
+        elif found.follows_others:
+            keys = ", and replace the values of the same keys" if admission.compacted else ""
+            again = "" if found.present else ". If it deleted those of an earlier rescue, this publishes them again"
+            self.notes.append(f"{new} has or had other records. The rescued ones follow them{keys}{again}")
 
     def _restore_command(self, name: str) -> str:
         """The command that restores a tiered topic's uploaded records under another name."""
@@ -362,7 +428,7 @@ class Rescue:
             self.notes.append(
                 f"{name}: this node has no replica of partition {numbers}; rescue another node's directory for it"
             )
-        return PlannedTopic(count, own | self._configs)
+        return PlannedTopic(count, own | self._given(self._target or name))
 
     def _summary(self, state: ClusterState) -> str:
         groups = {group for found in (self._commits, self._shares) for by_group in found.values() for group in by_group}
@@ -372,12 +438,10 @@ class Rescue:
             f" ACLs ({len(catalog.rules or ())}) and quotas ({len(catalog.quotas)})"
         )
 
-    def _horizon_ms(self, cluster: ClusterAccess, name: str, defaults: Mapping[str, str]) -> float:
+    def _horizon_ms(self, name: str, defaults: Mapping[str, str]) -> float:
         """The time before which retention will delete a topic's records."""
         if name in self._existing and name not in self._interrupted:
-            configs = {
-                each.name: each.value or "" for each in cluster.client.topic_configs(name).values()
-            } | self._configs
+            configs = self._existing[name] | self._given(name)
         else:
             configs = {**defaults, **self._topics[name].configs}
         retention = effective_config(configs, "retention.ms")
@@ -393,9 +457,8 @@ class Rescue:
         writer.missing |= self.missing
         self.missing = writer.missing
         side_by_side(lambda name: self._prepare(cluster, writer, name), self._topics)
-        offsets = cluster.offsets(self.into(tp) for tp, _files in self.partitions)
         translations = {
-            tp: self._publish(cluster, tp, files, offsets[self.into(tp)], progress) for tp, files in self.partitions
+            tp: self._publish(cluster, tp, files, progress) for tp, files in self.partitions if tp not in self._refused
         }
         state = self._survivor.state
         if self.everything and state is not None:
@@ -408,12 +471,12 @@ class Rescue:
         count, configs = self._topics[name]
         if name not in self._existing:
             own = {key: value for key, value in configs.items() if key not in VALIDATION}
-            writer.create_topic(name, count, -1, own, {**self._configs, **_temporary(name)})
+            writer.create_topic(name, count, -1, own, {**self._given(name), **_temporary(name)})
             return
         if missing_partitions(count, cluster.partition_count(name)):
             cluster.client.add_partitions(name, count)
-        if self._configs and name not in self._interrupted:
-            cluster.set_configs(name, self._configs)
+        if self._given(name) and name not in self._interrupted:
+            cluster.set_configs(name, self._given(name))
 
     def _records(self, tp: TopicPartition, files: PartitionFiles) -> Iterator[Record]:
         """The records to publish. Of schedules only those that the target lacks, because each is delivered once it is
@@ -447,19 +510,18 @@ class Rescue:
         target_id, own_id = (known[each].topic_id if each in known else "" for each in (target, name))
         return TargetCopy(target, target_id, own_id, [ends.get(n, sys.maxsize) for n in range(count)]), present
 
-    def _publish(
-        self,
-        cluster: ClusterAccess,
-        tp: TopicPartition,
-        files: PartitionFiles,
-        span: tuple[Offset, Offset],
-        progress: Callable[[int], object],
-    ) -> Translation:
-        """Publish a partition's records in order, after those that an earlier rescue has published."""
+    def _translation(self, tp: TopicPartition, first: Offset) -> Translation:
+        """A translation of the groups' positions in `tp`, for a new partition that starts at `first`."""
         wanted = [at.offset for at in self._commits.get(tp, {}).values()]
         for position in self._shares.get(tp, {}).values():
             wanted += [position.start, *(offset for span in position.spans or () for offset in span[:2])]
-        translation = Translation(span[0], wanted)
+        return Translation(first, wanted)
+
+    def _publish(
+        self, cluster: ClusterAccess, tp: TopicPartition, files: PartitionFiles, progress: Callable[[int], object]
+    ) -> Translation:
+        """Publish a partition's records in order, after those that an earlier rescue has published."""
+        present, translation = self._continued.get(tp) or (0, self._translation(tp, 0))
         topic, partition = self.into(tp)
 
         def send(record: Record) -> Any:
@@ -468,20 +530,13 @@ class Rescue:
                 topic, record.key, record.value, partition=partition, headers=record.headers, timestamp_ms=timestamp
             )
 
-        records = self._records(tp, files)
-        pending = next(records, None)
-        for stored in cluster.committed_records(self.into(tp), *span):
-            if pending is None:
-                break
-            if stored._replace(offset=pending.offset) == pending:
-                translation.published(pending.offset, stored.offset)
-                self.skipped += 1
-                progress(1)
-                pending = next(records, None)
-        records = chain([pending] if pending is not None else [], records)
+        records = islice(self._records(tp, files), present, None)
+        if present:
+            progress(present)
         while sent := [(record.offset, send(record)) for record in islice(records, MAX_RECORDS_IN_FLIGHT)]:
             for old, future in sent:
                 translation.published(old, future.result()["offset"])
+            self.published += len(sent)
             progress(len(sent))
         return translation
 

@@ -222,7 +222,7 @@ def rescue(
     Every record keeps its topic, partition, order, key, headers and timestamp, and gets a new offset. Records that were
     deleted, and those of aborted transactions, are skipped. Topics are created with their configs and partition counts.
     Groups, users, ACLs and quotas are restored if DIRECTORY contains them. A rerun skips the records that the
-    cluster still has.
+    cluster still has. A partition is skipped, with status 1, if its records would be repeated, reordered or changed.
     """
     from nebula.backup.catalog import BackupFailed
     from nebula.backup.checking import join_faults
@@ -257,6 +257,8 @@ def rescue(
                 for topic in {tp.topic for tp in partitions} & set(client.topics(internal=True))
             }
             show([_row(held, *tp, count) for tp, count in zip(partitions, work.counts, strict=True)], "table")
+            for each in work.missing:
+                click.echo(f"will not be rescued: {each}", err=True)
             click.echo("nothing was changed; add --yes to publish these records", err=True)
             return
         with progress("publishing", sum(work.counts), "records") as done:
@@ -266,7 +268,7 @@ def rescue(
     if work.skipped:
         click.echo(f"skipped: {format_count(work.skipped, 'record')} that the cluster had already", err=True)
     click.echo(
-        f"{format_count(sum(work.counts) - work.skipped, 'record')} of "
+        f"{format_count(work.published, 'record')} of "
         f"{format_count(len(work.counts), 'partition')} published",
         err=True,
     )

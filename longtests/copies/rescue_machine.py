@@ -1,0 +1,145 @@
+"""The state machine of `nebula log rescue`. Records get new offsets, so it compares their sequences."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from contextlib import nullcontext, suppress
+from unittest import mock
+
+from hypothesis import strategies as st
+from hypothesis.stateful import initialize, rule
+
+from longtests.copies.contents import SCHEMAS, Contents
+from longtests.copies.machines import CopyMachine, changes
+from longtests.copies.world import LOG, TABLE, Killed, at_call, kill
+from nebula.backup.rescue import Translation
+from tests.cli.running import Ran
+
+LOG_CONFIGS = {
+    "usual": {},
+    "append time": {"message.timestamp.type": "LogAppendTime"},
+    "large records": {"max.message.bytes": "5000000"},
+}
+OVERRIDES = [[], ["-c", "cleanup.policy=never"], ["-c", "remote.storage.enable=true"], ["-c", "cleanup.policy=delete"]]
+MAY_REPEAT = "publishes them again"
+
+
+def _rows(contents: Contents, topic: str) -> dict[int, tuple]:
+    """The records of a topic's first partition, by offset."""
+    records = contents[topic].records if topic in contents else {}
+    return {offset: row for (partition, offset), row in sorted(records.items()) if partition == 0}
+
+
+def _is_subsequence(part: list, whole: list) -> bool:
+    rest = iter(whole)
+    return all(each in rest for each in part)
+
+
+class Rescues(CopyMachine):
+    """One data directory is rescued again and again, into a cluster that applications use meanwhile."""
+
+    drawn = changes(
+        *((name, TABLE) for name in ("update", "delete_keys")),
+        *((name, LOG) for name in ("write", "transact", "abort", "trim")),
+        ("compact",),
+        ("expire_tombstones",),
+    )
+
+    @initialize(
+        drawn=drawn,
+        kind=st.sampled_from(sorted(LOG_CONFIGS)),
+        has_undecided=st.booleans(),
+        existing=st.sampled_from([None, "usual", "same"]),
+    )
+    def begin(self, drawn, kind, has_undecided, existing) -> None:
+        world = self.world
+        old = world.live = world.start(world.new_site())
+        self.apply([("create", LOG), ("create", TABLE), ("register",), *drawn, ("write", TABLE)])
+        if LOG_CONFIGS[kind]:
+            old.client.alter_topic_configs(LOG, LOG_CONFIGS[kind])
+        if kind == "large records":
+            old.client.publish(LOG, "large", bytes(2_000_000))
+        self.undecided = old.client.offsets(LOG)[0][1] if has_undecided else None
+        """The offset of the record whose transaction is open in the directory."""
+        with world.transaction(LOG, is_aborted=False) if has_undecided else nullcontext():
+            world.write(LOG)
+            # On the node's event loop, so that the copy is what a crash would leave.
+            old.broker._call(lambda: shutil.copytree(old.folder, world.folder / "saved"))
+        self.source = old.contents()
+        self.directory = str(next((world.folder / "saved").rglob("identity.json")).parent)
+        world.stop(old)
+        world.live = world.start(world.new_site())
+        if existing:
+            world.live.client.create_topic(LOG, 1, 1, self.source[LOG].configs if existing == "same" else {})
+        self.may_refuse = bool(existing) or has_undecided
+        """False while nothing can keep a run from publishing every record."""
+        self.published: dict[str, list[tuple]] = {LOG: [], TABLE: []}
+        """What all runs have published, also if it was deleted since."""
+
+    def run_command(self, *options: str) -> Ran:
+        """Run the command. Whatever its status, it may only continue the sequence of the source's records."""
+        site, ran = self.world.live, Ran(1, "", "killed")
+        before = site.contents()
+        with suppress(Killed):
+            ran = site.run("log", "rescue", self.directory, *options)
+        after = site.contents()
+        for topic, published in self.published.items():
+            old, wanted = _rows(before, topic), list(_rows(self.source, topic).values())
+            if not any(row in wanted for row in old.values()) and (MAY_REPEAT in ran.err or ran.err == "killed"):
+                published.clear()
+            published += [row for offset, row in _rows(after, topic).items() if offset not in old]
+            keys = [row[0] for row in published]
+            self.require(_is_subsequence(published, wanted), "repeated or changed records", (topic, keys, ran))
+        return ran
+
+    @rule(drawn=st.none() | drawn, override=st.sampled_from(OVERRIDES), has_undecided=st.booleans())
+    def rescue(self, drawn=None, override=(), has_undecided=False) -> None:
+        site = self.world.live
+        if drawn and all(self.published.values()) and "compact" in site.contents()[TABLE].configs.values():
+            self.apply(drawn)
+            self.may_refuse = True
+        ran = self.run_command("--yes", *override, *["--undecided"] * has_undecided)
+        copy = site.contents()
+        if SCHEMAS in copy and "cleanup.policy=delete" in override:
+            is_named = "cleanup.policy=compact" in ran.err
+            self.require(is_named or "compact" in copy[SCHEMAS].configs.values(), "schemas can expire", ran)
+        if ran.code:
+            self.require(override or (self.may_refuse and re.search(r"except for .*-0", ran.err)), "rescue failed", ran)
+            return
+        for topic, published in self.published.items():
+            left_out = self.undecided if topic == LOG and not has_undecided else None
+            wanted = [row for offset, row in _rows(self.source, topic).items() if offset != left_out]
+            self.require(_is_subsequence(wanted, published), "records are missing", (topic, ran))
+            for name, value in self.source[topic].configs.items():
+                is_named = f"{name}={value}" in ran.err or any(each.startswith(name) for each in override)
+                self.require(is_named or copy[topic].configs.get(name) == value, "other configs", (topic, name, ran))
+
+    @rule(killed_at=st.integers(0, 12))
+    def interrupt(self, killed_at) -> None:
+        with at_call(Translation, "published", killed_at, kill):
+            self.run_command("--yes")
+
+    @rule()
+    def rescue_behind_a_transaction(self) -> None:
+        """An application's open transaction hides the records of the first run from the second."""
+        site = self.world.live
+        if LOG in site.client.topics() and not self.published[LOG]:
+            self.may_refuse, end = True, site.client.offsets(LOG)[0][1]
+            with (
+                self.world.transaction(LOG, is_aborted=True),
+                mock.patch("nebula.backup.rescue.TRANSACTION_WAIT_S", 0.2),
+            ):
+                ran = [site.run("log", "rescue", self.directory, "--yes") for _ in range(2)]
+            copy = site.contents()
+            self.published[LOG] += [row for offset, row in _rows(copy, LOG).items() if offset >= end]
+            self.published[TABLE] = self.published[TABLE] or list(_rows(copy, TABLE).values())
+            wanted = list(_rows(self.source, LOG).values())
+            self.require(_is_subsequence(self.published[LOG], wanted), "repeated records", ran)
+
+    @rule()
+    def raise_the_size_limit(self) -> None:
+        """Follow the advice for a record that is too large."""
+        if LOG in self.world.live.client.topics() and self.run_command("--yes").code:
+            self.world.live.client.alter_topic_configs(LOG, LOG_CONFIGS["large records"])
+            self.rescue()

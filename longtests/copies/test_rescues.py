@@ -1,0 +1,70 @@
+"""Examples of `Rescues`: the cases that its rule has found, and a few seeded ones."""
+
+from __future__ import annotations
+
+from longtests.copies import test_examples
+from longtests.copies.contents import SCHEMAS
+from longtests.copies.machines import run_examples
+from longtests.copies.rescue_machine import MAY_REPEAT, Rescues
+from longtests.copies.world import LOG, TABLE
+
+
+class RescueTests(test_examples.MachineCase):
+    def test_seeded(self) -> None:
+        """If this failed, a rescue would repeat, reorder or change records, or leave other configs without a word."""
+        run_examples(Rescues, 3)
+
+    def test_a_rerun_after_compaction(self) -> None:
+        """If this failed, a rerun would overwrite newer values, and bring deleted keys back."""
+        machine = self.begin(Rescues, [], "usual", False, None)
+        machine.rescue()
+        self.world.live.client.publish(TABLE, "kd", "only the last record is replaced")
+        machine.rescue([("compact",), ("trim", LOG)])
+        ran = machine.run_command("--yes")
+        self.assertRegex(ran.err, rf"except for .*{LOG}-0 \(.*{TABLE}-0 \(")
+        self.assertIn(f"will not be rescued: the records of {TABLE}-0", machine.run_command().err)
+
+    def test_a_rerun_after_all_records_are_deleted(self) -> None:
+        """If this failed, a rerun that finds no trace of the first run would repeat its records without a warning."""
+        machine = self.begin(Rescues, [], "usual", False, None)
+        self.assertNotIn(MAY_REPEAT, machine.run_command("--yes").err)
+        self.assertNotIn(MAY_REPEAT, machine.run_command("--yes").err)
+        self.world.live.client.delete_records(LOG, 0, 8)
+        self.assertIn(MAY_REPEAT, machine.run_command().err)
+        machine.rescue()
+
+    def test_a_rerun_with_undecided_transactions(self) -> None:
+        """If this failed, following the command's advice would repeat the records after an open transaction."""
+        machine = self.begin(Rescues, [], "usual", True, None)
+        machine.rescue()
+        machine.rescue(has_undecided=True)
+
+    def test_a_rerun_behind_an_open_transaction(self) -> None:
+        """If this failed, a rerun would not see the records of the first run, and repeat them."""
+        machine = self.begin(Rescues, [], "usual", False, "same")
+        machine.rescue_behind_a_transaction()
+        self.assertEqual(machine.run_command("--yes").code, 0)
+        self.assertEqual(len(machine.published[LOG]), 8)
+
+    def test_a_topic_that_replaces_timestamps(self) -> None:
+        """If this failed, records would get other timestamps, and each rerun would publish them again."""
+        machine = self.begin(Rescues, [], "append time", False, "same")
+        machine.rescue()
+        self.assertEqual(machine.run_command("--yes", "-c", "message.timestamp.type=CreateTime").code, 0)
+        self.assertEqual(len(machine.published[LOG]), 8)
+
+    def test_a_topic_that_refuses_a_record(self) -> None:
+        """If this failed, later records would be published before the refused one, and again after it."""
+        machine = self.begin(Rescues, [], "large records", False, "usual")
+        machine.raise_the_size_limit()
+        self.assertEqual(len(machine.published[LOG]), 9)
+
+    def test_configs_on_the_command_line(self) -> None:
+        """If this failed, a mistyped -c would leave compacted topics with retention, or -c would expire schemas."""
+        machine = self.begin(Rescues, [], "usual", False, None)
+        for options in ([], ["--yes"]):
+            self.assertEqual(machine.run_command(*options, "-c", "cleanup.policy=never").code, 1)
+        self.assertEqual(self.world.live.client.topics(), [])
+        machine.rescue(override=["-c", "cleanup.policy=delete"])
+        self.assertEqual(self.world.live.client.topic_configs(SCHEMAS)["cleanup.policy"].value, "compact")
+        machine.rescue()

@@ -1,0 +1,88 @@
+"""Decides whether a rescue can publish to a partition that exists already.
+
+A partition must end up with the rescued records once each, in order and unchanged. So a rescue only appends to the
+records of an earlier one, and only if the partition will accept all the others.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
+from typing import NamedTuple
+
+from nebula.cluster.admission import Admission
+from nebula.model import NebulaError, Offset, TopicPartition
+from nebula.records.record import Record, build_batch
+
+
+class TargetComparison(NamedTuple):
+    """The result of comparing a partition with the records to rescue."""
+
+    present: int
+    """How many of the first records the partition has."""
+    refusal: str = ""
+    """Why the other records must not be published; empty if they may."""
+    follows_others: bool = False
+    """Whether the other records will follow records that are not among them, or that were deleted."""
+
+
+def _content(record: Record) -> int:
+    """A hash of everything but the offset. A collision can only cause a refusal."""
+    return hash(record[1:])
+
+
+def compare(
+    tp: TopicPartition,
+    admission: Admission,
+    span: tuple[Offset, Offset],
+    stored: Iterable[Record],
+    records: Iterator[Record],
+    newest_ms: int,
+    on_present: Callable[[Offset, Offset], object],
+) -> TargetComparison:
+    """Compare the `stored` records of `tp`, which has the offsets `span`, with the `records` to rescue.
+
+    :param newest_ms: no record to rescue has a later timestamp.
+    :param on_present: is called with the old and the new offset of each record that counts as `present`.
+    """
+    pending, present, others = next(records, None), 0, set[int]()
+    after_present, later = 0, 0
+    for record in stored:
+        if pending is None:
+            break
+        if record[1:] == pending[1:]:
+            on_present(pending.offset, record.offset)
+            pending, present, after_present, later = next(records, None), present + 1, record.offset + 1, 0
+        else:
+            later += 1
+            if record.timestamp <= newest_ms:
+                others.add(_content(record))
+    if pending is None:
+        return TargetComparison(present)
+    # Compaction leaves a gap, and the later record that has replaced the one in the gap.
+    may_be_compacted = admission.compacted and present > 0 and 0 < later < span[1] - after_present
+    now_ms, refusal = int(time.time() * 1000), ""
+    for record in chain([pending], records):
+        if may_be_compacted or _content(record) in others:
+            return TargetComparison(
+                present,
+                f"it has some of them, and the others would be repeated or out of order; to copy all, use --topic"
+                f" {tp.topic} --to NEW_TOPIC",
+            )
+        refusal = refusal or _refusal(tp, admission, record, now_ms)
+    return TargetComparison(present, refusal, later > 0 or (not present and span[1] > 0))
+
+
+def _refusal(tp: TopicPartition, admission: Admission, record: Record, now_ms: int) -> str:
+    """Why the partition would refuse or change a record; empty if it would not."""
+    if admission.append_time:
+        reason = "message.timestamp.type=LogAppendTime would replace their timestamps"
+    else:
+        batch = memoryview(build_batch([(record.key, record.value, record.headers, record.timestamp)]))
+        try:
+            admission.take(str(tp), batch, admission.check(str(tp), batch), now_ms)
+            return ""
+        except NebulaError as refused:
+            reason = f"it would refuse the record at the old offset {record.offset}: {refused}"
+    return f"{reason}; change the config with `nebula topic alter {tp.topic}`, and rerun"
