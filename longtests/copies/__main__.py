@@ -13,7 +13,7 @@ import time
 
 from longtests.copies.machines import Backups, Migrations, Targets, TieredBackups, run_examples
 from longtests.copies.mirror_machines import Failovers, Switches
-from longtests.copies.rescue_machine import Rescues
+from longtests.copies.rescue_machine import OlderCopies, Rescues
 
 EXAMPLES = 10
 """Examples of each machine for one seed."""
@@ -26,7 +26,7 @@ def main() -> int:
     options = parser.parse_args()
     deadline, runs, failures = time.monotonic() + options.seconds, 0, 0
     for seed in itertools.takewhile(lambda _seed: time.monotonic() < deadline, itertools.count(options.seed)):
-        for machine in (Backups, TieredBackups, Migrations, Targets, Switches, Failovers, Rescues):
+        for machine in (Backups, TieredBackups, Migrations, Targets, Switches, Failovers, Rescues, OlderCopies):
             print(f"seed {seed}: {machine.__name__}", flush=True)
             runs += 1
             try:

@@ -5,15 +5,17 @@ from __future__ import annotations
 import re
 import shutil
 from contextlib import nullcontext, suppress
+from datetime import timedelta
 from unittest import mock
 
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
-from longtests.copies.contents import SCHEMAS, Contents
+from longtests.copies.contents import GROUP, SCHEMAS, Contents
 from longtests.copies.machines import CopyMachine, changes
 from longtests.copies.world import LOG, TABLE, Killed, at_call, kill
 from nebula.backup.rescue import Translation
+from nebula.records.schedules import DELIVERY_ID, schedule_topic
 from tests.cli.running import Ran
 
 LOG_CONFIGS = {
@@ -21,6 +23,9 @@ LOG_CONFIGS = {
     "append time": {"message.timestamp.type": "LogAppendTime"},
     "large records": {"max.message.bytes": "5000000"},
 }
+EXISTING_CONFIGS = {"usual": {}, "compacted": {"cleanup.policy": "compact"}, "small": {"retention.bytes": "1000000000"}}
+LIMITS = {"cleanup.policy": "delete", "retention.bytes": "-1", "max.message.bytes": "1048588"}
+"""Defaults that decide which records a topic keeps."""
 OVERRIDES = [[], ["-c", "cleanup.policy=never"], ["-c", "remote.storage.enable=true"], ["-c", "cleanup.policy=delete"]]
 MAY_REPEAT = "publishes them again"
 
@@ -50,7 +55,7 @@ class Rescues(CopyMachine):
         drawn=drawn,
         kind=st.sampled_from(sorted(LOG_CONFIGS)),
         has_undecided=st.booleans(),
-        existing=st.sampled_from([None, "usual", "same"]),
+        existing=st.sampled_from([None, "same", *EXISTING_CONFIGS]),
     )
     def begin(self, drawn, kind, has_undecided, existing) -> None:
         world = self.world
@@ -71,7 +76,9 @@ class Rescues(CopyMachine):
         world.stop(old)
         world.live = world.start(world.new_site())
         if existing:
-            world.live.client.create_topic(LOG, 1, 1, self.source[LOG].configs if existing == "same" else {})
+            world.live.client.create_topic(
+                LOG, 1, 1, self.source[LOG].configs if existing == "same" else EXISTING_CONFIGS[existing]
+            )
         self.may_refuse = bool(existing) or has_undecided
         """False while nothing can keep a run from publishing every record."""
         self.published: dict[str, list[tuple]] = {LOG: [], TABLE: []}
@@ -111,9 +118,11 @@ class Rescues(CopyMachine):
             left_out = self.undecided if topic == LOG and not has_undecided else None
             wanted = [row for offset, row in _rows(self.source, topic).items() if offset != left_out]
             self.require(_is_subsequence(wanted, published), "records are missing", (topic, ran))
-            for name, value in self.source[topic].configs.items():
+            for name, value in (LIMITS | self.source[topic].configs).items():
                 is_named = f"{name}={value}" in ran.err or any(each.startswith(name) for each in override)
-                self.require(is_named or copy[topic].configs.get(name) == value, "other configs", (topic, name, ran))
+                self.require(
+                    is_named or (LIMITS | copy[topic].configs).get(name) == value, "other configs", (topic, name, ran)
+                )
 
     @rule(killed_at=st.integers(0, 12))
     def interrupt(self, killed_at) -> None:
@@ -143,3 +152,50 @@ class Rescues(CopyMachine):
         if LOG in self.world.live.client.topics() and self.run_command("--yes").code:
             self.world.live.client.alter_topic_configs(LOG, LOG_CONFIGS["large records"])
             self.rescue()
+
+
+class OlderCopies(CopyMachine):
+    """A backup is restored, and a rescue adds the newer records. It must name what stays as the backup had it."""
+
+    drawn = changes(
+        *((name, TABLE) for name in ("update", "delete_keys")),
+        *((name, LOG) for name in ("write", "transact", "commit")),
+        ("compact",),
+        ("expire_tombstones",),
+    )
+
+    @rule(drawn=drawn, schedule=st.sampled_from(["pending", "cancelled", "delivered"]))
+    def restore_and_rescue(self, drawn, schedule) -> None:
+        world = self.world
+        old = world.live = world.start(world.new_site())
+        self.apply([("create", LOG), ("create", TABLE), ("commit", LOG)])
+        for topic in (LOG, TABLE):  # the clocks of the clusters advance, and that of the command does not
+            old.client.alter_topic_configs(topic, {"message.timestamp.after.max.ms": 1 << 40})
+        old.client.publish(LOG, "k", "later", at=timedelta(days=30), schedule_id="reminder")
+        old.run("backup", "create", f"{old.folder}-backup")
+        self.apply(drawn)
+        if schedule == "cancelled":
+            old.client.cancel_schedule(LOG, "reminder")
+        new = world.start(world.new_site())
+        new.run("backup", "restore", f"{old.folder}-backup")
+        if schedule == "delivered":
+            old.broker.advance(days=31)
+            new.broker.advance(days=40)
+        source = old.contents()
+        world.stop(old)
+        ran = new.run("log", "rescue", str(next(old.folder.rglob("identity.json")).parent), "--yes")
+        copy = new.contents()
+        world.stop(new)
+        deliveries = [row for row in _rows(copy, LOG).values() if DELIVERY_ID in dict(row[2])]
+        self.require(len(deliveries) <= 1, "a scheduled record is repeated", ran)
+        if ran.code:
+            self.require("-0 (it has some of them" in ran.err, "rescue failed", ran)
+            return
+        self.require(list(_rows(source, LOG).values()) == list(_rows(copy, LOG).values()), "other records", ran)
+        for topic in (TABLE, schedule_topic(LOG)):
+            wrong = [
+                key for (_number, key), _value in source[topic].last_values.items() ^ copy[topic].last_values.items()
+            ]
+            self.require(not wrong or any(repr(key.decode()) in ran.err for key in wrong), "other keys", (wrong, ran))
+        unread = [sum(at >= each[LOG].positions[GROUP, 0] for at in _rows(each, LOG)) for each in (source, copy)]
+        self.require(unread[0] == unread[1] or GROUP in ran.err, "another position", ran)

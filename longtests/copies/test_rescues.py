@@ -5,7 +5,7 @@ from __future__ import annotations
 from longtests.copies import test_examples
 from longtests.copies.contents import SCHEMAS
 from longtests.copies.machines import run_examples
-from longtests.copies.rescue_machine import MAY_REPEAT, Rescues
+from longtests.copies.rescue_machine import MAY_REPEAT, OlderCopies, Rescues
 from longtests.copies.world import LOG, TABLE
 
 
@@ -58,6 +58,40 @@ class RescueTests(test_examples.MachineCase):
         machine = self.begin(Rescues, [], "large records", False, "usual")
         machine.raise_the_size_limit()
         self.assertEqual(len(machine.published[LOG]), 9)
+
+    def test_a_topic_that_deletes_more(self) -> None:
+        """If this failed, the compaction of an existing topic would delete rescued records without a warning."""
+        self.begin(Rescues, [], "usual", False, "compacted").rescue()
+
+    def test_a_rerun_after_an_interruption(self) -> None:
+        """If this failed, a rerun would replace newer values, or undo a revocation, without a warning."""
+        machine = self.begin(Rescues, [], "usual", False, None)
+        machine.interrupt(0)
+        self.world.live.client.publish(TABLE, "ka", "newer")
+        ran = machine.run_command("--yes")
+        self.assertIn("replace the values of the same keys", ran.err)
+        self.assertIn("also those that were changed or removed", ran.err)
+
+    def older_copy(self, drawn, schedule) -> None:
+        machine = OlderCopies()
+        self.addCleanup(machine.teardown)
+        machine.restore_and_rescue(drawn, schedule)
+
+    def test_an_older_copy_with_a_deleted_key(self) -> None:
+        """If this failed, a key whose tombstone has expired would keep its value without a warning."""
+        self.older_copy([("delete_keys", TABLE), ("expire_tombstones",)], "pending")
+
+    def test_an_older_copy_with_a_position(self) -> None:
+        """If this failed, a group would consume records again without a warning."""
+        self.older_copy([("write", LOG), ("commit", LOG)], "pending")
+
+    def test_an_older_copy_with_a_cancelled_schedule(self) -> None:
+        """If this failed, a cancelled record would be delivered without a warning."""
+        self.older_copy([], "cancelled")
+
+    def test_an_older_copy_with_a_delivered_schedule(self) -> None:
+        """If this failed, a record that both clusters have delivered would be repeated."""
+        self.older_copy([], "delivered")
 
     def test_configs_on_the_command_line(self) -> None:
         """If this failed, a mistyped -c would leave compacted topics with retention, or -c would expire schemas."""

@@ -19,9 +19,10 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import BackupFailed, Catalog
+from nebula.backup.checking import join_faults
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.cluster_defaults import values_to_keep
-from nebula.backup.rescue_target import TargetComparison, compare
+from nebula.backup.rescue_target import TargetComparison, compare, surplus_keys
 from nebula.backup.state_writer import StateWriter
 from nebula.broker.disk.offline import (
     CONTROLLER,
@@ -220,6 +221,8 @@ class PlannedTopic(NamedTuple):
 
     partitions: int
     configs: dict[str, str]
+    limits: dict[str, str]
+    """The source's values of the configs that decide which records it accepts and keeps, also the defaults."""
 
 
 class Rescue:
@@ -332,6 +335,11 @@ class Rescue:
             self.counts.append(sum(1 for _ in self._records(tp, files)) if target_of(name) else count)
             if name in self._existing:
                 self._compare_records(cluster, tp, files, spans.get(self.into(tp)), newest_ms)
+        if self.everything and state is not None and (self.skipped or self._interrupted or self._refused):
+            self.notes.append(
+                "users, ACLs, quotas and cluster configs are set as in this directory, also those that were changed or"
+                " removed since an earlier run. To keep them as they are, use --topic"
+            )
         for name, count in (+expired).items():
             self.notes.append(
                 f"{name}: retention.ms will soon delete {count:,} of the records, which keep their timestamps. "
@@ -352,12 +360,13 @@ class Rescue:
     def _compare_configs(self) -> None:
         """Find the topics of an interrupted rescue, and name the configs that other topics will lack."""
         for name, configs in self._existing.items():
+            planned = self._topics[name]
             if not config_differences(_temporary(name), configs):
                 self._interrupted.add(name)
                 self.notes.append(f"{name}: an earlier rescue was interrupted, and is continued")
-            elif lacking := config_differences(self._topics[name].configs, configs | self._given(name)):
+            elif lacking := config_differences(planned.limits | planned.configs, configs | self._given(name)):
                 listed = ", ".join(f"{key}={value}" for key, value in sorted(lacking.items()))
-                self.notes.append(f"{name} exists already, and keeps its configs. A new topic would get {listed}")
+                self.notes.append(f"{name} exists already, and keeps its configs, instead of {listed}")
         if skipped := [name for name in self._topics if self._given(name) != self._configs]:
             self.notes.append(f"-c cleanup.policy is not applied to schemas and schedules: {', '.join(skipped)}")
 
@@ -383,20 +392,35 @@ class Rescue:
         new = self.into(tp)
         given = {} if new.topic in self._interrupted else self._given(new.topic)
         admission = Admission.of(self._existing[new.topic] | given)
+        in_force = self._topics[new.topic].configs if new.topic in self._interrupted else admission.configs
+        is_compacted = "compact" in effective_config(in_force, "cleanup.policy")
         if span is None:
             found = TargetComparison(0, "it has no leader, or an open transaction hides its last records; rerun later")
         else:
             stored, translation = cluster.committed_records(new, *span), self._translation(tp, span[0])
             found = compare(new, admission, span, stored, self._records(tp, files), newest_ms, translation.published)
             self._continued[tp] = found.present, translation
+            if is_compacted and not found.refusal:
+                stored = cluster.committed_records(new, *span)
+                self._name_surplus(new, surplus_keys(stored, self._records(tp, files)))
         self.skipped += found.present
         if found.refusal:
             self._refused.add(tp)
             self.missing[f"the records of {new} ({found.refusal})"] = None
         elif found.follows_others:
-            keys = ", and replace the values of the same keys" if admission.compacted else ""
+            keys = ", and replace the values of the same keys" if is_compacted else ""
             again = "" if found.present else ". If it deleted those of an earlier rescue, this publishes them again"
             self.notes.append(f"{new} has or had other records. The rescued ones follow them{keys}{again}")
+
+    def _name_surplus(self, tp: TopicPartition, keys: list[bytes]) -> None:
+        listed = join_faults([repr(key.decode(errors="replace")) for key in keys], ", ")
+        if keys and target_of(tp.topic):
+            self.notes.append(
+                f"{target_of(tp.topic)} has schedules that the source has cancelled, delivered or never had. They will"
+                f" be delivered, unless you run `nebula schedule cancel`: {listed}"
+            )
+        elif keys:
+            self.notes.append(f"{tp} keeps keys that the source has deleted or never had: {listed}")
 
     def _restore_command(self, name: str) -> str:
         """The command that restores a tiered topic's uploaded records under another name."""
@@ -428,7 +452,8 @@ class Rescue:
             self.notes.append(
                 f"{name}: this node has no replica of partition {numbers}; rescue another node's directory for it"
             )
-        return PlannedTopic(count, own | self._given(self._target or name))
+        limits = {key: effective_config(known.configs, key) for key in INHERITED} if known is not None else {}
+        return PlannedTopic(count, own | self._given(self._target or name), limits)
 
     def _summary(self, state: ClusterState) -> str:
         groups = {group for found in (self._commits, self._shares) for by_group in found.values() for group in by_group}
@@ -468,7 +493,7 @@ class Rescue:
         side_by_side(lambda name: writer.open_topic(name, self._topics[name].configs, _temporary(name)), self._created)
 
     def _prepare(self, cluster: ClusterAccess, writer: StateWriter, name: str) -> None:
-        count, configs = self._topics[name]
+        count, configs, _limits = self._topics[name]
         if name not in self._existing:
             own = {key: value for key, value in configs.items() if key not in VALIDATION}
             writer.create_topic(name, count, -1, own, {**self._given(name), **_temporary(name)})
@@ -558,5 +583,12 @@ class Rescue:
         if state is not None and not self.everything:
             for group in [*commits, *shares]:
                 writer.group_configs(group, state.group_configs.get(group, {}))
-        side_by_side(lambda group: writer.commit(group, commits[group], only_missing=True), commits)
-        side_by_side(lambda group: writer.position(group, shares[group], only_missing=True), shares)
+        keeping = [
+            *side_by_side(lambda group: writer.commit(group, commits[group], only_missing=True), commits),
+            *side_by_side(lambda group: writer.position(group, shares[group], only_missing=True), shares),
+        ]
+        if groups := [group for group, differs in zip([*commits, *shares], keeping, strict=True) if differs]:
+            self.notes.append(
+                "these groups keep their positions in this cluster, which differ from those in the directory, so they"
+                f" may skip or repeat records: {join_faults(sorted(groups), ', ')}"
+            )

@@ -1,7 +1,7 @@
 """Decides whether a rescue can publish to a partition that exists already.
 
 A partition must end up with the rescued records once each, in order and unchanged. So a rescue only appends to the
-records of an earlier one, and only if the partition will accept all the others.
+records of an earlier one, and only if the partition will accept all the others. It deletes nothing.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import NamedTuple
 from nebula.cluster.admission import Admission
 from nebula.model import NebulaError, Offset, TopicPartition
 from nebula.records.record import Record, build_batch
+from nebula.records.schedules import DELIVERY_ID
 
 
 class TargetComparison(NamedTuple):
@@ -27,9 +28,16 @@ class TargetComparison(NamedTuple):
     """Whether the other records will follow records that are not among them, or that were deleted."""
 
 
+def _delivery_id(record: Record) -> bytes | None:
+    return next((value for name, value in record.headers if name == DELIVERY_ID), None)
+
+
 def _content(record: Record) -> int:
-    """A hash of everything but the offset. A collision can only cause a refusal."""
-    return hash(record[1:])
+    """A hash of everything but the offset. A collision can only cause a refusal.
+
+    Two clusters deliver the same schedule with different timestamps, so only the ID of a delivery counts.
+    """
+    return hash(_delivery_id(record) or record[1:])
 
 
 def compare(
@@ -56,7 +64,7 @@ def compare(
             pending, present, after_present, later = next(records, None), present + 1, record.offset + 1, 0
         else:
             later += 1
-            if record.timestamp <= newest_ms:
+            if record.timestamp <= newest_ms or _delivery_id(record):
                 others.add(_content(record))
     if pending is None:
         return TargetComparison(present)
@@ -86,3 +94,17 @@ def _refusal(tp: TopicPartition, admission: Admission, record: Record, now_ms: i
         except NebulaError as refused:
             reason = f"it would refuse the record at the old offset {record.offset}: {refused}"
     return f"{reason}; change the config with `nebula topic alter {tp.topic}`, and rerun"
+
+
+def surplus_keys(stored: Iterable[Record], records: Iterable[Record]) -> list[bytes]:
+    """The keys that have a value in the `stored` records of a compacted partition, and none of the `records` to rescue.
+    The source may have deleted them, and removed their tombstones."""
+    keys: dict[bytes | None, None] = {}
+    for record in stored:
+        if record.value is not None:
+            keys[record.key] = None
+        else:
+            keys.pop(record.key, None)
+    for record in records if keys else ():
+        keys.pop(record.key, None)
+    return [key for key in keys if key is not None]

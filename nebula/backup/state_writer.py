@@ -106,24 +106,34 @@ class StateWriter:
 
     def commit(
         self, group: str, offsets: Mapping[TopicPartition, CommittedOffset | StoredOffset], only_missing: bool
-    ) -> None:
-        """Set the offsets of a group without members. `only_missing`: it keeps those that it has."""
+    ) -> bool:
+        """Set the offsets of a group without members. `only_missing`: it keeps those that it has.
+        Return whether it has kept one that differs."""
+        differs = False
         with self.unless_refused(f"group {group}"):
             known = self._cluster.commits(group) if offsets and only_missing else {}
+            differs = any(tp in known and known[tp].offset != at.offset for tp, at in offsets.items())
             if offsets := {tp: at for tp, at in offsets.items() if tp not in known}:
                 self._cluster.commit(group, offsets)
+        return differs
 
-    def position(self, group: str, positions: Mapping[TopicPartition, ShareProgress], only_missing: bool) -> None:
-        """Set where a share group without members is, and which later jobs are settled or delayed."""
+    def position(self, group: str, positions: Mapping[TopicPartition, ShareProgress], only_missing: bool) -> bool:
+        """Like `commit`, for where a share group is, and which later jobs are settled or delayed."""
+        differs = False
         with self.unless_refused(f"share group {group}"):
             known = self._cluster.share_positions(group) if positions and only_missing else {}
+            differs = any(
+                tp in known and (known[tp].start, known[tp].spans or []) != (at.start, at.spans or [])
+                for tp, at in positions.items()
+            )
             if not (positions := {tp: at for tp, at in positions.items() if tp not in known}):
-                return
+                return differs
             spans = {tp: at.spans for tp, at in positions.items() if at.spans}
             self._cluster.begin_share(group, {tp: at.start for tp, at in positions.items()}, spans)
             if spans and any(at.spans is None for at in self._cluster.share_positions(group).values()):
                 why = "the cluster supports them only from level 5, so they are delivered again"
                 self.missing[f"the finished and delayed jobs of share group {group} ({why})"] = None
+        return differs
 
     # ── the cluster ─────────────────────────────────────────────────────────────────────────────────────────────────
 

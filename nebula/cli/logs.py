@@ -249,7 +249,7 @@ def rescue(
             )
             click.echo(f"skipped: {format_count(count, 'record')} of {state} transactions{more}", err=True)
         for note in work.notes:
-            click.echo(note, err=True)
+            click.echo(printable(note), err=True)
         if not yes:
             partitions = [work.into(tp) for tp, _files in work.partitions]
             held = {
@@ -258,18 +258,17 @@ def rescue(
             }
             show([_row(held, *tp, count) for tp, count in zip(partitions, work.counts, strict=True)], "table")
             for each in work.missing:
-                click.echo(f"will not be rescued: {each}", err=True)
+                click.echo(printable(f"will not be rescued: {each}"), err=True)
             click.echo("nothing was changed; add --yes to publish these records", err=True)
             return
         with progress("publishing", sum(work.counts), "records") as done:
             work.run(cluster, done)
     for note in work.notes:
-        click.echo(note, err=True)
+        click.echo(printable(note), err=True)
     if work.skipped:
         click.echo(f"skipped: {format_count(work.skipped, 'record')} that the cluster had already", err=True)
     click.echo(
-        f"{format_count(work.published, 'record')} of "
-        f"{format_count(len(work.counts), 'partition')} published",
+        f"{format_count(work.published, 'record')} of {format_count(len(work.counts), 'partition')} published",
         err=True,
     )
     if work.missing:
