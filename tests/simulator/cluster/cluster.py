@@ -239,6 +239,8 @@ class SimulatedCluster:
         level = event.get("log_level")
         if any(member.machine.files.dark for member in self.members.values()):
             return  # it cannot say that any more
+        if self._is_collecting and "cannot reuse already awaited coroutine" in str(event.get("log_failure")):
+            return  # the collector closes the coroutines of a killed process, and one's `finally` resumes another
         if "log_failure" in event or level in (LogLevel.error, LogLevel.critical):
             text = str(event.get("log_format"))
             failure = event.get("log_failure")
