@@ -14,19 +14,29 @@ from hypothesis.stateful import initialize, rule
 from longtests.copies.contents import GROUP, SCHEMAS, Contents
 from longtests.copies.machines import CopyMachine, changes
 from longtests.copies.world import LOG, TABLE, Killed, at_call, kill
+from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.rescue import Translation
+from nebula.model import TopicPartition
+from nebula.records.record import build_batch
 from nebula.records.schedules import DELIVERY_ID, schedule_topic
 from tests.cli.running import Ran
 
 LOG_CONFIGS = {
     "usual": {},
+    "no timestamps": {},
     "append time": {"message.timestamp.type": "LogAppendTime"},
     "large records": {"max.message.bytes": "5000000"},
 }
 EXISTING_CONFIGS = {"usual": {}, "compacted": {"cleanup.policy": "compact"}, "small": {"retention.bytes": "1000000000"}}
 LIMITS = {"cleanup.policy": "delete", "retention.bytes": "-1", "max.message.bytes": "1048588"}
 """Defaults that decide which records a topic keeps."""
-OVERRIDES = [[], ["-c", "cleanup.policy=never"], ["-c", "remote.storage.enable=true"], ["-c", "cleanup.policy=delete"]]
+OVERRIDES = [
+    [],
+    ["-c", "cleanup.policy=never"],
+    ["-c", "remote.storage.enable=true"],
+    ["-c", "cleanup.policy=delete"],
+    ["-c", "retention.ms=30d"],
+]
 MAY_REPEAT = "publishes them again"
 
 
@@ -65,6 +75,9 @@ class Rescues(CopyMachine):
             old.client.alter_topic_configs(LOG, LOG_CONFIGS[kind])
         if kind == "large records":
             old.client.publish(LOG, "large", bytes(2_000_000))
+        if kind == "no timestamps":  # Kafka's clients can send them
+            batch = build_batch([(b"undated", b"%d" % when, (), when) for when in (-1, -5000)])
+            ClusterAccess(old.client).put_back(TopicPartition(LOG, 0), bytes(batch))
         self.undecided = old.client.offsets(LOG)[0][1] if has_undecided else None
         """The offset of the record whose transaction is open in the directory."""
         with world.transaction(LOG, is_aborted=False) if has_undecided else nullcontext():
@@ -106,8 +119,13 @@ class Rescues(CopyMachine):
         if drawn and all(self.published.values()) and "compact" in site.contents()[TABLE].configs.values():
             self.apply(drawn)
             self.may_refuse = True
+        before = site.contents()
         ran = self.run_command("--yes", *override, *["--undecided"] * has_undecided)
         copy = site.contents()
+        for topic in before.keys() & copy.keys():
+            for name, value in before[topic].configs.items():
+                is_named = f"{name} from {value}" in ran.err or f"{topic}: an earlier rescue was interrupted" in ran.err
+                self.require(is_named or copy[topic].configs.get(name) == value, "a config has changed", (name, ran))
         if SCHEMAS in copy and "cleanup.policy=delete" in override:
             is_named = "cleanup.policy=compact" in ran.err
             self.require(is_named or "compact" in copy[SCHEMAS].configs.values(), "schemas can expire", ran)

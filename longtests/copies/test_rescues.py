@@ -72,6 +72,15 @@ class RescueTests(test_examples.MachineCase):
         self.assertIn("replace the values of the same keys", ran.err)
         self.assertIn("also those that were changed or removed", ran.err)
 
+    def test_records_without_a_timestamp(self) -> None:
+        """If this failed, one such record would abort every run, after later records were published."""
+        self.begin(Rescues, [], "no timestamps", False, None).rescue()
+
+    def test_a_config_for_an_existing_topic(self) -> None:
+        """If this failed, -c would let retention delete a topic's own records without a warning."""
+        machine = self.begin(Rescues, [], "usual", False, "same")
+        machine.rescue(override=["-c", "retention.ms=30d"])
+
     def older_copy(self, drawn, schedule) -> None:
         machine = OlderCopies()
         self.addCleanup(machine.teardown)

@@ -13,7 +13,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress
 from nebula.backup.rescue import Rescue, Survivor, Translation
-from nebula.client import NebulaClient
 from nebula.client.core.commits import CommittedOffset
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.model import TopicPartition
@@ -41,6 +40,7 @@ class RescueTests(SynchronousTestCase):
             for partition in range(2):
                 client.publish_many("orders", rows, partition=partition)
                 client.delete_records("orders", partition, 4)
+            client.alter_group_configs("middle", {"consumer.session.timeout.ms": "50000"})
             for group, offsets in {"middle": (7, 10), "behind": (1, 99), "unknown": (-1, 5)}.items():
                 ClusterAccess(client).commit(
                     group, dict(zip((FIRST, SECOND), map(CommittedOffset, offsets), strict=True))
@@ -69,7 +69,9 @@ class RescueTests(SynchronousTestCase):
         self.assertIn("orders: an earlier rescue was interrupted", self.rescue(self.data, "--yes").err)
         own = {name: each.value for name, each in self.client.topic_configs("orders").items() if each.source == 1}
         self.assertEqual(own, {"retention.ms": str(2 * MONTH_MS)})
-        self.assertNotIn("interrupted", self.rescue(self.data).err)
+        dry_run = self.rescue(self.data)
+        self.assertNotIn("interrupted", dry_run.err)
+        self.assertRegex(dry_run.out, r"orders +0 +6 +6\n")
         self.assertIn("skipped: 12 records that the cluster had already", self.rescue(self.data, "--yes").err)
         self.assertEqual(self.client.offsets("orders"), {0: (0, 6), 1: (0, 6)})
         self.assertEqual(self.client.group_offsets("middle"), {FIRST: 3, SECOND: 6})
@@ -81,6 +83,7 @@ class RescueTests(SynchronousTestCase):
         self.client.publish_many("orders", [(None, "new")] * 2)
         self.client.reset_group("behind", "orders", 1)
         self.assertIn("orders: retention.ms will soon delete 12 of the records", self.rescue(self.data).err)
+        self.assertRegex(self.rescue(self.data).out, r"orders +0 +6 +0\n")  # its own records do not count
         self.assertIn("unknown", self.unknown_offsets().out)
         ran = self.rescue(self.data, "-c", "retention.ms=-1", "--yes")
         self.assertNotIn("will soon delete", ran.err)
@@ -90,16 +93,17 @@ class RescueTests(SynchronousTestCase):
         self.assertEqual(self.client.group_offsets("behind"), {FIRST: 1, SECOND: 6})
 
     def unknown_offsets(self) -> Ran:
-        """A dry run while the new partition has no leader: its offsets are -1,
-        and that must not read as "0 records"."""
-        with mock.patch.object(NebulaClient, "offsets", return_value={0: (-1, -1)}):
+        """A dry run while the new partition has no leader, which must not read as "0 records"."""
+        with mock.patch.object(ClusterAccess, "available_offsets", return_value={}):
             return self.rescue(self.data)
 
     def test_groups_of_one_partition(self) -> None:
         """If this failed, groups would begin anew in a partition that a second survivor supplies,
         or nobody would hear of lost groups."""
         (directory,) = glob(f"{self.data}/partitions/*-orders-1")
-        self.assertNotIn("some groups", self.rescue(directory, "--yes").err)
+        ran = self.rescue(directory, "--yes")
+        self.assertNotIn("some groups", ran.err)
+        self.assertIn("replace those in the cluster: middle", ran.err)
         self.assertEqual(self.client.group_offsets("unknown"), {SECOND: 1})
         shutil.rmtree(*glob(f"{self.data}/partitions/*-__consumer_offsets-0"))
         self.assertIn("the positions of some groups are not rescued", self.rescue(self.data).err)
@@ -108,7 +112,7 @@ class RescueTests(SynchronousTestCase):
         """If this failed, a partition that is rescued by itself would get default retention,
         with or without the controller's log."""
         (directory,) = glob(f"{self.data}/partitions/*-orders-0")
-        self.rescue(directory, "--to", "a", "--yes")
+        self.assertIn("do not get a position in a: behind, middle", self.rescue(directory, "--to", "a", "--yes").err)
         shutil.rmtree(*glob(f"{self.data}/partitions/00000000-*"))
         self.assertIn("it is created with retention.ms=-1", self.rescue(directory, "--to", "b", "--yes").err)
         found = [

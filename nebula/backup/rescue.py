@@ -258,8 +258,8 @@ class Rescue:
             if tp.topic not in INTERNAL and (not topics or tp.topic in topics)
         ]
         self.partitions.sort(key=lambda each: bool(target_of(each[0].topic)))  # deliveries follow the rescued records
-        self._commits = survivor.commits() if target is None else {}
-        self._shares = survivor.share_positions() if target is None else {}
+        self._commits = survivor.commits()
+        self._shares = survivor.share_positions()
         self.counts: list[int] = []
         """The number of records to publish from each of `partitions`."""
         self.left_out = Counter[str]()
@@ -283,6 +283,12 @@ class Rescue:
         """The partition of the new cluster that gets the records of an old one."""
         return TopicPartition(self._target or tp.topic, tp.partition)
 
+    def present(self, tp: TopicPartition) -> int | None:
+        """How many of an old partition's first records the new cluster has; None if that is unknown."""
+        if tp in self._continued:
+            return self._continued[tp][0]
+        return None if tp in self._refused else 0
+
     # ── the plan ────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def plan(self, cluster: ClusterAccess) -> None:
@@ -304,11 +310,7 @@ class Rescue:
         if self.everything and state is not None:
             defaults |= state.topics.defaults
             self.notes.append(self._summary(state))
-        if self._target is None and not self._survivor.has_all_groups:
-            self.notes.append(
-                "this node lacks some partitions of the internal topics, so the positions of some groups "
-                "are not rescued"
-            )
+        self._note_groups()
         expired = Counter[str]()
         horizons = {name: self._horizon_ms(name, defaults) for name in self._topics}
         spans = self._spans(cluster)
@@ -335,11 +337,6 @@ class Rescue:
             self.counts.append(sum(1 for _ in self._records(tp, files)) if target_of(name) else count)
             if name in self._existing:
                 self._compare_records(cluster, tp, files, spans.get(self.into(tp)), newest_ms)
-        if self.everything and state is not None and (self.skipped or self._interrupted or self._refused):
-            self.notes.append(
-                "users, ACLs, quotas and cluster configs are set as in this directory, also those that were changed or"
-                " removed since an earlier run. To keep them as they are, use --topic"
-            )
         for name, count in (+expired).items():
             self.notes.append(
                 f"{name}: retention.ms will soon delete {count:,} of the records, which keep their timestamps. "
@@ -351,6 +348,22 @@ class Rescue:
     def _created(self) -> set[str]:
         """The topics that get their configs from this rescue."""
         return (self._topics.keys() - self._existing.keys()) | self._interrupted
+
+    def _note_groups(self) -> None:
+        """Name the groups that get no position, and those whose configs a rescue of some topics sets."""
+        state, old = self._survivor.state, [tp for tp, _files in self.partitions]
+        groups = sorted({group for tp in old for found in (self._commits, self._shares) for group in found.get(tp, ())})
+        if self._target is not None:
+            if groups:
+                self.notes.append(f"these groups do not get a position in {self._target}: {join_faults(groups, ', ')}")
+            return
+        if not self._survivor.has_all_groups:
+            self.notes.append(
+                "this node lacks some partitions of the internal topics, so the positions of some groups "
+                "are not rescued"
+            )
+        if state is not None and not self.everything and (named := [g for g in groups if state.group_configs.get(g)]):
+            self.notes.append(f"the configs of these groups replace those in the cluster: {join_faults(named, ', ')}")
 
     def _given(self, name: str) -> dict[str, str]:
         """The configs on the command line that apply to a topic. Schemas and schedules stay compacted."""
@@ -364,7 +377,10 @@ class Rescue:
             if not config_differences(_temporary(name), configs):
                 self._interrupted.add(name)
                 self.notes.append(f"{name}: an earlier rescue was interrupted, and is continued")
-            elif lacking := config_differences(planned.limits | planned.configs, configs | self._given(name)):
+                continue
+            for key, value in config_differences(self._given(name), configs).items():
+                self.notes.append(f"{name}: -c changes {key} from {configs.get(key)} to {value}, for all its records")
+            if lacking := config_differences(planned.limits | planned.configs, configs | self._given(name)):
                 listed = ", ".join(f"{key}={value}" for key, value in sorted(lacking.items()))
                 self.notes.append(f"{name} exists already, and keeps its configs, instead of {listed}")
         if skipped := [name for name in self._topics if self._given(name) != self._configs]:
@@ -460,7 +476,8 @@ class Rescue:
         catalog = _catalog(state)
         return (
             f"also in this directory: configs, groups ({len(groups)}), users ({len(state.access.users.credentials)}),"
-            f" ACLs ({len(catalog.rules or ())}) and quotas ({len(catalog.quotas)})"
+            f" ACLs ({len(catalog.rules or ())}) and quotas ({len(catalog.quotas)}). The configs of the cluster and of"
+            " groups, and the users, ACLs and quotas are set, also those that were changed or removed in the cluster"
         )
 
     def _horizon_ms(self, name: str, defaults: Mapping[str, str]) -> float:
@@ -489,7 +506,8 @@ class Rescue:
         if self.everything and state is not None:
             writer.configs(_catalog(state))
             writer.access(_catalog(state))
-        self._position_groups(writer, translations)
+        if self._target is None:
+            self._position_groups(writer, translations)
         side_by_side(lambda name: writer.open_topic(name, self._topics[name].configs, _temporary(name)), self._created)
 
     def _prepare(self, cluster: ClusterAccess, writer: StateWriter, name: str) -> None:

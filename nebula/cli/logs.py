@@ -203,7 +203,12 @@ def _time(timestamp_ms: int) -> str | None:
     "--undecided", is_flag=True, help="Include the records of transactions that have no end marker in the files."
 )
 @click.option(
-    "-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Override a config of the created topics."
+    "-c",
+    "--config",
+    "configs",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Set a config of the topics, also of existing ones.",
 )
 @click.option("--yes", is_flag=True, help="Publish the records. Without --yes, only show what would be published.")
 @brokers_option
@@ -251,12 +256,8 @@ def rescue(
         for note in work.notes:
             click.echo(printable(note), err=True)
         if not yes:
-            partitions = [work.into(tp) for tp, _files in work.partitions]
-            held = {
-                topic: client.offsets(topic)
-                for topic in {tp.topic for tp in partitions} & set(client.topics(internal=True))
-            }
-            show([_row(held, *tp, count) for tp, count in zip(partitions, work.counts, strict=True)], "table")
+            rows = zip(work.partitions, work.counts, strict=True)
+            show([_row(*work.into(tp), count, work.present(tp)) for (tp, _files), count in rows], "table")
             for each in work.missing:
                 click.echo(printable(f"will not be rescued: {each}"), err=True)
             click.echo("nothing was changed; add --yes to publish these records", err=True)
@@ -275,7 +276,6 @@ def rescue(
         raise BackupFailed(f"everything is rescued, except for {join_faults(list(work.missing))}")
 
 
-def _row(held: dict[str, dict[int, tuple[int, int]]], topic: str, partition: int, count: int) -> dict[str, Any]:
-    first, end = held.get(topic, {}).get(partition, (0, 0))
-    already = end - first if min(first, end) >= 0 else "unknown"
+def _row(topic: str, partition: int, count: int, present: int | None) -> dict[str, Any]:
+    already = "unknown" if present is None else present
     return {"topic": topic, "partition": partition, "records": count, "in_the_cluster_already": already}

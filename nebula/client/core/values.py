@@ -115,7 +115,7 @@ def check_flag(name: str, value: Any) -> bool:
 
 class KeptTime(int):
     """The time of a record that exists, in milliseconds.
-    A copy of the record keeps it, even if it looks like seconds."""
+    A copy of the record keeps it, even if it looks like seconds, or is negative, as Kafka's -1 for no timestamp."""
 
 
 def time_ms(name: str, value: Any) -> int:
@@ -135,7 +135,7 @@ def time_ms(name: str, value: Any) -> int:
             value = int(value)
         except (ValueError, OverflowError):
             raise invalid_argument(name, value, wanted) from None
-    number = check_integer(name, value, 0, LAST_TIME - 1, wanted)
+    number = check_integer(name, value, 1 - LAST_TIME if kept else 0, LAST_TIME - 1, wanted)
     if number in RECENT_SECONDS and not kept:
         raise invalid_argument(name, value, f"{wanted}; {IN_SECONDS}")
     return number
