@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import time
 from contextlib import nullcontext, suppress
 from datetime import timedelta
 from unittest import mock
@@ -15,7 +16,7 @@ from longtests.copies.contents import GROUP, SCHEMAS, Contents
 from longtests.copies.machines import CopyMachine, changes
 from longtests.copies.world import LOG, TABLE, Killed, at_call, kill
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.rescue import Translation
+from nebula.backup.rescue import Rescue, Translation
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from nebula.records.schedules import DELIVERY_ID, schedule_topic
@@ -24,6 +25,7 @@ from tests.cli.running import Ran
 LOG_CONFIGS = {
     "usual": {},
     "no timestamps": {},
+    "identical records": {},
     "append time": {"message.timestamp.type": "LogAppendTime"},
     "large records": {"max.message.bytes": "5000000"},
 }
@@ -75,13 +77,18 @@ class Rescues(CopyMachine):
             old.client.alter_topic_configs(LOG, LOG_CONFIGS[kind])
         if kind == "large records":
             old.client.publish(LOG, "large", bytes(2_000_000))
+        if kind == "identical records":
+            old.client.delete_records(LOG, 0, old.client.offsets(LOG)[0][1])
         if kind == "no timestamps":  # Kafka's clients can send them
             batch = build_batch([(b"undated", b"%d" % when, (), when) for when in (-1, -5000)])
             ClusterAccess(old.client).put_back(TopicPartition(LOG, 0), bytes(batch))
         self.undecided = old.client.offsets(LOG)[0][1] if has_undecided else None
         """The offset of the record whose transaction is open in the directory."""
         with world.transaction(LOG, is_aborted=False) if has_undecided else nullcontext():
-            world.write(LOG)
+            if kind == "identical records":
+                old.client.publish_many(LOG, [("same", "same", (), int(time.time() * 1000))] * 6)
+            else:
+                world.write(LOG)
             # On the node's event loop, so that the copy is what a crash would leave.
             old.broker._call(lambda: shutil.copytree(old.folder, world.folder / "saved"))
         self.source = old.contents()
@@ -163,6 +170,15 @@ class Rescues(CopyMachine):
             self.published[TABLE] = self.published[TABLE] or list(_rows(copy, TABLE).values())
             wanted = list(_rows(self.source, LOG).values())
             self.require(_is_subsequence(self.published[LOG], wanted), "repeated records", ran)
+
+    @rule()
+    def rescue_twice_at_once(self) -> None:
+        """A second run publishes between the first one's comparison and its first record, which must not succeed."""
+        site, command = self.world.live, ("log", "rescue", self.directory, "--yes", "-t", LOG, "--to", "twice")
+        with at_call(Rescue, "_publish", 0, lambda: site.run(*command)):
+            ran = site.run(*command)
+        self.require(ran.code == 1 and "are repeated" in ran.err, "repeated records are not named", ran)
+        site.client.delete_topic("twice")
 
     @rule()
     def raise_the_size_limit(self) -> None:

@@ -81,6 +81,23 @@ class RescueTests(test_examples.MachineCase):
         machine = self.begin(Rescues, [], "usual", False, "same")
         machine.rescue(override=["-c", "retention.ms=30d"])
 
+    def test_two_runs_at_once(self) -> None:
+        """If this failed, both would publish every record, and exit with status 0."""
+        self.begin(Rescues, [], "usual", False, None).rescue_twice_at_once()
+
+    def test_identical_records_after_a_trim(self) -> None:
+        """If this failed, a rerun would take the last of them for the first, and repeat the others."""
+        machine = self.begin(Rescues, [], "identical records", False, None)
+        machine.rescue()
+        self.world.live.client.delete_records(LOG, 0, 3)
+        self.assertEqual(machine.run_command("--yes").code, 1)
+
+    def test_compaction_of_a_topic_that_had_none(self) -> None:
+        """If this failed, -c would let compaction delete rescued records without a warning."""
+        ran = self.begin(Rescues, [], "usual", False, None).run_command("-c", "cleanup.policy=compact")
+        self.assertIn(f"{LOG}: compaction will delete", ran.err)
+        self.assertNotIn(f"{TABLE}: compaction", ran.err)
+
     def older_copy(self, drawn, schedule) -> None:
         machine = OlderCopies()
         self.addCleanup(machine.teardown)

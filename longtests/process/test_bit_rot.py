@@ -137,7 +137,8 @@ class BitRotTests(SynchronousTestCase):
         eventually("all on all disks", lambda: {self.last_batch(name)[1].end.offset for name in names} == {130})
         for name in names:
             self.flip(sorted(glob(f"{self.directory(name)}/*.log"))[1])
-        consumer = Consumer({"bootstrap.servers": self.cluster.bootstrap, "group.id": "g", "log_level": 0})
+        settings = {"bootstrap.servers": self.cluster.bootstrap, "group.id": "g", "log_level": 0}
+        consumer = Consumer({**settings, "enable.auto.commit": False})
         self.addCleanup(consumer.close)
         consumer.assign([TopicPartition("t", 0, 0)])
 

@@ -22,7 +22,7 @@ from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import join_faults
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.cluster_defaults import values_to_keep
-from nebula.backup.rescue_target import TargetComparison, compare, surplus_keys
+from nebula.backup.rescue_target import TargetComparison, compare, count_repeated, surplus_keys
 from nebula.backup.state_writer import StateWriter
 from nebula.broker.disk.offline import (
     CONTROLLER,
@@ -273,8 +273,8 @@ class Rescue:
         """The topics, by their names in the new cluster."""
         self._existing: dict[str, dict[str, str]] = {}
         """The configs in force of those topics that the new cluster has already."""
-        self._continued: dict[TopicPartition, tuple[int, Translation]] = {}
-        """For the old partitions whose new ones exist: how many of their records are there, and where."""
+        self._continued: dict[TopicPartition, tuple[int, Translation, Offset]] = {}
+        """For the old partitions whose new ones exist: how many of their records are there, where, and the end."""
         self._refused: set[TopicPartition] = set()
         self._interrupted: set[str] = set()
         """Existing topics that an earlier rescue has created, and has left with their temporary configs."""
@@ -415,7 +415,7 @@ class Rescue:
         else:
             stored, translation = cluster.committed_records(new, *span), self._translation(tp, span[0])
             found = compare(new, admission, span, stored, self._records(tp, files), newest_ms, translation.published)
-            self._continued[tp] = found.present, translation
+            self._continued[tp] = found.present, translation, span[1]
             if is_compacted and not found.refusal:
                 stored = cluster.committed_records(new, *span)
                 self._name_surplus(new, surplus_keys(stored, self._records(tp, files)))
@@ -469,6 +469,9 @@ class Rescue:
                 f"{name}: this node has no replica of partition {numbers}; rescue another node's directory for it"
             )
         limits = {key: effective_config(known.configs, key) for key in INHERITED} if known is not None else {}
+        before, after = (each.get("cleanup.policy", "") for each in (own | limits, self._configs))
+        if "compact" in after and "compact" not in before:
+            self.notes.append(f"{name}: compaction will delete records without a key, and all but the last of each key")
         return PlannedTopic(count, own | self._given(self._target or name), limits)
 
     def _summary(self, state: ClusterState) -> str:
@@ -564,8 +567,8 @@ class Rescue:
         self, cluster: ClusterAccess, tp: TopicPartition, files: PartitionFiles, progress: Callable[[int], object]
     ) -> Translation:
         """Publish a partition's records in order, after those that an earlier rescue has published."""
-        present, translation = self._continued.get(tp) or (0, self._translation(tp, 0))
-        topic, partition = self.into(tp)
+        present, translation, end = self._continued.get(tp) or (0, self._translation(tp, 0), 0)
+        topic, partition = new = self.into(tp)
 
         def send(record: Record) -> Any:
             timestamp = KeptTime(record.timestamp)
@@ -576,11 +579,19 @@ class Rescue:
         records = islice(self._records(tp, files), present, None)
         if present:
             progress(present)
+        count, last = 0, end - 1
         while sent := [(record.offset, send(record)) for record in islice(records, MAX_RECORDS_IN_FLIGHT)]:
             for old, future in sent:
-                translation.published(old, future.result()["offset"])
-            self.published += len(sent)
+                last = future.result()["offset"]
+                translation.published(old, last)
+            count += len(sent)
             progress(len(sent))
+        self.published += count
+        if last >= end + count:  # something else was written since the comparison, possibly by another rescue
+            stored = cluster.committed_records(new, end, cluster.offsets([new])[new][1])
+            if repeated := count_repeated(stored, islice(self._records(tp, files), present, None)):
+                why = f"{repeated:,} records are repeated, because another rescue ran at the same time"
+                self.missing[f"{new} ({why}; for an exact copy, use --topic {tp.topic} --to NEW_TOPIC)"] = None
         return translation
 
     def _position_groups(self, writer: StateWriter, translations: Mapping[TopicPartition, Translation]) -> None:

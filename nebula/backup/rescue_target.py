@@ -7,6 +7,7 @@ records of an earlier one, and only if the partition will accept all the others.
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from typing import NamedTuple
@@ -33,7 +34,7 @@ def _delivery_id(record: Record) -> bytes | None:
 
 
 def _content(record: Record) -> int:
-    """A hash of everything but the offset. A collision can only cause a refusal.
+    """A hash of everything but the offset. A collision can only cause a false alarm.
 
     Two clusters deliver the same schedule with different timestamps, so only the ID of a delivery counts.
     """
@@ -62,6 +63,8 @@ def compare(
         if record[1:] == pending[1:]:
             on_present(pending.offset, record.offset)
             pending, present, after_present, later = next(records, None), present + 1, record.offset + 1, 0
+            if span[0] > 0:  # of identical records, the first may have been deleted
+                others.add(_content(record))
         else:
             later += 1
             if record.timestamp <= newest_ms or _delivery_id(record):
@@ -108,3 +111,12 @@ def surplus_keys(stored: Iterable[Record], records: Iterable[Record]) -> list[by
     for record in records if keys else ():
         keys.pop(record.key, None)
     return [key for key in keys if key is not None]
+
+
+def count_repeated(stored: Iterable[Record], records: Iterable[Record]) -> int:
+    """How many of the `stored` records are further copies of the `records` that were published."""
+    left = Counter(map(_content, records))
+    for content in map(_content, stored):
+        if content in left:
+            left[content] -= 1
+    return -sum(count for count in left.values() if count < 0)
