@@ -83,7 +83,7 @@ class RescueTests(test_examples.MachineCase):
 
     def test_two_runs_at_once(self) -> None:
         """If this failed, both would publish every record, and exit with status 0."""
-        self.begin(Rescues, [], "usual", False, None).rescue_twice_at_once()
+        self.begin(Rescues, [], "append time", False, None).rescue_twice_at_once()
 
     def test_identical_records_after_a_trim(self) -> None:
         """If this failed, a rerun would take the last of them for the first, and repeat the others."""

@@ -137,8 +137,7 @@ class BitRotTests(SynchronousTestCase):
         eventually("all on all disks", lambda: {self.last_batch(name)[1].end.offset for name in names} == {130})
         for name in names:
             self.flip(sorted(glob(f"{self.directory(name)}/*.log"))[1])
-        settings = {"bootstrap.servers": self.cluster.bootstrap, "group.id": "g", "log_level": 0}
-        consumer = Consumer({**settings, "enable.auto.commit": False})
+        consumer = Consumer({"bootstrap.servers": self.cluster.bootstrap, "group.id": "g", "log_level": 0})
         self.addCleanup(consumer.close)
         consumer.assign([TopicPartition("t", 0, 0)])
 
@@ -151,8 +150,9 @@ class BitRotTests(SynchronousTestCase):
         data, brokers = self.cluster.data_dir("n1"), self.cluster.bootstrap
         command = ["log", "rescue", data, "-t", "t", "--to", "rescued", "--yes", "-b", brokers]
         done = subprocess.run([sys.executable, "-c", SCRIPT, *command], capture_output=True, text=True, timeout=90)
-        # The node runs, so its journal is empty only just after a checkpoint.
-        warning, result = (line for line in done.stderr.splitlines() if "journal is not empty" not in line)
+        # The node runs, so its journal is empty only just after a checkpoint. The consumers may have committed.
+        optional = ("journal is not empty", "do not get a position")
+        warning, result = (line for line in done.stderr.splitlines() if not any(each in line for each in optional))
         self.assertIn("t-0: this replica is corrupt or incomplete", warning)
         self.assertRegex(result, "^[0-9]+ records of 3 partitions published")
         found = self.read("rescued", int(result.split()[0]))

@@ -579,17 +579,21 @@ class Rescue:
         records = islice(self._records(tp, files), present, None)
         if present:
             progress(present)
-        count, last = 0, end - 1
+        gaps: list[tuple[Offset, Offset]] = []  # written by others since the comparison, possibly by another rescue
         while sent := [(record.offset, send(record)) for record in islice(records, MAX_RECORDS_IN_FLIGHT)]:
             for old, future in sent:
-                last = future.result()["offset"]
-                translation.published(old, last)
-            count += len(sent)
+                offset = future.result()["offset"]
+                translation.published(old, offset)
+                if offset > end:
+                    gaps.append((end, offset))
+                end = offset + 1
+            self.published += len(sent)
             progress(len(sent))
-        self.published += count
-        if last >= end + count:  # something else was written since the comparison, possibly by another rescue
-            stored = cluster.committed_records(new, end, cluster.offsets([new])[new][1])
-            if repeated := count_repeated(stored, islice(self._records(tp, files), present, None)):
+        if gaps:
+            first, stable = cluster.offsets([new])[new]
+            spans = ((max(start, first), min(stop, stable)) for start, stop in gaps)
+            others = (record for span in spans for record in cluster.committed_records(new, *span))
+            if repeated := count_repeated(others, islice(self._records(tp, files), present, None)):
                 why = f"{repeated:,} records are repeated, because another rescue ran at the same time"
                 self.missing[f"{new} ({why}; for an exact copy, use --topic {tp.topic} --to NEW_TOPIC)"] = None
         return translation

@@ -7,7 +7,6 @@ records of an earlier one, and only if the partition will accept all the others.
 from __future__ import annotations
 
 import time
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from typing import NamedTuple
@@ -113,10 +112,7 @@ def surplus_keys(stored: Iterable[Record], records: Iterable[Record]) -> list[by
     return [key for key in keys if key is not None]
 
 
-def count_repeated(stored: Iterable[Record], records: Iterable[Record]) -> int:
-    """How many of the `stored` records are further copies of the `records` that were published."""
-    left = Counter(map(_content, records))
-    for content in map(_content, stored):
-        if content in left:
-            left[content] -= 1
-    return -sum(count for count in left.values() if count < 0)
+def count_repeated(others: Iterable[Record], records: Iterable[Record]) -> int:
+    """How many of the records of `others`, which this rescue has not published, are copies of its `records`."""
+    contents = set(map(_content, records))
+    return sum(_content(record) in contents for record in others)
