@@ -102,7 +102,7 @@ class Rescues(CopyMachine):
         self.may_refuse = bool(existing) or has_undecided
         """False while nothing can keep a run from publishing every record."""
         self.published: dict[str, list[tuple]] = {LOG: [], TABLE: []}
-        """What all runs have published, also if it was deleted since."""
+        """By topic, the records that all runs have published, including those that were deleted since."""
 
     def run_command(self, *options: str) -> Ran:
         """Run the command. Whatever its status, it may only continue the sequence of the source's records."""

@@ -22,7 +22,7 @@ from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import join_faults
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.cluster_defaults import values_to_keep
-from nebula.backup.rescue_target import TargetComparison, compare, count_repeated, surplus_keys
+from nebula.backup.rescue_target import TargetComparison, compare_target, count_repeated, surplus_keys
 from nebula.backup.state_writer import StateWriter
 from nebula.broker.disk.offline import (
     CONTROLLER,
@@ -264,9 +264,8 @@ class Rescue:
         """The number of records to publish from each of `partitions`."""
         self.left_out = Counter[str]()
         """The number of other records, by the state of their transactions."""
-        self.skipped = 0
-        """The number of records that the cluster had already."""
         self.published = 0
+        """The number of records that this run has published."""
         self.notes: list[str] = []
         self.missing: dict[str, None] = {}
         self._topics: dict[str, PlannedTopic] = {}
@@ -276,12 +275,18 @@ class Rescue:
         self._continued: dict[TopicPartition, tuple[int, Translation, Offset]] = {}
         """For the old partitions whose new ones exist: how many of their records are there, where, and the end."""
         self._refused: set[TopicPartition] = set()
+        """The old partitions whose records are not published."""
         self._interrupted: set[str] = set()
         """Existing topics that an earlier rescue has created, and has left with their temporary configs."""
 
     def into(self, tp: TopicPartition) -> TopicPartition:
         """The partition of the new cluster that gets the records of an old one."""
         return TopicPartition(self._target or tp.topic, tp.partition)
+
+    @property
+    def skipped(self) -> int:
+        """The number of records that the cluster had already."""
+        return sum(present for present, _translation, _end in self._continued.values())
 
     def present(self, tp: TopicPartition) -> int | None:
         """How many of an old partition's first records the new cluster has; None if that is unknown."""
@@ -414,12 +419,12 @@ class Rescue:
             found = TargetComparison(0, "it has no leader, or an open transaction hides its last records; rerun later")
         else:
             stored, translation = cluster.committed_records(new, *span), self._translation(tp, span[0])
-            found = compare(new, admission, span, stored, self._records(tp, files), newest_ms, translation.published)
+            records = self._records(tp, files)
+            found = compare_target(new, admission, span, stored, records, newest_ms, translation.published)
             self._continued[tp] = found.present, translation, span[1]
             if is_compacted and not found.refusal:
                 stored = cluster.committed_records(new, *span)
                 self._name_surplus(new, surplus_keys(stored, self._records(tp, files)))
-        self.skipped += found.present
         if found.refusal:
             self._refused.add(tp)
             self.missing[f"the records of {new} ({found.refusal})"] = None

@@ -40,7 +40,7 @@ def _content(record: Record) -> int:
     return hash(_delivery_id(record) or record[1:])
 
 
-def compare(
+def compare_target(
     tp: TopicPartition,
     admission: Admission,
     span: tuple[Offset, Offset],
