@@ -70,6 +70,18 @@ class FastPathTests(SynchronousTestCase):
                 pool.submit(lambda: replica.producers).result()
             self.assertEqual(replica.end.offset, 11)
 
+    def test_frames_that_are_reported_after_their_checkpoint(self) -> None:
+        """If this failed, a log would not be compacted until its node gets another write."""
+        with self.steady() as (scene, topic, leader, _followers):
+            replica, journal = scene.replica(leader.name, topic), leader.node.drain.journal
+            self.publish_on_the_fast_path(scene, topic, leader)
+            scene.wait("the replica is stale", lambda: replica.take_progress, 1.0)
+            leader.machine.process.later(0.0, journal.checkpoint)
+            scene.wait("the journal is empty", lambda: not journal.ring.used, 1.0)
+            self.assertEqual(replica.end.offset, 11)
+            self.assertTrue(journal.live_segments(replica.group))
+            scene.wait("the segment may be compacted", lambda: replica.log.chain.replayed_from == replica.end, 5.0)
+
     def submit(self, scene: Scene, topic: OperatedTopic, leader: Member, then=lambda _replica: None) -> list:
         """Let Python accept a batch of each partition in one event. Returns the list that gets the outcomes."""
         outcomes = []

@@ -359,6 +359,7 @@ class NodeJournal:
         self._grow()
         self.checkpoint_if_half_full()
         if not self.ring.used:
+            self._unsynced.groups.clear()  # a foreign writer has reported frames after their checkpoint
             self._unsynced.close()
             return
         settings = self._settings
