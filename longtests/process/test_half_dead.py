@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 from typing import Any
 
@@ -62,6 +63,19 @@ class HalfDeadTests(ThreeNodes):
             looked = eventually(reason, lambda reason=reason: reason in (ran := self.nebula("doctor")).out and ran)
             self.assertEqual(looked.code, 10)
             self.assertIn("Do: start the missing nodes", looked.out)
+
+    def test_doctor_advises_a_rescue_after_the_only_survivor_has_restarted(self) -> None:
+        """If this failed, `doctor` would advise starting nodes that run, or a rescue while a quorum of disks exists."""
+        for name in self.cluster.names:
+            self.cluster.kill(name, signal.SIGKILL)
+        self.cluster.spawn("n1")
+        for name, advice in (("n2", "Do: start the missing nodes"), ("n3", "with `nebula log rescue`")):
+            shutil.rmtree(self.cluster.data_dir(name))
+            self.cluster.spawn(name)
+            reason = f"{name} (its disk is new"
+            looked = eventually(reason, lambda reason=reason: reason in (ran := self.nebula("doctor")).out and ran)
+            self.assertEqual(looked.code, 10)
+            self.assertIn(advice, looked.out)
 
     def test_the_first_doctor_reports_the_syncs(self) -> None:
         """If this failed, a slow disk would pass the check of a `doctor` that is the first to ask."""

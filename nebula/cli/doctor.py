@@ -38,7 +38,14 @@ from nebula.errors.client import (
     TimedOut,
     Unreachable,
 )
-from nebula.errors.words import NEXT_UPGRADE_STEP, format_duration, join_names, upgrade_in_progress
+from nebula.errors.words import (
+    NEXT_UPGRADE_STEP,
+    NO_QUORUM_LEFT,
+    RESCUE_RECORDS,
+    format_duration,
+    join_names,
+    upgrade_in_progress,
+)
 
 SLOW_MS = 500.0
 """A node whose loop stood still for longer is marked."""
@@ -87,7 +94,9 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
         reasons = [text for error in together(contact_error, brokers) if (text := _waits_for_quorum(error))]
         if not reasons:
             raise
-        findings, has_verdict = [Finding("bad", "cluster", None, " ".join(reasons), WITHOUT_QUORUM)], True
+        reason = " ".join(reasons)
+        advice = RESCUE_RECORDS if NO_QUORUM_LEFT in reason else WITHOUT_QUORUM
+        findings, has_verdict = [Finding("bad", "cluster", None, reason, advice)], True
     if output == "json":
         click.echo(json.dumps([_json_row(finding) for finding in findings], indent=2 if sys.stdout.isatty() else None))
     elif verbose or not has_verdict:

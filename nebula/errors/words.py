@@ -29,6 +29,11 @@ MAKE_DISK_SPACE = (
     "A shorter retention also frees space, but deletes records. For a tiered topic, shorten only local.retention.*."
 )
 ABORT_TRANSACTION = "Find it with `nebula txn list`. `nebula txn abort` ends it, and discards its records."
+NO_QUORUM_LEFT = "so no quorum is left"
+RESCUE_RECORDS = (
+    "Put an old disk back if you have one. Otherwise copy the surviving records with `nebula log rescue`: "
+    "see docs/recovery.md."
+)
 
 
 def lost_advice(name: str, new_disks: Sequence[str], empty: bool, more: int = 0) -> tuple[str, str]:
@@ -42,12 +47,8 @@ def lost_advice(name: str, new_disks: Sequence[str], empty: bool, more: int = 0)
             "Otherwise give up its records for good, and let the partition continue empty: "
             f"nebula topic recreate {name} --yes",
         )
-    return (
-        f"{'The controller' if name == 'controller' else name} cannot elect a leader: "
-        f"{disks}, so no quorum is left.{others}",
-        "Put an old disk back if you have one. Otherwise copy the surviving records with `nebula log rescue`: "
-        "see docs/recovery.md.",
-    )
+    group = "The controller" if name == "controller" else name
+    return f"{group} cannot elect a leader: {disks}, {NO_QUORUM_LEFT}.{others}", RESCUE_RECORDS
 
 
 def format_duration(seconds: float) -> str:

@@ -23,7 +23,7 @@ from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.errors.words import format_count
+from nebula.errors.words import NO_QUORUM_LEFT, format_count
 from nebula.model import GroupID, NebulaError, NodeName, Offset, Voter
 
 GRACE_S = 1.0
@@ -176,6 +176,8 @@ class Health:
             return ""
         absent = self._absent(controller)
         text = f"no leader: {controller.name}; voters missing: {_voters(absent)}" if absent else ""
+        if text and 2 * list(absent.values()).count(LOST_DISK) >= len(controller.members.voters):
+            return f"{text}, {NO_QUORUM_LEFT}"
         if text and controller.raft.former_end_unknown:
             text += (
                 f"; the vote of {self._cluster.me.node} makes no majority, because its files were corrupt (NEB-1303)"
