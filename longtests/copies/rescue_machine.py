@@ -12,7 +12,7 @@ from unittest import mock
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
-from longtests.copies.contents import GROUP, SCHEMAS, Contents
+from longtests.copies.contents import GROUP, SCHEMAS, Contents, schemas_of
 from longtests.copies.machines import CopyMachine, changes
 from longtests.copies.world import LOG, TABLE, Killed, at_call, kill
 from nebula.backup.cluster_access import ClusterAccess
@@ -29,7 +29,12 @@ LOG_CONFIGS = {
     "append time": {"message.timestamp.type": "LogAppendTime"},
     "large records": {"max.message.bytes": "5000000"},
 }
-EXISTING_CONFIGS = {"usual": {}, "compacted": {"cleanup.policy": "compact"}, "small": {"retention.bytes": "1000000000"}}
+EXISTING_CONFIGS = {
+    "usual": {},
+    "grown": {},
+    "compacted": {"cleanup.policy": "compact"},
+    "small": {"retention.bytes": "1000000000"},
+}
 LIMITS = {"cleanup.policy": "delete", "retention.bytes": "-1", "max.message.bytes": "1048588"}
 """Defaults that decide which records a topic keeps."""
 OVERRIDES = [
@@ -92,13 +97,14 @@ class Rescues(CopyMachine):
             # On the node's event loop, so that the copy is what a crash would leave.
             old.broker._call(lambda: shutil.copytree(old.folder, world.folder / "saved"))
         self.source = old.contents()
+        world.register()  # the survivor lags, so the directory lacks this schema
         self.directory = str(next((world.folder / "saved").rglob("identity.json")).parent)
         world.stop(old)
         world.live = world.start(world.new_site())
         if existing:
-            world.live.client.create_topic(
-                LOG, 1, 1, self.source[LOG].configs if existing == "same" else EXISTING_CONFIGS[existing]
-            )
+            configs = self.source[LOG].configs if existing == "same" else EXISTING_CONFIGS[existing]
+            world.live.client.create_topic(LOG, 2 if existing == "grown" else 1, 1, configs)
+        self.is_rescued = False
         self.may_refuse = bool(existing) or has_undecided
         """False while nothing can keep a run from publishing every record."""
         self.published: dict[str, list[tuple]] = {LOG: [], TABLE: []}
@@ -111,6 +117,7 @@ class Rescues(CopyMachine):
         with suppress(Killed):
             ran = site.run("log", "rescue", self.directory, *options)
         after = site.contents()
+        self.require(schemas_of(before).items() <= schemas_of(after).items(), "a schema has changed", ran)
         for topic, published in self.published.items():
             old, wanted = _rows(before, topic), list(_rows(self.source, topic).values())
             if not any(row in wanted for row in old.values()) and (MAY_REPEAT in ran.err or ran.err == "killed"):
@@ -139,7 +146,11 @@ class Rescues(CopyMachine):
         if ran.code:
             self.require(override or (self.may_refuse and re.search(r"except for .*-0", ran.err)), "rescue failed", ran)
             return
+        self.is_rescued = True
+        self.require(schemas_of(self.source).items() <= schemas_of(copy).items(), "other schemas", ran)
         for topic, published in self.published.items():
+            counts = len(copy[topic].starts), len(self.source[topic].starts)
+            self.require(counts[0] == counts[1] or f"{topic} has {counts[0]} part" in ran.err, "other partitions", ran)
             left_out = self.undecided if topic == LOG and not has_undecided else None
             wanted = [row for offset, row in _rows(self.source, topic).items() if offset != left_out]
             self.require(_is_subsequence(wanted, published), "records are missing", (topic, ran))
@@ -148,6 +159,15 @@ class Rescues(CopyMachine):
                 self.require(
                     is_named or (LIMITS | copy[topic].configs).get(name) == value, "other configs", (topic, name, ran)
                 )
+
+    @rule()
+    def register(self) -> None:
+        """Producers register their schemas. Before a rescue, nothing keeps them from getting the source's IDs."""
+        self.world.register()
+        if not self.is_rescued:
+            self.world.reused_ids.clear()
+            self.may_refuse = True
+        self.apply([])
 
     @rule(killed_at=st.integers(0, 12))
     def interrupt(self, killed_at) -> None:
@@ -194,6 +214,7 @@ class OlderCopies(CopyMachine):
     drawn = changes(
         *((name, TABLE) for name in ("update", "delete_keys")),
         *((name, LOG) for name in ("write", "transact", "commit")),
+        ("register",),
         ("compact",),
         ("expire_tombstones",),
     )
@@ -202,7 +223,7 @@ class OlderCopies(CopyMachine):
     def restore_and_rescue(self, drawn, schedule) -> None:
         world = self.world
         old = world.live = world.start(world.new_site())
-        self.apply([("create", LOG), ("create", TABLE), ("commit", LOG)])
+        self.apply([("create", LOG), ("create", TABLE), ("register",), ("commit", LOG)])
         for topic in (LOG, TABLE):  # the clocks of the clusters advance, and that of the command does not
             old.client.alter_topic_configs(topic, {"message.timestamp.after.max.ms": 1 << 40})
         old.client.publish(LOG, "k", "later", at=timedelta(days=30), schedule_id="reminder")
@@ -226,6 +247,7 @@ class OlderCopies(CopyMachine):
             self.require("-0 (it has some of them" in ran.err, "rescue failed", ran)
             return
         self.require(list(_rows(source, LOG).values()) == list(_rows(copy, LOG).values()), "other records", ran)
+        self.require(schemas_of(source) == schemas_of(copy), "other schemas", ran)
         for topic in (TABLE, schedule_topic(LOG)):
             wrong = [
                 key for (_number, key), _value in source[topic].last_values.items() ^ copy[topic].last_values.items()

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import json
+
 from longtests.copies import test_examples
 from longtests.copies.contents import SCHEMAS
 from longtests.copies.machines import run_examples
 from longtests.copies.rescue_machine import MAY_REPEAT, OlderCopies, Rescues
 from longtests.copies.world import LOG, TABLE
+from nebula.backup.schema_ids import reserve_schema_ids
+from nebula.records.schedules import schedule_topic
+from nebula.schemas.store import LAST_ID
+from tests.backup.test_state import registry
 
 
 class RescueTests(test_examples.MachineCase):
@@ -98,6 +104,42 @@ class RescueTests(test_examples.MachineCase):
         self.assertIn(f"{LOG}: compaction will delete", ran.err)
         self.assertNotIn(f"{TABLE}: compaction", ran.err)
 
+    def test_a_registry_with_other_schemas(self) -> None:
+        """If this failed, one ID would name two schemas, and records would be decoded with the wrong one."""
+        machine = self.begin(Rescues, [], "usual", False, None)
+        machine.register()
+        machine.rescue()
+        self.assertRegex(machine.run_command().err, rf"will not be rescued: the records of {SCHEMAS}-0 .*: ID 1\b")
+
+    def test_a_registry_with_another_id_for_the_same_version(self) -> None:
+        """If this failed, the rescued version would replace the cluster's, whose records could then not be decoded."""
+        machine = self.begin(Rescues, [], "usual", False, None)
+        subject = json.loads(next(iter(machine.source[SCHEMAS].last_values.values())))["subject"]
+        reserve_schema_ids(self.world.live.client)
+        number = registry(self.world.live.broker, f"/subjects/{subject}/versions", {"schema": '"int"'})["id"]
+        ran = machine.run_command("--yes")
+        self.assertEqual(ran.code, 1)
+        self.assertIn(f": ID {number}.", ran.err)
+
+    def test_schemas_that_the_survivor_lacks(self) -> None:
+        """If this failed, their IDs would be given out again, or a rerun would complain of the reserved ones."""
+        machine = self.begin(Rescues, [], "usual", False, None)
+        machine.rescue()
+        machine.register()
+        ran = machine.run_command("--yes")
+        self.assertEqual(ran.code, 0)
+        self.assertNotIn(LAST_ID, ran.err)
+
+    def test_a_topic_with_more_partitions(self) -> None:
+        """If this failed, the later records of a key would go to another partition without a warning."""
+        self.begin(Rescues, [], "usual", False, "grown").rescue()
+
+    def test_one_topic_without_its_schemas_and_schedules(self) -> None:
+        """If this failed, -t would leave them out without a warning."""
+        ran = self.begin(Rescues, [("schedule",)], "usual", False, None).run_command("-t", LOG)
+        for name in (SCHEMAS, schedule_topic(LOG)):
+            self.assertIn(f"not rescued without -t {name}", ran.err)
+
     def older_copy(self, drawn, schedule) -> None:
         machine = OlderCopies()
         self.addCleanup(machine.teardown)
@@ -106,6 +148,10 @@ class RescueTests(test_examples.MachineCase):
     def test_an_older_copy_with_a_deleted_key(self) -> None:
         """If this failed, a key whose tombstone has expired would keep its value without a warning."""
         self.older_copy([("delete_keys", TABLE), ("expire_tombstones",)], "pending")
+
+    def test_an_older_copy_with_fewer_schemas(self) -> None:
+        """If this failed, the IDs that a restore has reserved would keep the newer schemas out."""
+        self.older_copy([("register",)], "pending")
 
     def test_an_older_copy_with_a_position(self) -> None:
         """If this failed, a group would consume records again without a warning."""

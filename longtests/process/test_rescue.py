@@ -12,7 +12,8 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress
-from nebula.backup.rescue import Rescue, Survivor, Translation
+from nebula.backup.rescue import Rescue, Translation
+from nebula.backup.survivor import Survivor
 from nebula.client.core.commits import CommittedOffset
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.model import TopicPartition

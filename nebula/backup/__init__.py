@@ -28,6 +28,6 @@ Committed offsets are read before the partitions' end offsets, and none is resto
 - `restored_mirrors`: creates the mirrors again.
 - `schema_ids`: keeps a restored registry from giving out an ID again.
 - `rescue`: does the same from the files of a surviving node, without a backup.
-  `rescue_target`: whether it can publish to a partition that exists already.
+  `survivor`: reads those files. `rescue_target`: whether it can publish to a partition that exists already.
 - `checking`: verifies a backup.
 """

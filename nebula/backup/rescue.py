@@ -7,48 +7,40 @@ translated. No file is changed.
 
 from __future__ import annotations
 
-import os
-import re
 import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import suppress
-from glob import escape, glob
 from itertools import islice
 from typing import Any, NamedTuple
 
-from nebula.backup.catalog import BackupFailed, Catalog
+from nebula.backup.catalog import BackupFailed
 from nebula.backup.checking import join_faults
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.cluster_defaults import values_to_keep
-from nebula.backup.rescue_target import TargetComparison, compare_target, count_repeated, surplus_keys
+from nebula.backup.rescue_target import TargetComparison, compare_target, count_repeated, schema_conflict, surplus_keys
+from nebula.backup.restore_notes import omitted_schemas
+from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
+from nebula.backup.survivor import Survivor, catalog_of
 from nebula.broker.disk.offline import (
-    CONTROLLER,
     UNDECIDED,
-    NotALog,
     PartitionFiles,
     classified_batches,
     classified_records,
-    find_partitions,
 )
-from nebula.client.core.acls import KINDS, OPERATIONS, Acl
-from nebula.client.core.groups import GROUP_TOPICS
 from nebula.client.core.values import KeptTime
-from nebula.cluster.access.acls import Pattern, Rule
 from nebula.cluster.admission import Admission
 from nebula.cluster.config_edits import INHERITED, topic_defaults
 from nebula.cluster.configs import DEFINITIONS, BadConfig, effective_config, validate_configs
 from nebula.cluster.equality import config_differences, missing_partitions, without_closing_configs
-from nebula.cluster.groups import records as group_records
-from nebula.cluster.shares import records as share_records
 from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL
-from nebula.model import DecodeError, InvalidBatch, Offset, TopicPartition
+from nebula.errors.words import format_count
+from nebula.model import Offset, TopicPartition
 from nebula.records.record import Record
 from nebula.records.schedule_history import ScheduleHistory, TargetCopy
-from nebula.records.schedules import DELIVERY_ID, target_of
+from nebula.records.schedules import DELIVERY_ID, schedule_topic, target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
 
 MAX_RECORDS_IN_FLIGHT = 5000
@@ -71,112 +63,6 @@ WHILE_PUBLISHED = {
 it accepts each of them with its timestamp, and deletes none."""
 VALIDATION = ("confluent.key.schema.validation", "confluent.value.schema.validation")
 """Configs that are set only afterwards: a record may be older than they are."""
-
-
-def _topic_partition(files: PartitionFiles) -> TopicPartition | None:
-    """The partition of a directory; None for the controller's."""
-    match = re.fullmatch(r"\d+-(.+)-(\d+)", files.name)
-    return None if match is None else TopicPartition(match[1], int(match[2]))
-
-
-class Survivor:
-    """A node's data directory, or one partition's directory in it."""
-
-    def __init__(self, directory: str) -> None:
-        """:raises NotALog: it is neither."""
-        found = find_partitions(directory)
-        self.whole = found[0].directory != os.path.abspath(directory)
-        """False for one partition's directory."""
-        self.partitions = [(tp, files) for files in found if (tp := _topic_partition(files)) is not None]
-        self.state: ClusterState | None = None
-        """The cluster's state as far as this node had it; None if it cannot be read."""
-        root = escape(os.path.dirname(found[0].directory))
-        for path in glob(os.path.join(root, CONTROLLER + "*")):
-            with suppress(NotALog, DecodeError, InvalidBatch):
-                self.state = _replayed(PartitionFiles.open(path))
-        self.internal = [(tp, files) for tp, files in self.partitions if tp.topic in INTERNAL]
-        """The node's replicas of the internal topics."""
-        for path in () if self.whole else glob(os.path.join(root, "*-__*")):
-            with suppress(NotALog):
-                files = PartitionFiles.open(path)
-                if (tp := _topic_partition(files)) is not None and tp.topic in INTERNAL:
-                    self.internal.append((tp, files))
-
-    @property
-    def has_all_groups(self) -> bool:
-        """Whether the node has a replica of every partition that stores group positions."""
-        known = self.state.topics.topics if self.state is not None else {}
-        wanted = {
-            (name, number) for name in GROUP_TOPICS if name in known for number in range(len(known[name].partitions))
-        }
-        return wanted <= {tp for tp, _files in self.internal}
-
-    def _newest_values(self, topic: str) -> Iterator[tuple[bytes, bytes]]:
-        """The last committed value of each key in an internal topic."""
-        for files in (files for tp, files in self.internal if tp.topic == topic):
-            newest = {
-                bytes(record.key or b""): record.value
-                for record, state in classified_records(files, files.start.log_start)
-                if not state
-            }
-            yield from ((key, bytes(value)) for key, value in newest.items() if value is not None)
-
-    def commits(self) -> dict[TopicPartition, dict[str, StoredOffset]]:
-        """Committed offsets by partition and group. Left out: the unknown offset -1, and offsets in deleted topics."""
-        found: dict[TopicPartition, dict[str, StoredOffset]] = {}
-        for key, value in self._newest_values(group_records.TOPIC):
-            with suppress(DecodeError):
-                if isinstance(name := group_records.read_key(key), group_records.OffsetKey):
-                    at = group_records.read_offset(value)
-                    identified = self.state is not None and at.topic_id != group_records.NO_ID
-                    if at.offset >= 0 and not (identified and self._topic_name(at.topic_id.hex()) is None):
-                        tp = TopicPartition(name.topic, name.partition)
-                        found.setdefault(tp, {})[name.group] = StoredOffset(at.offset, at.metadata, writer=at.writer)
-        return found
-
-    def share_positions(self) -> dict[TopicPartition, dict[str, ShareProgress]]:
-        """The positions of share groups, by partition and group."""
-        found: dict[TopicPartition, dict[str, ShareProgress]] = {}
-        for key, value in self._newest_values(share_records.TOPIC):
-            with suppress(DecodeError):
-                name = share_records.read_key(key)
-                state = share_records.read_value(value)
-                if state.start != share_records.UNKNOWN and (topic := self._topic_name(name.topic_id)):
-                    tp = TopicPartition(topic, name.partition)
-                    found.setdefault(tp, {})[name.group] = ShareProgress(state.start, state.spans)
-        return found
-
-    def _topic_name(self, topic_id: str) -> str | None:
-        topic = self.state.topics.by_id.get(topic_id) if self.state is not None else None
-        return topic.name if topic is not None else None
-
-
-def _replayed(files: PartitionFiles) -> ClusterState | None:
-    """The state that the controller's log leads to; None if a command in it is lost."""
-    state = ClusterState.decode(files.start.snapshot) if files.start.snapshot else ClusterState()
-    for record, _state in classified_records(files, files.start.position.offset):
-        state.apply(bytes(record.value or b""))
-    return None if files.corruptions or files.quarantined else state
-
-
-def _catalog(state: ClusterState) -> Catalog:
-    """The cluster's configs, users, ACLs and quotas, as a backup has them."""
-    return Catalog(
-        "",
-        state.cluster_id,
-        defaults=state.cluster_configs,
-        group_configs=state.group_configs,
-        node_configs={node: configs for node, configs in state.broker_configs.items() if configs},
-        users=state.access.users.to_json()["rows"],
-        rules=[_acl(rule)._asdict() for rule in sorted(state.access.acls.rules)],
-        quotas=[{"entity": dict(entity), "values": values} for entity, values in state.access.quotas.rows.items()],
-    )
-
-
-def _acl(rule: Rule) -> Acl:
-    operation = next(word for word, number in OPERATIONS.items() if number == rule.operation)
-    kind = next(word for word, number in KINDS.items() if number == rule.resource)
-    return Acl(rule.principal, operation, kind, rule.name, rule.pattern == Pattern.PREFIXED, rule.allow, rule.host)
 
 
 def _temporary(name: str) -> dict[str, str]:
@@ -308,7 +194,7 @@ class Rescue:
         self._topics = {self._target or name: self._planned(name) for name in sorted(names)}
         self._compare_configs()
         if state is not None and (self._created or self.everything):
-            kept = values_to_keep(cluster, _catalog(state), self._created, self.everything, self.notes)
+            kept = values_to_keep(cluster, catalog_of(state), self._created, self.everything, self.notes)
             for name in self._created:
                 self._topics[name] = self._topics[name]._replace(configs=kept | self._topics[name].configs)
         defaults = topic_defaults(cluster.defaults())
@@ -316,9 +202,11 @@ class Rescue:
             defaults |= state.topics.defaults
             self.notes.append(self._summary(state))
         self._note_groups()
+        if state is None or state.cluster_id != cluster.client.cluster_id():
+            self._note_omitted(names)
         expired = Counter[str]()
         horizons = {name: self._horizon_ms(name, defaults) for name in self._topics}
-        spans = self._spans(cluster)
+        spans = self._spans(cluster, self._compare_partition_counts(cluster))
         for tp, files in self.partitions:
             name = self.into(tp).topic
             count, newest_ms = 0, -1
@@ -370,6 +258,13 @@ class Rescue:
         if state is not None and not self.everything and (named := [g for g in groups if state.group_configs.get(g)]):
             self.notes.append(f"the configs of these groups replace those in the cluster: {join_faults(named, ', ')}")
 
+    def _note_omitted(self, names: Collection[str]) -> None:
+        """Name the schemas and schedules that `-t` leaves out."""
+        available = {tp.topic for tp, _files in self._survivor.partitions}
+        self.notes += omitted_schemas(available, names, "rescued")
+        for name in sorted(available.intersection(map(schedule_topic, names)).difference(names)):
+            self.notes.append(f"the pending schedules of {target_of(name)} are not rescued without -t {name}")
+
     def _given(self, name: str) -> dict[str, str]:
         """The configs on the command line that apply to a topic. Schemas and schedules stay compacted."""
         is_compacted = name == SCHEMAS_TOPIC or target_of(name)
@@ -391,9 +286,20 @@ class Rescue:
         if skipped := [name for name in self._topics if self._given(name) != self._configs]:
             self.notes.append(f"-c cleanup.policy is not applied to schemas and schedules: {', '.join(skipped)}")
 
-    def _spans(self, cluster: ClusterAccess) -> dict[TopicPartition, tuple[Offset, Offset]]:
-        """The first and end offsets of the new partitions, except for those that cannot be read to their end."""
+    def _compare_partition_counts(self, cluster: ClusterAccess) -> dict[str, int]:
+        """Return the partition counts of the existing topics, and name those that differ from the source's."""
         counts = {name: cluster.partition_count(name) for name in self._existing}
+        for name, count in counts.items():
+            if count != (wanted := self._topics[name].partitions):
+                added = ", so the others are added" if count < wanted else ""
+                self.notes.append(
+                    f"{name} has {format_count(count, 'partition')} and its source {wanted}{added}."
+                    " The records of one key may be in different partitions"
+                )
+        return counts
+
+    def _spans(self, cluster: ClusterAccess, counts: Mapping[str, int]) -> dict[TopicPartition, tuple[Offset, Offset]]:
+        """The first and end offsets of the new partitions, except for those that cannot be read to their end."""
         partitions = [self.into(tp) for tp, _files in self.partitions]
         existing = [tp for tp in partitions if tp.partition < counts.get(tp.topic, 0)]
         ends = cluster.high_watermarks(cluster.available_offsets(existing))
@@ -422,8 +328,11 @@ class Rescue:
             records = self._records(tp, files)
             found = compare_target(new, admission, span, stored, records, newest_ms, translation.published)
             self._continued[tp] = found.present, translation, span[1]
-            if is_compacted and not found.refusal:
+            if new.topic == SCHEMAS_TOPIC and found.follows_others and not found.refusal:
                 stored = cluster.committed_records(new, *span)
+                found = found._replace(refusal=schema_conflict(stored, list(self._records(tp, files))))
+            if is_compacted and not found.refusal:
+                stored = (each for each in cluster.committed_records(new, *span) if not is_reservation(each))
                 self._name_surplus(new, surplus_keys(stored, self._records(tp, files)))
         if found.refusal:
             self._refused.add(tp)
@@ -481,7 +390,7 @@ class Rescue:
 
     def _summary(self, state: ClusterState) -> str:
         groups = {group for found in (self._commits, self._shares) for by_group in found.values() for group in by_group}
-        catalog = _catalog(state)
+        catalog = catalog_of(state)
         return (
             f"also in this directory: configs, groups ({len(groups)}), users ({len(state.access.users.credentials)}),"
             f" ACLs ({len(catalog.rules or ())}) and quotas ({len(catalog.quotas)}). The configs of the cluster and of"
@@ -510,10 +419,13 @@ class Rescue:
         translations = {
             tp: self._publish(cluster, tp, files, progress) for tp, files in self.partitions if tp not in self._refused
         }
+        if SCHEMAS_TOPIC in self._topics:  # the survivor may lack the last schemas
+            with writer.unless_refused(ID_PROTECTION):
+                reserve_schema_ids(cluster.client)
         state = self._survivor.state
         if self.everything and state is not None:
-            writer.configs(_catalog(state))
-            writer.access(_catalog(state))
+            writer.configs(catalog_of(state))
+            writer.access(catalog_of(state))
         if self._target is None:
             self._position_groups(writer, translations)
         side_by_side(lambda name: writer.open_topic(name, self._topics[name].configs, _temporary(name)), self._created)

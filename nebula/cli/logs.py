@@ -232,7 +232,8 @@ def rescue(
     from nebula.backup.catalog import BackupFailed
     from nebula.backup.checking import join_faults
     from nebula.backup.cluster_access import ClusterAccess
-    from nebula.backup.rescue import Rescue, Survivor
+    from nebula.backup.rescue import Rescue
+    from nebula.backup.survivor import Survivor
     from nebula.cli.topics import parse_configs
 
     work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs, click.ClickException))
