@@ -8,6 +8,7 @@ import time
 from contextlib import nullcontext, suppress
 from datetime import timedelta
 from unittest import mock
+from urllib.error import HTTPError
 
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
@@ -73,11 +74,14 @@ class Rescues(CopyMachine):
         kind=st.sampled_from(sorted(LOG_CONFIGS)),
         has_undecided=st.booleans(),
         existing=st.sampled_from([None, "same", *EXISTING_CONFIGS]),
+        is_deleted=st.booleans(),
     )
-    def begin(self, drawn, kind, has_undecided, existing) -> None:
+    def begin(self, drawn, kind, has_undecided, existing, is_deleted=False) -> None:
         world = self.world
         old = world.live = world.start(world.new_site())
         self.apply([("create", LOG), ("create", TABLE), ("register",), *drawn, ("write", TABLE)])
+        if is_deleted:
+            world.delete_subjects()
         if LOG_CONFIGS[kind]:
             old.client.alter_topic_configs(LOG, LOG_CONFIGS[kind])
         if kind == "large records":
@@ -104,7 +108,7 @@ class Rescues(CopyMachine):
         if existing:
             configs = self.source[LOG].configs if existing == "same" else EXISTING_CONFIGS[existing]
             world.live.client.create_topic(LOG, 2 if existing == "grown" else 1, 1, configs)
-        self.is_rescued = False
+        self.is_rescued = self.has_reused_id = False
         self.may_refuse = bool(existing) or has_undecided
         """False while nothing can keep a run from publishing every record."""
         self.published: dict[str, list[tuple]] = {LOG: [], TABLE: []}
@@ -147,6 +151,7 @@ class Rescues(CopyMachine):
             self.require(override or (self.may_refuse and re.search(r"except for .*-0", ran.err)), "rescue failed", ran)
             return
         self.is_rescued = True
+        self.require(not self.has_reused_id, "an ID names two schemas", ran)
         self.require(schemas_of(self.source).items() <= schemas_of(copy).items(), "other schemas", ran)
         for topic, published in self.published.items():
             counts = len(copy[topic].starts), len(self.source[topic].starts)
@@ -160,14 +165,20 @@ class Rescues(CopyMachine):
                     is_named or (LIMITS | copy[topic].configs).get(name) == value, "other configs", (topic, name, ran)
                 )
 
-    @rule()
-    def register(self) -> None:
+    @rule(is_deleted=st.booleans())
+    def register(self, is_deleted=False) -> None:
         """Producers register their schemas. Before a rescue, nothing keeps them from getting the source's IDs."""
-        self.world.register()
+        try:
+            self.world.register()
+        except HTTPError as refused:
+            return self.require(b"if it was interrupted, rerun it" in refused.read(), "registry refuses", refused)
         if not self.is_rescued:
+            if is_deleted and self.world.reused_ids == [1]:
+                self.world.delete_subjects()
+            self.has_reused_id |= 1 in self.world.reused_ids
             self.world.reused_ids.clear()
             self.may_refuse = True
-        self.apply([])
+        return self.apply([])
 
     @rule(killed_at=st.integers(0, 12))
     def interrupt(self, killed_at) -> None:
@@ -215,6 +226,7 @@ class OlderCopies(CopyMachine):
         *((name, TABLE) for name in ("update", "delete_keys")),
         *((name, LOG) for name in ("write", "transact", "commit")),
         ("register",),
+        ("delete_subjects",),
         ("compact",),
         ("expire_tombstones",),
     )
@@ -222,6 +234,7 @@ class OlderCopies(CopyMachine):
     @rule(drawn=drawn, schedule=st.sampled_from(["pending", "cancelled", "delivered"]))
     def restore_and_rescue(self, drawn, schedule) -> None:
         world = self.world
+        world.schema_ids.clear()  # each step has its own source
         old = world.live = world.start(world.new_site())
         self.apply([("create", LOG), ("create", TABLE), ("register",), ("commit", LOG)])
         for topic in (LOG, TABLE):  # the clocks of the clusters advance, and that of the command does not

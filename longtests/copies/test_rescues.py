@@ -73,6 +73,7 @@ class RescueTests(test_examples.MachineCase):
         """If this failed, a rerun would replace newer values, or undo a revocation, without a warning."""
         machine = self.begin(Rescues, [], "usual", False, None)
         machine.interrupt(0)
+        machine.register()
         self.world.live.client.publish(TABLE, "ka", "newer")
         ran = machine.run_command("--yes")
         self.assertIn("replace the values of the same keys", ran.err)
@@ -110,6 +111,18 @@ class RescueTests(test_examples.MachineCase):
         machine.register()
         machine.rescue()
         self.assertRegex(machine.run_command().err, rf"will not be rescued: the records of {SCHEMAS}-0 .*: ID 1\b")
+
+    def test_a_registry_that_has_deleted_its_schemas(self) -> None:
+        """If this failed, the cluster's own records would be decoded with a rescued schema."""
+        machine = self.begin(Rescues, [], "usual", False, None)
+        machine.register(is_deleted=True)
+        machine.rescue()
+
+    def test_a_source_that_has_deleted_its_schemas(self) -> None:
+        """If this failed, rescued records would be decoded with one of the cluster's schemas."""
+        machine = self.begin(Rescues, [], "usual", False, None, True)
+        machine.register()
+        machine.rescue()
 
     def test_a_registry_with_another_id_for_the_same_version(self) -> None:
         """If this failed, the rescued version would replace the cluster's, whose records could then not be decoded."""
@@ -151,7 +164,7 @@ class RescueTests(test_examples.MachineCase):
 
     def test_an_older_copy_with_fewer_schemas(self) -> None:
         """If this failed, the IDs that a restore has reserved would keep the newer schemas out."""
-        self.older_copy([("register",)], "pending")
+        self.older_copy([("delete_subjects",), ("register",)], "pending")
 
     def test_an_older_copy_with_a_position(self) -> None:
         """If this failed, a group would consume records again without a warning."""

@@ -348,3 +348,9 @@ class World(ExitStack):
         number = registry(self.live.broker, f"/subjects/{name}/versions", {"schema": schema})["id"]
         if self.schema_ids.setdefault(number, schema) != schema:
             self.reused_ids.append(number)
+
+    def delete_subjects(self) -> None:
+        """Delete all schemas permanently. Records still name their IDs."""
+        for subject in registry(self.live.broker, "/subjects"):
+            for query in ("", "?permanent=true"):
+                registry(self.live.broker, f"/subjects/{subject}{query}", method="DELETE")

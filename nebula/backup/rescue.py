@@ -18,9 +18,9 @@ from nebula.backup.catalog import BackupFailed
 from nebula.backup.checking import join_faults
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.cluster_defaults import values_to_keep
-from nebula.backup.rescue_target import TargetComparison, compare_target, count_repeated, schema_conflict, surplus_keys
+from nebula.backup.rescue_target import TargetComparison, compare_target, count_repeated, surplus_keys
 from nebula.backup.restore_notes import omitted_schemas
-from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, reserve_schema_ids
+from nebula.backup.schema_ids import ID_PROTECTION, conflicting_ids, is_reservation, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.survivor import Survivor, catalog_of
 from nebula.broker.disk.offline import (
@@ -68,6 +68,18 @@ VALIDATION = ("confluent.key.schema.validation", "confluent.value.schema.validat
 def _temporary(name: str) -> dict[str, str]:
     """The configs of a topic while its records are published."""
     return WHILE_PUBLISHED | ({"cleanup.policy": "compact"} if target_of(name) else {})
+
+
+def _schema_conflict(stored: Iterable[Record], records: Iterable[Record]) -> str:
+    """Why the `records` of a registry must not follow the `stored` ones; empty if they may."""
+    conflicts = conflicting_ids(list(stored), list(records))
+    if not conflicts:
+        return ""
+    return (
+        "this cluster's registry and the source's have given the same IDs or versions to different schemas:"
+        f" {join_faults([f'ID {number}' for number in conflicts], ', ')}. Rescued records may be decoded with the"
+        " wrong schema here; rescue into a cluster that never had schemas"
+    )
 
 
 class Translation:
@@ -330,7 +342,7 @@ class Rescue:
             self._continued[tp] = found.present, translation, span[1]
             if new.topic == SCHEMAS_TOPIC and found.follows_others and not found.refusal:
                 stored = cluster.committed_records(new, *span)
-                found = found._replace(refusal=schema_conflict(stored, list(self._records(tp, files))))
+                found = found._replace(refusal=_schema_conflict(stored, self._records(tp, files)))
             if is_compacted and not found.refusal:
                 stored = (each for each in cluster.committed_records(new, *span) if not is_reservation(each))
                 self._name_surplus(new, surplus_keys(stored, self._records(tp, files)))

@@ -7,16 +7,14 @@ records of an earlier one, and only if the partition will accept all the others.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from typing import NamedTuple
 
-from nebula.backup.checking import join_faults
 from nebula.cluster.admission import Admission
 from nebula.model import NebulaError, Offset, TopicPartition
 from nebula.records.record import Record, build_batch
 from nebula.records.schedules import DELIVERY_ID
-from nebula.schemas.store import SchemaStore, SchemaVersion, context_of
 
 
 class TargetComparison(NamedTuple):
@@ -98,31 +96,6 @@ def _refusal(tp: TopicPartition, admission: Admission, record: Record, now_ms: i
         except NebulaError as refused:
             reason = f"it would refuse the record at the old offset {record.offset}: {refused}"
     return f"{reason}; change the config with `nebula topic alter {tp.topic}`, and rerun"
-
-
-def schema_conflict(stored: Iterable[Record], records: Sequence[Record]) -> str:
-    """Why the `records` of a registry must not follow the `stored` ones; empty if each ID keeps its one schema."""
-    merged, rescued, contents = SchemaStore(), SchemaStore(), set(map(_content, records))
-    for record in stored:
-        if record.value is None or _content(record) not in contents:
-            merged.apply(record.key, record.value)
-    own = list(merged.everything())
-    for record in records:
-        merged.apply(record.key, record.value)
-        rescued.apply(record.key, record.value)
-
-    def is_kept(version: SchemaVersion) -> bool:
-        found = merged.having(version.id, context_of(version.subject)[0])
-        return bool(found) and all(each.content == version.content for each in found)
-
-    conflicts = sorted({version.id for version in (*own, *rescued.everything()) if not is_kept(version)})
-    if not conflicts:
-        return ""
-    return (
-        "this cluster's registry has other schemas under the same IDs or versions:"
-        f" {join_faults([f'ID {number}' for number in conflicts], ', ')}. Rescued records may be decoded with the"
-        " wrong schema here; rescue into a cluster without schemas"
-    )
 
 
 def surplus_keys(stored: Iterable[Record], records: Iterable[Record]) -> list[bytes]:

@@ -72,7 +72,8 @@ OLD_BACKUP_S = 26 * 3600
 WRONG_ADDRESS = (NameNotResolved, ConnectionRefused, ConnectTimeout, Unreachable, HTTPPort, NotKafka)
 """The errors that a wrong advertised address causes."""
 WITHOUT_QUORUM = (
-    "Start the missing nodes; if they are running, check their network and their logs. Do not delete a data directory."
+    "Start the missing nodes; if they are running, name all nodes in -b, and check their network and their logs. "
+    "Do not delete a data directory."
 )
 """The advice for nodes that run, but cannot report on their cluster because its controller has had no quorum
 since they started."""

@@ -32,14 +32,14 @@ PASSWORD = "the first password"
 SUBJECT = "/subjects/unused-value/versions"
 
 
-def registry(broker: Broker, path: str, body: object = None) -> Any:
-    """The response of the schema registry to a GET, or with a body to a POST."""
+def registry(broker: Broker, path: str, body: object = None, method: str | None = None) -> Any:
+    """The response of the schema registry. The default method is GET, or with a body POST."""
     headers = {
         "Authorization": f"Basic {base64.b64encode(f'admin:{PASSWORD}'.encode()).decode()}",
         "Content-Type": "application/vnd.schemaregistry.v1+json",
     }
-    request = Request(broker.registry_url + path, None if body is None else json.dumps(body).encode(), headers)
-    with urlopen(request, timeout=60) as response:
+    data = None if body is None else json.dumps(body).encode()
+    with urlopen(Request(broker.registry_url + path, data, headers, method=method), timeout=60) as response:
         return json.load(response)
 
 

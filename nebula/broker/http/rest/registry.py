@@ -357,7 +357,8 @@ class SchemaRegistry(NodeService):
             raise NotLeading("its promotion is not finished yet")
         if effective_config(configs, "cleanup.policy") != "compact":
             text = (
-                f"Retention would delete the schemas. Run: nebula topic alter {SCHEMAS_TOPIC} -c cleanup.policy=compact"
+                "Retention would delete the schemas. If `nebula log rescue` is running, wait; if it was interrupted,"
+                f" rerun it. Otherwise run: nebula topic alter {SCHEMAS_TOPIC} -c cleanup.policy=compact"
             )
             raise RegistryRefusal(50001, text)
         return configs
