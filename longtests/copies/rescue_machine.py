@@ -237,7 +237,7 @@ class OlderCopies(CopyMachine):
         world.schema_ids.clear()  # each step has its own source
         old = world.live = world.start(world.new_site())
         self.apply([("create", LOG), ("create", TABLE), ("register",), ("commit", LOG)])
-        for topic in (LOG, TABLE):  # the clocks of the clusters advance, and that of the command does not
+        for topic in (LOG, TABLE, SCHEMAS):  # the clocks of the clusters advance, and that of the command does not
             old.client.alter_topic_configs(topic, {"message.timestamp.after.max.ms": 1 << 40})
         old.client.publish(LOG, "k", "later", at=timedelta(days=30), schedule_id="reminder")
         old.run("backup", "create", f"{old.folder}-backup")
