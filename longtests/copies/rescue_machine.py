@@ -46,6 +46,7 @@ OVERRIDES = [
     ["-c", "retention.ms=30d"],
 ]
 MAY_REPEAT = "publishes them again"
+MAY_SHARE = "its ID may name another schema"
 
 
 def _rows(contents: Contents, topic: str) -> dict[int, tuple]:
@@ -81,7 +82,7 @@ class Rescues(CopyMachine):
         old = world.live = world.start(world.new_site())
         self.apply([("create", LOG), ("create", TABLE), ("register",), *drawn, ("write", TABLE)])
         if is_deleted:
-            world.delete_subjects()
+            self.apply([("delete_subjects",), ("compact_schemas",)])
         if LOG_CONFIGS[kind]:
             old.client.alter_topic_configs(LOG, LOG_CONFIGS[kind])
         if kind == "large records":
@@ -151,7 +152,9 @@ class Rescues(CopyMachine):
             self.require(override or (self.may_refuse and re.search(r"except for .*-0", ran.err)), "rescue failed", ran)
             return
         self.is_rescued = True
-        self.require(not self.has_reused_id, "an ID names two schemas", ran)
+        schemas = [list(_rows(each, SCHEMAS).values()) for each in (self.source, before)]
+        if self.has_reused_id and not _is_subsequence(schemas[0], schemas[1]):
+            self.require(MAY_SHARE in ran.err, "an ID names two schemas", ran)
         self.require(schemas_of(self.source).items() <= schemas_of(copy).items(), "other schemas", ran)
         for topic, published in self.published.items():
             counts = len(copy[topic].starts), len(self.source[topic].starts)
@@ -179,6 +182,11 @@ class Rescues(CopyMachine):
             self.world.reused_ids.clear()
             self.may_refuse = True
         return self.apply([])
+
+    @rule()
+    def compact_schemas(self) -> None:
+        self.world.compact_schemas()
+        self.may_refuse = True
 
     @rule(killed_at=st.integers(0, 12))
     def interrupt(self, killed_at) -> None:
@@ -227,6 +235,7 @@ class OlderCopies(CopyMachine):
         *((name, LOG) for name in ("write", "transact", "commit")),
         ("register",),
         ("delete_subjects",),
+        ("compact_schemas",),
         ("compact",),
         ("expire_tombstones",),
     )

@@ -110,12 +110,14 @@ class RescueTests(test_examples.MachineCase):
         machine = self.begin(Rescues, [], "usual", False, None)
         machine.register()
         machine.rescue()
-        self.assertRegex(machine.run_command().err, rf"will not be rescued: the records of {SCHEMAS}-0 .*: ID 1\b")
+        self.assertRegex(machine.run_command().err, rf"will not be rescued: the records of {SCHEMAS}-0 .* in ID 1\b")
 
     def test_a_registry_that_has_deleted_its_schemas(self) -> None:
         """If this failed, the cluster's own records would be decoded with a rescued schema."""
         machine = self.begin(Rescues, [], "usual", False, None)
         machine.register(is_deleted=True)
+        self.assertEqual(machine.run_command("--yes").code, 1)
+        machine.compact_schemas()
         machine.rescue()
 
     def test_a_source_that_has_deleted_its_schemas(self) -> None:
@@ -132,7 +134,8 @@ class RescueTests(test_examples.MachineCase):
         number = registry(self.world.live.broker, f"/subjects/{subject}/versions", {"schema": '"int"'})["id"]
         ran = machine.run_command("--yes")
         self.assertEqual(ran.code, 1)
-        self.assertIn(f": ID {number}.", ran.err)
+        self.assertIn(f"version 1 of {subject}", ran.err)
+        self.assertEqual(registry(self.world.live.broker, f"/subjects/{subject}/versions/1")["id"], number)
 
     def test_schemas_that_the_survivor_lacks(self) -> None:
         """If this failed, their IDs would be given out again, or a rerun would complain of the reserved ones."""
@@ -164,7 +167,7 @@ class RescueTests(test_examples.MachineCase):
 
     def test_an_older_copy_with_fewer_schemas(self) -> None:
         """If this failed, the IDs that a restore has reserved would keep the newer schemas out."""
-        self.older_copy([("delete_subjects",), ("register",)], "pending")
+        self.older_copy([("delete_subjects",), ("register",), ("compact_schemas",)], "pending")
 
     def test_an_older_copy_with_a_position(self) -> None:
         """If this failed, a group would consume records again without a warning."""

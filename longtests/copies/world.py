@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from longtests.copies.contents import GROUP, QUEUE, Contents, read_contents
+from longtests.copies.contents import GROUP, QUEUE, SCHEMAS, Contents, read_contents
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.buckets import StoredObject
 from nebula.model import TopicPartition
@@ -111,9 +111,9 @@ class Site(Side):
             self.broker._call(hurry)
             time.sleep(0.02)
 
-    def compact(self) -> None:
+    def compact(self, topic: str = TABLE) -> None:
         by_name = self.broker.cluster.node.replicas.by_name
-        logs = self.broker._call(lambda: {each: each.end.offset for tp, each in by_name.items() if tp.topic == TABLE})
+        logs = self.broker._call(lambda: {each: each.end.offset for tp, each in by_name.items() if tp.topic == topic})
 
         def is_compacted() -> bool:
             for replica, end in logs.items():
@@ -348,6 +348,13 @@ class World(ExitStack):
         number = registry(self.live.broker, f"/subjects/{name}/versions", {"schema": schema})["id"]
         if self.schema_ids.setdefault(number, schema) != schema:
             self.reused_ids.append(number)
+
+    def compact_schemas(self) -> None:
+        if SCHEMAS in self.live.client.topics():
+            configs = self.live.client.topic_configs(SCHEMAS)
+            if configs["cleanup.policy"].value == "compact":
+                self.live.client.alter_topic_configs(SCHEMAS, {"min.cleanable.dirty.ratio": "0"})
+                self.live.compact(SCHEMAS)
 
     def delete_subjects(self) -> None:
         """Delete all schemas permanently. Records still name their IDs."""

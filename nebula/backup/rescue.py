@@ -20,7 +20,7 @@ from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOff
 from nebula.backup.cluster_defaults import values_to_keep
 from nebula.backup.rescue_target import TargetComparison, compare_target, count_repeated, surplus_keys
 from nebula.backup.restore_notes import omitted_schemas
-from nebula.backup.schema_ids import ID_PROTECTION, conflicting_ids, is_reservation, reserve_schema_ids
+from nebula.backup.schema_ids import ID_PROTECTION, compare_registries, is_reservation, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.survivor import Survivor, catalog_of
 from nebula.broker.disk.offline import (
@@ -68,18 +68,6 @@ VALIDATION = ("confluent.key.schema.validation", "confluent.value.schema.validat
 def _temporary(name: str) -> dict[str, str]:
     """The configs of a topic while its records are published."""
     return WHILE_PUBLISHED | ({"cleanup.policy": "compact"} if target_of(name) else {})
-
-
-def _schema_conflict(stored: Iterable[Record], records: Iterable[Record]) -> str:
-    """Why the `records` of a registry must not follow the `stored` ones; empty if they may."""
-    conflicts = conflicting_ids(list(stored), list(records))
-    if not conflicts:
-        return ""
-    return (
-        "this cluster's registry and the source's have given the same IDs or versions to different schemas:"
-        f" {join_faults([f'ID {number}' for number in conflicts], ', ')}. Rescued records may be decoded with the"
-        " wrong schema here; rescue into a cluster that never had schemas"
-    )
 
 
 class Translation:
@@ -342,7 +330,7 @@ class Rescue:
             self._continued[tp] = found.present, translation, span[1]
             if new.topic == SCHEMAS_TOPIC and found.follows_others and not found.refusal:
                 stored = cluster.committed_records(new, *span)
-                found = found._replace(refusal=_schema_conflict(stored, self._records(tp, files)))
+                found = TargetComparison(found.present, self._compare_schemas(stored, self._records(tp, files)))
             if is_compacted and not found.refusal:
                 stored = (each for each in cluster.committed_records(new, *span) if not is_reservation(each))
                 self._name_surplus(new, surplus_keys(stored, self._records(tp, files)))
@@ -353,6 +341,22 @@ class Rescue:
             keys = ", and replace the values of the same keys" if is_compacted else ""
             again = "" if found.present else ". If it deleted those of an earlier rescue, this publishes them again"
             self.notes.append(f"{new} has or had other records. The rescued ones follow them{keys}{again}")
+
+    def _compare_schemas(self, stored: Iterable[Record], records: Iterable[Record]) -> str:
+        """Return why a registry's `records` must not follow the `stored` ones, or else note what they will change."""
+        merge = compare_registries(list(stored), list(records))
+        if merge.conflicts:
+            return (
+                f"this cluster's registry differs from the source's in {join_faults(merge.conflicts, ', ')}. Rescued"
+                " records may be decoded with the wrong schema here; rescue into a cluster that never had schemas"
+            )
+        if merge.replaced:
+            self.notes.append(f"the rescued schemas delete or replace {join_faults(merge.replaced, ', ')}")
+        self.notes.append(
+            "the schemas are added to an existing registry. If that is no copy of the source's, and either has deleted"
+            " a schema permanently, its ID may name another schema"
+        )
+        return ""
 
     def _name_surplus(self, tp: TopicPartition, keys: list[bytes]) -> None:
         listed = join_faults([repr(key.decode(errors="replace")) for key in keys], ", ")
@@ -406,7 +410,8 @@ class Rescue:
         return (
             f"also in this directory: configs, groups ({len(groups)}), users ({len(state.access.users.credentials)}),"
             f" ACLs ({len(catalog.rules or ())}) and quotas ({len(catalog.quotas)}). The configs of the cluster and of"
-            " groups, and the users, ACLs and quotas are set, also those that were changed or removed in the cluster"
+            " groups, the quotas, and missing users and ACLs are set, also those that were changed or removed in the"
+            " cluster"
         )
 
     def _horizon_ms(self, name: str, defaults: Mapping[str, str]) -> float:

@@ -9,19 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, NamedTuple
 
 from nebula.client import NebulaClient
 from nebula.records.record import Record
-from nebula.schemas.store import (
-    LAST_ID,
-    MIN_SKIPPED,
-    SCHEMAS_TOPIC,
-    SchemaRecord,
-    SchemaStore,
-    SchemaVersion,
-    context_of,
-)
+from nebula.schemas.store import LAST_ID, SCHEMAS_TOPIC, SchemaRecord, SchemaStore, context_of
 
 ID_PROTECTION = "the protection of schema IDs against reuse"
 
@@ -51,41 +43,39 @@ def reserve_schema_ids(client: NebulaClient) -> None:
     client.publish_many(SCHEMAS_TOPIC, records)
 
 
-class GivenIds:
-    """The IDs that a registry has given out, as far as its records show. Deleted schemas count: records name them."""
+class RegistryMerge(NamedTuple):
+    """The effect of appending the records of one registry to those of another."""
 
-    def __init__(self, records: Iterable[Record]) -> None:
-        self.contents: dict[tuple[str, int], dict[str, Any]] = {}
-        """The schemas, by context and ID."""
-        self._deleted_up_to: dict[str, int] = {}
-        """By context, the last ID at the time of a permanent deletion. Compaction removes the deleted schemas."""
-        for record in records:
-            store = SchemaStore()
-            store.apply(record.key, record.value)
-            self.contents |= {_context_and_id(version): version.content for version in store.everything()}
-            if is_reservation(record):
-                self._deleted_up_to |= {context: last for context, last in store.last_ids.items() if last < MIN_SKIPPED}
-
-    def may_have_deleted(self, context: str, number: int) -> bool:
-        return (context, number) not in self.contents and number <= self._deleted_up_to.get(context, 0)
+    conflicts: list[str]
+    """The IDs that would name two schemas, and the later registrations that would be deleted or replaced."""
+    replaced: list[str]
+    """The earlier registrations that would be deleted or replaced, as is usual in an older copy."""
 
 
-def _context_and_id(version: SchemaVersion) -> tuple[str, int]:
-    return context_of(version.subject)[0], version.id
+def compare_registries(stored: Sequence[Record], added: Sequence[Record]) -> RegistryMerge:
+    """What the `added` records would do to a registry. Schemas that compaction has removed are unknown."""
+    own, other = _given_ids(stored), _given_ids(added)
+    shared = sorted({key[1] for key, content in own.items() if other.get(key, content) != content})
+    merge, store = RegistryMerge([f"ID {number}" for number in shared], []), SchemaStore()
+    for record in stored:
+        store.apply(record.key, record.value, record.timestamp)
+    before = list(store.everything())
+    for record in added:
+        store.apply(record.key, record.value, record.timestamp)
+    newest_ms = max((record.timestamp for record in added), default=0)
+    for old in before:
+        new = store.subjects.get(old.subject, {}).get(old.version)
+        if new is None or (new.id, new.deleted) != (old.id, old.deleted):
+            found = merge.conflicts if old.timestamp > newest_ms else merge.replaced
+            found.append(f"version {old.version} of {old.subject}")
+    return merge
 
 
-def conflicting_ids(stored: Sequence[Record], added: Sequence[Record]) -> list[int]:
-    """The IDs that would name two schemas, or lose theirs, if another registry's records were `added` to the `stored`
-    ones."""
-    own, other = GivenIds(stored), GivenIds(added)
-    conflicts = {key for key, content in own.contents.items() if other.contents.get(key, content) != content}
-    if {record[1:] for record in stored}.isdisjoint(record[1:] for record in added):  # neither is the other's copy
-        conflicts |= {key for key in own.contents if other.may_have_deleted(*key)}
-        conflicts |= {key for key in other.contents if own.may_have_deleted(*key)}
-    store, present = SchemaStore(), []
-    for records in (stored, added):
-        for record in records:
-            store.apply(record.key, record.value)
-        present.append(set(map(_context_and_id, store.everything())))
-    conflicts |= present[0] - present[1] - other.contents.keys()
-    return sorted({number for _context, number in conflicts})
+def _given_ids(records: Iterable[Record]) -> dict[tuple[str, int], dict[str, Any]]:
+    """The schemas by context and ID, including the deleted ones, because records may still name them."""
+    found: dict[tuple[str, int], dict[str, Any]] = {}
+    for record in records:
+        store = SchemaStore()
+        store.apply(record.key, record.value)
+        found |= {(context_of(each.subject)[0], each.id): each.content for each in store.everything()}
+    return found
