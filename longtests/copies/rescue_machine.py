@@ -240,8 +240,12 @@ class OlderCopies(CopyMachine):
         ("expire_tombstones",),
     )
 
-    @rule(drawn=drawn, schedule=st.sampled_from(["pending", "cancelled", "delivered"]))
-    def restore_and_rescue(self, drawn, schedule) -> None:
+    @rule(
+        drawn=drawn,
+        schedule=st.sampled_from(["pending", "cancelled", "delivered"]),
+        in_copy=st.lists(st.sampled_from([("register",), ("delete_subjects",)]), max_size=2),
+    )
+    def restore_and_rescue(self, drawn, schedule, in_copy=()) -> None:
         world = self.world
         world.schema_ids.clear()  # each step has its own source
         old = world.live = world.start(world.new_site())
@@ -255,6 +259,8 @@ class OlderCopies(CopyMachine):
             old.client.cancel_schedule(LOG, "reminder")
         new = world.start(world.new_site())
         new.run("backup", "restore", f"{old.folder}-backup")
+        world.live = new
+        self.apply(in_copy)
         if schedule == "delivered":
             old.broker.advance(days=31)
             new.broker.advance(days=40)
@@ -265,11 +271,12 @@ class OlderCopies(CopyMachine):
         world.stop(new)
         deliveries = [row for row in _rows(copy, LOG).values() if DELIVERY_ID in dict(row[2])]
         self.require(len(deliveries) <= 1, "a scheduled record is repeated", ran)
+        has_deleted = ("delete_subjects",) in in_copy and "registry differs" in ran.err
         if ran.code:
-            self.require("-0 (it has some of them" in ran.err, "rescue failed", ran)
+            self.require(has_deleted or "-0 (it has some of them" in ran.err, "rescue failed", ran)
             return
         self.require(list(_rows(source, LOG).values()) == list(_rows(copy, LOG).values()), "other records", ran)
-        self.require(schemas_of(source) == schemas_of(copy), "other schemas", ran)
+        self.require(has_deleted or schemas_of(source).items() <= schemas_of(copy).items(), "other schemas", ran)
         for topic in (TABLE, schedule_topic(LOG)):
             wrong = [
                 key for (_number, key), _value in source[topic].last_values.items() ^ copy[topic].last_values.items()

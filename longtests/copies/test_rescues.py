@@ -156,10 +156,10 @@ class RescueTests(test_examples.MachineCase):
         for name in (SCHEMAS, schedule_topic(LOG)):
             self.assertIn(f"not rescued without -t {name}", ran.err)
 
-    def older_copy(self, drawn, schedule) -> None:
+    def older_copy(self, drawn, schedule, in_copy=()) -> None:
         machine = OlderCopies()
         self.addCleanup(machine.teardown)
-        machine.restore_and_rescue(drawn, schedule)
+        machine.restore_and_rescue(drawn, schedule, in_copy)
 
     def test_an_older_copy_with_a_deleted_key(self) -> None:
         """If this failed, a key whose tombstone has expired would keep its value without a warning."""
@@ -168,6 +168,10 @@ class RescueTests(test_examples.MachineCase):
     def test_an_older_copy_with_fewer_schemas(self) -> None:
         """If this failed, the IDs that a restore has reserved would keep the newer schemas out."""
         self.older_copy([("delete_subjects",), ("register",), ("compact_schemas",)], "pending")
+
+    def test_an_older_copy_that_has_deleted_a_schema(self) -> None:
+        """If this failed, rescued records would name a schema that the cluster lacks, without a warning."""
+        self.older_copy([("write", LOG)], "pending", [("delete_subjects",), ("register",)])
 
     def test_an_older_copy_with_a_position(self) -> None:
         """If this failed, a group would consume records again without a warning."""

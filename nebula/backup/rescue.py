@@ -328,9 +328,9 @@ class Rescue:
             records = self._records(tp, files)
             found = compare_target(new, admission, span, stored, records, newest_ms, translation.published)
             self._continued[tp] = found.present, translation, span[1]
-            if new.topic == SCHEMAS_TOPIC and found.follows_others and not found.refusal:
+            if new.topic == SCHEMAS_TOPIC and not found.refusal:
                 stored = cluster.committed_records(new, *span)
-                found = TargetComparison(found.present, self._compare_schemas(stored, self._records(tp, files)))
+                found = self._compare_schemas(found, list(stored), list(self._records(tp, files)))
             if is_compacted and not found.refusal:
                 stored = (each for each in cluster.committed_records(new, *span) if not is_reservation(each))
                 self._name_surplus(new, surplus_keys(stored, self._records(tp, files)))
@@ -342,21 +342,25 @@ class Rescue:
             again = "" if found.present else ". If it deleted those of an earlier rescue, this publishes them again"
             self.notes.append(f"{new} has or had other records. The rescued ones follow them{keys}{again}")
 
-    def _compare_schemas(self, stored: Iterable[Record], records: Iterable[Record]) -> str:
-        """Return why a registry's `records` must not follow the `stored` ones, or else note what they will change."""
-        merge = compare_registries(list(stored), list(records))
+    def _compare_schemas(self, found: TargetComparison, own: list[Record], records: list[Record]) -> TargetComparison:
+        """Refuse a registry's `records` if an ID would change its meaning, or else note what they will change."""
+        merge = compare_registries(own, records, found.present)
         if merge.conflicts:
-            return (
-                f"this cluster's registry differs from the source's in {join_faults(merge.conflicts, ', ')}. Rescued"
-                " records may be decoded with the wrong schema here; rescue into a cluster that never had schemas"
+            text = (
+                f"this cluster's registry differs from the source's in {join_faults(merge.conflicts, ', ')}."
+                " Rescued records may not be decoded correctly here"
             )
+            if found.present < len(records):
+                return found._replace(refusal=f"{text}; rescue into a cluster that never had schemas")
+            self.notes.append(text)  # the cluster had all of the source's schemas, and has changed them since
         if merge.replaced:
             self.notes.append(f"the rescued schemas delete or replace {join_faults(merge.replaced, ', ')}")
-        self.notes.append(
-            "the schemas are added to an existing registry. If that is no copy of the source's, and either has deleted"
-            " a schema permanently, its ID may name another schema"
-        )
-        return ""
+        if found.follows_others:
+            self.notes.append(
+                "the rescued schemas, compatibility levels and modes are applied to an existing registry. If either"
+                " has deleted a schema permanently, its ID may name another schema"
+            )
+        return found
 
     def _name_surplus(self, tp: TopicPartition, keys: list[bytes]) -> None:
         listed = join_faults([repr(key.decode(errors="replace")) for key in keys], ", ")

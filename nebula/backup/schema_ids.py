@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from nebula.client import NebulaClient
 from nebula.records.record import Record
-from nebula.schemas.store import LAST_ID, SCHEMAS_TOPIC, SchemaRecord, SchemaStore, context_of
+from nebula.schemas.store import LAST_ID, SCHEMAS_TOPIC, SchemaRecord, SchemaStore, SchemaVersion, context_of
 
 ID_PROTECTION = "the protection of schema IDs against reuse"
 
@@ -44,38 +44,53 @@ def reserve_schema_ids(client: NebulaClient) -> None:
 
 
 class RegistryMerge(NamedTuple):
-    """The effect of appending the records of one registry to those of another."""
+    """The effect of appending the records of a source's registry to those of another one."""
 
     conflicts: list[str]
-    """The IDs that would name two schemas, and the later registrations that would be deleted or replaced."""
+    """The IDs that would lose or change their meaning, and the other registry's own versions that would be removed."""
     replaced: list[str]
-    """The earlier registrations that would be deleted or replaced, as is usual in an older copy."""
+    """The versions that the source has removed after the other registry was copied from it."""
 
 
-def compare_registries(stored: Sequence[Record], added: Sequence[Record]) -> RegistryMerge:
-    """What the `added` records would do to a registry. Schemas that compaction has removed are unknown."""
-    own, other = _given_ids(stored), _given_ids(added)
-    shared = sorted({key[1] for key, content in own.items() if other.get(key, content) != content})
-    merge, store = RegistryMerge([f"ID {number}" for number in shared], []), SchemaStore()
-    for record in stored:
+def compare_registries(stored: Sequence[Record], records: Sequence[Record], present: int = 0) -> RegistryMerge:
+    """Compare both registries with the one that results if the source's `records` follow the `stored` ones, which
+    include the first `present` of them. Schemas that compaction has removed are unknown."""
+    own, source, merged = _store_of(stored), _store_of(records), _store_of([*stored, *records[present:]])
+    given = _given_ids(records)
+    changed = {key[1] for key, content in _given_ids(stored).items() if given.get(key, content) != content}
+    changed |= {each.id for each in source.everything() if _meaning(merged, each) != _meaning(source, each)}
+    conflicts, replaced = list[str](), list[str]()
+    newest_ms = max((record.timestamp for record in records), default=0)
+    for old in own.everything():
+        new = merged.subjects.get(old.subject, {}).get(old.version)
+        if new is None or new.id != old.id or new.deleted > old.deleted:
+            is_own = old.timestamp > newest_ms or old.id > source.last_ids.get(context_of(old.subject)[0], 0)
+            (conflicts if is_own else replaced).append(f"version {old.version} of {old.subject}")
+        elif _meaning(merged, old) != _meaning(own, old):
+            changed.add(old.id)
+    return RegistryMerge([*(f"ID {number}" for number in sorted(changed)), *conflicts], replaced)
+
+
+def _store_of(records: Iterable[Record]) -> SchemaStore:
+    store = SchemaStore()
+    for record in records:
         store.apply(record.key, record.value, record.timestamp)
-    before = list(store.everything())
-    for record in added:
-        store.apply(record.key, record.value, record.timestamp)
-    newest_ms = max((record.timestamp for record in added), default=0)
-    for old in before:
-        new = store.subjects.get(old.subject, {}).get(old.version)
-        if new is None or (new.id, new.deleted) != (old.id, old.deleted):
-            found = merge.conflicts if old.timestamp > newest_ms else merge.replaced
-            found.append(f"version {old.version} of {old.subject}")
-    return merge
+    return store
 
 
 def _given_ids(records: Iterable[Record]) -> dict[tuple[str, int], dict[str, Any]]:
     """The schemas by context and ID, including the deleted ones, because records may still name them."""
-    found: dict[tuple[str, int], dict[str, Any]] = {}
-    for record in records:
-        store = SchemaStore()
-        store.apply(record.key, record.value)
-        found |= {(context_of(each.subject)[0], each.id): each.content for each in store.everything()}
-    return found
+    versions = (each for record in records for each in _store_of([record]).everything())
+    return {(context_of(each.subject)[0], each.id): each.content for each in versions}
+
+
+def _meaning(store: SchemaStore, version: SchemaVersion) -> list[dict[str, Any] | None]:
+    """What decodes the records that name a version's ID in a registry: the schema, and all that it refers to."""
+    found: list[SchemaVersion | None] = [*store.having(version.id, context_of(version.subject)[0])[:1]]
+    seen = set[tuple[str, int]]()
+    for each in found:  # the list grows
+        for _name, subject, number in store.referred(each.subject, each.content) if each is not None else ():
+            if (subject, number) not in seen:
+                seen.add((subject, number))
+                found.append(store.subjects.get(subject, {}).get(number))
+    return [None if each is None else each.content for each in found]

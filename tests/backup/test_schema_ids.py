@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.schema_ids import compare_registries
 from nebula.records.record import Record
-from nebula.schemas.store import SchemaStore
+from nebula.schemas.store import LAST_ID, SchemaStore
 
 
 def record(kind, subject, value, timestamp=0) -> Record:
@@ -14,8 +14,9 @@ def record(kind, subject, value, timestamp=0) -> Record:
     return Record(offset=0, timestamp=timestamp, key=key, value=data, headers=())
 
 
-def schema(subject, number, text='"int"', timestamp=0) -> Record:
-    return record("SCHEMA", subject, {"id": number, "schema": text}, timestamp)
+def schema(subject, number, text='"int"', timestamp=0, refers_to=()) -> Record:
+    references = [{"name": each, "subject": each, "version": 1} for each in refers_to]
+    return record("SCHEMA", subject, {"id": number, "schema": text, "references": references}, timestamp)
 
 
 REMOVALS = [schema("a", 1), record("SCHEMA", "a", None), record("DELETE_SUBJECT", "a", {"version": 1})]
@@ -35,13 +36,32 @@ class ComparisonTests(SynchronousTestCase):
         for added in (schema("a", 1), schema("b", 1), schema("b", 2, '"long"'), schema(":.other:b", 1, '"long"')):
             self.assertEqual(compare_registries([schema("a", 1, timestamp=5)], [added]), ([], []))
 
-    def test_a_later_registration(self) -> None:
+    def test_a_version_of_the_cluster(self) -> None:
         """If this failed, the source's records would remove a schema that the cluster's applications use."""
         for added in REMOVALS:
-            self.assertEqual(compare_registries([schema("a", 7, timestamp=5)], [added]), (["version 1 of a"], []))
+            for records in ([record("NOOP", LAST_ID, {"id": 7}), added], [added._replace(timestamp=9)]):
+                self.assertEqual(compare_registries([schema("a", 7, timestamp=5)], records), (["version 1 of a"], []))
 
     def test_an_older_copy(self) -> None:
         """If this failed, a restored registry would refuse the later changes of its source."""
         for added in REMOVALS:
-            later = added._replace(timestamp=9)
-            self.assertEqual(compare_registries([schema("a", 7, timestamp=5)], [later]), ([], ["version 1 of a"]))
+            records = [record("NOOP", LAST_ID, {"id": 7}, 9), added]
+            self.assertEqual(compare_registries([schema("a", 7, timestamp=5)], records), ([], ["version 1 of a"]))
+
+    def test_a_copy_that_has_deleted_a_schema(self) -> None:
+        """If this failed, the cluster would lack a schema that rescued records name."""
+        shared = schema("a", 1)
+        self.assertEqual(compare_registries([shared, record("SCHEMA", "a", None)], [shared], 1), (["ID 1"], []))
+
+    def test_references(self) -> None:
+        """If this failed, a schema would refer to the other registry's version, and decode records wrongly."""
+        shared, other = schema("a", 1), '"long"'
+        own, records = [shared, schema("a", 100, other), schema("c", 1)], [shared, schema("b", 2, refers_to="a")]
+        self.assertIn("ID 2", compare_registries(own, records, 1).conflicts)
+        own, records = [shared, schema("b", 100, refers_to="a")], [shared, schema("a", 2, other)]
+        self.assertEqual(compare_registries(own, records, 1), (["ID 100"], ["version 1 of a"]))
+
+    def test_circular_references(self) -> None:
+        """If this failed, records that a program has written to the topic would hang a rescue."""
+        records = [schema("a", 1, refers_to="b"), schema("b", 2, refers_to="a")]
+        self.assertEqual(compare_registries([], records), ([], []))
