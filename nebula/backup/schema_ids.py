@@ -55,7 +55,8 @@ class RegistryMerge(NamedTuple):
 def compare_registries(stored: Sequence[Record], records: Sequence[Record], present: int = 0) -> RegistryMerge:
     """Compare both registries with the one that results if the source's `records` follow the `stored` ones, which
     include the first `present` of them. Schemas that compaction has removed are unknown."""
-    own, source, merged = _store_of(stored), _store_of(records), _store_of([*stored, *records[present:]])
+    own, source = _store_of(stored), _store_of(records)
+    merged = _store_of(_compacted([*stored, *records[present:]]))
     given = _given_ids(records)
     changed = {key[1] for key, content in _given_ids(stored).items() if given.get(key, content) != content}
     changed |= {each.id for each in source.everything() if _meaning(merged, each) != _meaning(source, each)}
@@ -63,10 +64,10 @@ def compare_registries(stored: Sequence[Record], records: Sequence[Record], pres
     newest_ms = max((record.timestamp for record in records), default=0)
     for old in own.everything():
         new = merged.subjects.get(old.subject, {}).get(old.version)
-        if new is None or new.id != old.id or new.deleted > old.deleted:
+        if new is None or (new.id, new.deleted) != (old.id, old.deleted):
             is_own = old.timestamp > newest_ms or old.id > source.last_ids.get(context_of(old.subject)[0], 0)
             (conflicts if is_own else replaced).append(f"version {old.version} of {old.subject}")
-        elif _meaning(merged, old) != _meaning(own, old):
+        elif _meaning(merged, old) not in (_meaning(own, old), _meaning(source, old)):
             changed.add(old.id)
     return RegistryMerge([*(f"ID {number}" for number in sorted(changed)), *conflicts], replaced)
 
@@ -76,6 +77,12 @@ def _store_of(records: Iterable[Record]) -> SchemaStore:
     for record in records:
         store.apply(record.key, record.value, record.timestamp)
     return store
+
+
+def _compacted(records: Sequence[Record]) -> list[Record]:
+    """The last record of each key. The deletion of a subject may replace that of more of its versions."""
+    last = {record.key: index for index, record in enumerate(records)}
+    return [record for index, record in enumerate(records) if last[record.key] == index]
 
 
 def _given_ids(records: Iterable[Record]) -> dict[tuple[str, int], dict[str, Any]]:
@@ -92,5 +99,5 @@ def _meaning(store: SchemaStore, version: SchemaVersion) -> list[dict[str, Any] 
         for _name, subject, number in store.referred(each.subject, each.content) if each is not None else ():
             if (subject, number) not in seen:
                 seen.add((subject, number))
-                found.append(store.subjects.get(subject, {}).get(number))
+                found.append(store.subjects.get(store.unaliased(subject), {}).get(number))
     return [None if each is None else each.content for each in found]

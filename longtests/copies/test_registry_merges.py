@@ -1,0 +1,85 @@
+"""A registry and its restored copy both change, and a rescue appends the source's records to the copy's.
+The registry's API judges the result."""
+
+from __future__ import annotations
+
+import itertools
+import json
+
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.backup.schema_ids import compare_registries
+from nebula.records.record import Record
+from tests.schemas.test_api import ManualRegistry
+
+SUBJECTS = "abc"
+changes = st.lists(
+    st.tuples(
+        st.sampled_from(["register", "refer", "delete", "purge", "alias"]),
+        st.sampled_from(SUBJECTS),
+        st.sampled_from(SUBJECTS),
+    ),
+    max_size=4,
+)
+
+
+def change(registry, drawn, serial) -> None:
+    """Make the changes that the registry accepts."""
+    for kind, subject, other in drawn:
+        fields = [{"name": f"f{next(serial)}", "type": "int", "default": 0}]
+        body = {"schema": json.dumps({"type": "record", "name": subject, "fields": fields})}
+        if kind == "refer":
+            body["references"] = [{"name": other, "subject": other, "version": 1}]
+        if kind in ("register", "refer"):
+            registry(f"POST subjects/{subject}/versions", body)
+        elif kind == "alias":
+            registry(f"PUT config/{subject}", {"alias": other})
+        else:
+            registry(f"DELETE subjects/{subject}")
+            if kind == "purge":
+                registry(f"DELETE subjects/{subject}?permanent=true")
+
+
+def decoded_with(registry, number) -> list:
+    """The schemas that a deserializer fetches for an ID."""
+    found = [registry(f"GET schemas/ids/{number}")]
+    for each in itertools.islice(found, 20):
+        for reference in each.get("references", ()) if isinstance(each, dict) else ():
+            found.append(registry(f"GET subjects/{reference['subject']}/versions/{reference['version']}?deleted=true"))
+    return [each["schema"] if isinstance(each, dict) else None for each in found]
+
+
+def as_records(log) -> list[Record]:
+    return [Record(offset=at, timestamp=0, key=key, value=value, headers=()) for at, (key, value) in enumerate(log)]
+
+
+class RegistryMergeTests(SynchronousTestCase):
+    @settings(max_examples=300, deadline=None, derandomize=True, database=None)
+    @given(changes, changes, changes)
+    @example([], [("alias", "a", "b")], [("refer", "c", "a")])
+    @example([], [("delete", "a", "a")], [("register", "a", "a"), ("delete", "a", "a")])
+    @example([], [("purge", "a", "a"), ("register", "a", "a")], [("refer", "c", "a")])
+    @example([("refer", "a", "b")], [("alias", "b", "a")], [])
+    def test_each_id_keeps_its_meaning(self, before, in_source, in_copy) -> None:
+        """If this failed, a rescue would exit with status 0 although records are decoded with other schemas, or one of
+        the copy's versions is deleted or brought back."""
+        source, serial = ManualRegistry(), itertools.count()
+        change(source, [("register", "a", "a"), ("register", "b", "b"), *before], serial)
+        shared = len(source.log)
+        copy = ManualRegistry([*source.log, *source.store.reservations(0)])
+        change(source, in_source, serial)
+        change(copy, in_copy, serial)
+        merge = compare_registries(as_records(copy.log), as_records(source.log), shared)
+        self.assertTrue(in_copy or not merge.conflicts, "an unchanged copy is refused")
+        if merge.conflicts:
+            return
+        appended = ManualRegistry([*copy.log, *source.log[shared:]])
+        for merged in (appended, appended.compacted()):
+            for each in source.store.everything():
+                self.assertEqual(decoded_with(merged, each.id), decoded_with(source, each.id))
+            for each in copy.store.everything():
+                if each.id > max(source.store.last_ids.values()):
+                    self.assertEqual(decoded_with(merged, each.id), decoded_with(copy, each.id))
+                    self.assertEqual(merged.store.subjects[each.subject][each.version], each)
