@@ -14,10 +14,10 @@ from nebula.backup.schema_ids import compare_registries
 from nebula.records.record import Record
 from tests.schemas.test_api import ManualRegistry
 
-SUBJECTS = "abc"
+SUBJECTS = ["a", "b", "c", ":.x:a", ":.x:c"]
 changes = st.lists(
     st.tuples(
-        st.sampled_from(["register", "refer", "delete", "purge", "alias"]),
+        st.sampled_from(["register", "reuse", "refer", "delete", "purge", "alias"]),
         st.sampled_from(SUBJECTS),
         st.sampled_from(SUBJECTS),
     ),
@@ -28,11 +28,12 @@ changes = st.lists(
 def change(registry, drawn, serial) -> None:
     """Make the changes that the registry accepts."""
     for kind, subject, other in drawn:
-        fields = [{"name": f"f{next(serial)}", "type": "int", "default": 0}]
-        body = {"schema": json.dumps({"type": "record", "name": subject, "fields": fields})}
+        fields = [{"name": f"f{0 if kind == 'reuse' else next(serial)}", "type": "int", "default": 0}]
+        name = "a" if kind == "reuse" else subject[-1]
+        body = {"schema": json.dumps({"type": "record", "name": name, "fields": fields})}
         if kind == "refer":
             body["references"] = [{"name": other, "subject": other, "version": 1}]
-        if kind in ("register", "refer"):
+        if kind in ("register", "reuse", "refer"):
             registry(f"POST subjects/{subject}/versions", body)
         elif kind == "alias":
             registry(f"PUT config/{subject}", {"alias": other})
@@ -42,9 +43,11 @@ def change(registry, drawn, serial) -> None:
                 registry(f"DELETE subjects/{subject}?permanent=true")
 
 
-def decoded_with(registry, number) -> list:
-    """The schemas that a deserializer fetches for an ID."""
-    found = [registry(f"GET schemas/ids/{number}")]
+def decoded_with(registry, version) -> list:
+    """The schemas that deserializers fetch for the records of a version, if they know its context and if not."""
+    found = [
+        registry(f"GET schemas/ids/{version.id}?subject={each}") for each in (version.subject, version.subject[-1])
+    ]
     for each in itertools.islice(found, 20):
         for reference in each.get("references", ()) if isinstance(each, dict) else ():
             found.append(registry(f"GET subjects/{reference['subject']}/versions/{reference['version']}?deleted=true"))
@@ -62,12 +65,15 @@ class RegistryMergeTests(SynchronousTestCase):
     @example([], [("delete", "a", "a")], [("register", "a", "a"), ("delete", "a", "a")])
     @example([], [("purge", "a", "a"), ("register", "a", "a")], [("refer", "c", "a")])
     @example([("refer", "a", "b")], [("alias", "b", "a")], [])
+    @example([], [("register", ":.x:c", "a")], [("reuse", "c", "a")])
+    @example([("register", ":.x:a", "a")], [("register", "c", "a")], [("alias", "a", ":.x:a")])
+    @example([], [("alias", "a", ":.x:a")], [("purge", "a", "a"), ("register", "a", "a")])
     def test_each_id_keeps_its_meaning(self, before, in_source, in_copy) -> None:
         """If this failed, a rescue would exit with status 0 although records are decoded with other schemas, or one of
         the copy's versions is deleted or brought back."""
         source, serial = ManualRegistry(), itertools.count()
         change(source, [("register", "a", "a"), ("register", "b", "b"), *before], serial)
-        shared = len(source.log)
+        shared, copied = len(source.log), {each[:3] for each in source.store.everything()}
         copy = ManualRegistry([*source.log, *source.store.reservations(0)])
         change(source, in_source, serial)
         change(copy, in_copy, serial)
@@ -78,8 +84,8 @@ class RegistryMergeTests(SynchronousTestCase):
         appended = ManualRegistry([*copy.log, *source.log[shared:]])
         for merged in (appended, appended.compacted()):
             for each in source.store.everything():
-                self.assertEqual(decoded_with(merged, each.id), decoded_with(source, each.id))
+                self.assertEqual(decoded_with(merged, each), decoded_with(source, each))
             for each in copy.store.everything():
-                if each.id > max(source.store.last_ids.values()):
-                    self.assertEqual(decoded_with(merged, each.id), decoded_with(copy, each.id))
+                if each[:3] not in copied and f"version {each.version} of {each.subject}" not in merge.replaced:
+                    self.assertEqual(decoded_with(merged, each), decoded_with(copy, each))
                     self.assertEqual(merged.store.subjects[each.subject][each.version], each)

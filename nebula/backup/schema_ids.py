@@ -60,6 +60,7 @@ def compare_registries(stored: Sequence[Record], records: Sequence[Record], pres
     given = _given_ids(records)
     changed = {key[1] for key, content in _given_ids(stored).items() if given.get(key, content) != content}
     changed |= {each.id for each in source.everything() if _meaning(merged, each) != _meaning(source, each)}
+    shared = {each[:3] for each in source.everything()}  # subject, version and ID
     conflicts, replaced = list[str](), list[str]()
     newest_ms = max((record.timestamp for record in records), default=0)
     for old in own.everything():
@@ -67,7 +68,7 @@ def compare_registries(stored: Sequence[Record], records: Sequence[Record], pres
         if new is None or (new.id, new.deleted) != (old.id, old.deleted):
             is_own = old.timestamp > newest_ms or old.id > source.last_ids.get(context_of(old.subject)[0], 0)
             (conflicts if is_own else replaced).append(f"version {old.version} of {old.subject}")
-        elif _meaning(merged, old) not in (_meaning(own, old), _meaning(source, old)):
+        elif old[:3] not in shared and _meaning(merged, old) != _meaning(own, old):
             changed.add(old.id)
     return RegistryMerge([*(f"ID {number}" for number in sorted(changed)), *conflicts], replaced)
 
@@ -92,12 +93,17 @@ def _given_ids(records: Iterable[Record]) -> dict[tuple[str, int], dict[str, Any
 
 
 def _meaning(store: SchemaStore, version: SchemaVersion) -> list[dict[str, Any] | None]:
-    """What decodes the records that name a version's ID in a registry: the schema, and all that it refers to."""
-    found: list[SchemaVersion | None] = [*store.having(version.id, context_of(version.subject)[0])[:1]]
+    """The schemas that a deserializer gets from a registry for a version's records, with all that they refer to.
+    It asks with the ID and the subject, with or without its context."""
+    subjects = version.subject, context_of(version.subject)[1]
+    found = [next(iter(store.named(version.id, store.unaliased(subject))), None) for subject in subjects]
     seen = set[tuple[str, int]]()
     for each in found:  # the list grows
-        for _name, subject, number in store.referred(each.subject, each.content) if each is not None else ():
-            if (subject, number) not in seen:
-                seen.add((subject, number))
-                found.append(store.subjects.get(store.unaliased(subject), {}).get(number))
+        if each is None or each[:2] in seen:
+            continue
+        seen.add(each[:2])
+        given = [(reference["subject"], reference["version"]) for reference in each.content.get("references", ())]
+        for subject, number in (*given, *(row[1:] for row in store.referred(each.subject, each.content))):
+            versions = (store.subjects.get(name, {}).get(number) for name in store.namesakes(store.unaliased(subject)))
+            found.append(next(filter(None, versions), None))
     return [None if each is None else each.content for each in found]
