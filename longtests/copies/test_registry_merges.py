@@ -15,14 +15,15 @@ from nebula.records.record import Record
 from tests.schemas.test_api import ManualRegistry
 
 SUBJECTS = ["a", "b", "c", ":.x:a", ":.x:c"]
-changes = st.lists(
-    st.tuples(
-        st.sampled_from(["register", "reuse", "refer", "delete", "purge", "alias"]),
-        st.sampled_from(SUBJECTS),
-        st.sampled_from(SUBJECTS),
-    ),
-    max_size=4,
-)
+KINDS = ["register", "reuse", "refer", "delete", "purge", "configure", "unset", "alias"]
+
+
+def changes_of(kinds, subjects) -> st.SearchStrategy:
+    return st.lists(st.tuples(*map(st.sampled_from, (kinds, subjects, subjects))), max_size=4)
+
+
+changes = changes_of(KINDS[:-1], SUBJECTS[:3]) | changes_of(KINDS, SUBJECTS)
+"""About half of them use no alias and no context."""
 
 
 def change(registry, drawn, serial) -> None:
@@ -37,17 +38,19 @@ def change(registry, drawn, serial) -> None:
             registry(f"POST subjects/{subject}/versions", body)
         elif kind == "alias":
             registry(f"PUT config/{subject}", {"alias": other})
+        elif kind == "configure":
+            registry(f"PUT config/{subject}", {"compatibility": "NONE"})
+        elif kind == "unset":
+            registry(f"DELETE config/{subject}")
         else:
             registry(f"DELETE subjects/{subject}")
             if kind == "purge":
                 registry(f"DELETE subjects/{subject}?permanent=true")
 
 
-def decoded_with(registry, version) -> list:
-    """The schemas that deserializers fetch for the records of a version, if they know its context and if not."""
-    found = [
-        registry(f"GET schemas/ids/{version.id}?subject={each}") for each in (version.subject, version.subject[-1])
-    ]
+def decoded_with(registry, number, subject) -> list:
+    """The schemas that a deserializer fetches for an ID in a record of the subject's topic."""
+    found = [registry(f"GET schemas/ids/{number}?subject={subject}")]
     for each in itertools.islice(found, 20):
         for reference in each.get("references", ()) if isinstance(each, dict) else ():
             found.append(registry(f"GET subjects/{reference['subject']}/versions/{reference['version']}?deleted=true"))
@@ -59,7 +62,7 @@ def as_records(log) -> list[Record]:
 
 
 class RegistryMergeTests(SynchronousTestCase):
-    @settings(max_examples=300, deadline=None, derandomize=True, database=None)
+    @settings(max_examples=200, deadline=None, derandomize=True, database=None)
     @given(changes, changes, changes)
     @example([], [("alias", "a", "b")], [("refer", "c", "a")])
     @example([], [("delete", "a", "a")], [("register", "a", "a"), ("delete", "a", "a")])
@@ -68,6 +71,8 @@ class RegistryMergeTests(SynchronousTestCase):
     @example([], [("register", ":.x:c", "a")], [("reuse", "c", "a")])
     @example([("register", ":.x:a", "a")], [("register", "c", "a")], [("alias", "a", ":.x:a")])
     @example([], [("alias", "a", ":.x:a")], [("purge", "a", "a"), ("register", "a", "a")])
+    @example([("register", ":.x:a", "a")], [("configure", "a", "a")], [("alias", "a", ":.x:a")])
+    @example([("register", ":.x:a", "a"), ("alias", "c", ":.x:a")], [], [("unset", "c", "c")])
     def test_each_id_keeps_its_meaning(self, before, in_source, in_copy) -> None:
         """If this failed, a rescue would exit with status 0 although records are decoded with other schemas, or one of
         the copy's versions is deleted or brought back."""
@@ -82,10 +87,11 @@ class RegistryMergeTests(SynchronousTestCase):
         if merge.conflicts:
             return
         appended = ManualRegistry([*copy.log, *source.log[shared:]])
+        own = [each for each in copy.store.everything() if each[:3] not in copied]
+        own = [each for each in own if f"version {each.version} of {each.subject}" not in merge.replaced]
         for merged in (appended, appended.compacted()):
-            for each in source.store.everything():
-                self.assertEqual(decoded_with(merged, each), decoded_with(source, each))
-            for each in copy.store.everything():
-                if each[:3] not in copied and f"version {each.version} of {each.subject}" not in merge.replaced:
-                    self.assertEqual(decoded_with(merged, each), decoded_with(copy, each))
-                    self.assertEqual(merged.store.subjects[each.subject][each.version], each)
+            for origin, versions in ((source, source.store.everything()), (copy, own)):
+                for number, subject in itertools.product({each.id for each in versions}, SUBJECTS):
+                    self.assertEqual(decoded_with(merged, number, subject), decoded_with(origin, number, subject))
+            for each in own:
+                self.assertEqual(merged.store.subjects[each.subject][each.version], each)

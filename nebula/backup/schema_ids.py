@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from nebula.client import NebulaClient
 from nebula.records.record import Record
-from nebula.schemas.store import LAST_ID, SCHEMAS_TOPIC, SchemaRecord, SchemaStore, SchemaVersion, context_of
+from nebula.schemas.store import DEFAULT, LAST_ID, SCHEMAS_TOPIC, SchemaRecord, SchemaStore, SchemaVersion, context_of
 
 ID_PROTECTION = "the protection of schema IDs against reuse"
 
@@ -47,7 +47,8 @@ class RegistryMerge(NamedTuple):
     """The effect of appending the records of a source's registry to those of another one."""
 
     conflicts: list[str]
-    """The IDs that would lose or change their meaning, and the other registry's own versions that would be removed."""
+    """The IDs that would lose or change their meaning, and the other registry's own versions that would be removed.
+    With contexts or aliases, any of its own changes is a conflict."""
     replaced: list[str]
     """The versions that the source has removed after the other registry was copied from it."""
 
@@ -70,6 +71,10 @@ def compare_registries(stored: Sequence[Record], records: Sequence[Record], pres
             (conflicts if is_own else replaced).append(f"version {old.version} of {old.subject}")
         elif old[:3] not in shared and _meaning(merged, old) != _meaning(own, old):
             changed.add(old.id)
+    contents = {record[1:] for record in records}
+    has_changed = any(record[1:] not in contents and not is_reservation(record) for record in stored)
+    if has_changed and any(map(_depends_on_subjects, (own, source))):
+        conflicts.append("changes whose effect on contexts or aliases is unknown")
     return RegistryMerge([*(f"ID {number}" for number in sorted(changed)), *conflicts], replaced)
 
 
@@ -93,17 +98,18 @@ def _given_ids(records: Iterable[Record]) -> dict[tuple[str, int], dict[str, Any
 
 
 def _meaning(store: SchemaStore, version: SchemaVersion) -> list[dict[str, Any] | None]:
-    """The schemas that a deserializer gets from a registry for a version's records, with all that they refer to.
-    It asks with the ID and the subject, with or without its context."""
-    subjects = version.subject, context_of(version.subject)[1]
-    found = [next(iter(store.named(version.id, store.unaliased(subject))), None) for subject in subjects]
+    """The schema that a registry has under a version's ID, and all that it refers to."""
+    found: list[SchemaVersion | None] = [*store.having(version.id, context_of(version.subject)[0])[:1]]
     seen = set[tuple[str, int]]()
     for each in found:  # the list grows
-        if each is None or each[:2] in seen:
-            continue
-        seen.add(each[:2])
-        given = [(reference["subject"], reference["version"]) for reference in each.content.get("references", ())]
-        for subject, number in (*given, *(row[1:] for row in store.referred(each.subject, each.content))):
-            versions = (store.subjects.get(name, {}).get(number) for name in store.namesakes(store.unaliased(subject)))
-            found.append(next(filter(None, versions), None))
+        for _name, subject, number in store.referred(each.subject, each.content) if each is not None else ():
+            if (subject, number) not in seen:
+                seen.add((subject, number))
+                found.append(store.subjects.get(subject, {}).get(number))
     return [None if each is None else each.content for each in found]
+
+
+def _depends_on_subjects(store: SchemaStore) -> bool:
+    """Whether the schema that an ID finds can depend on the subject in the request."""
+    has_contexts = any(context_of(subject)[0] != DEFAULT for subject in store.subjects)
+    return has_contexts or any(setting.get("alias") for setting in store.settings.values())

@@ -33,8 +33,17 @@ class ComparisonTests(SynchronousTestCase):
 
     def test_compatible_registries(self) -> None:
         """If this failed, a rescue would be refused after producers have registered the same schemas again."""
-        for added in (schema("a", 1), schema("b", 1), schema("b", 2, '"long"'), schema(":.other:b", 1, '"long"')):
+        for added in (schema("a", 1), schema("b", 1), schema("b", 2, '"long"')):
             self.assertEqual(compare_registries([schema("a", 1, timestamp=5)], [added]), ([], []))
+
+    def test_contexts_and_aliases(self) -> None:
+        """If this failed, an ID could find another schema for some subjects, or an unchanged copy would be refused."""
+        shared, reservation = schema("a", 1), record("NOOP", LAST_ID, {"id": 100})
+        for added in (schema(":.other:b", 1, '"long"'), record("CONFIG", "b", {"alias": "a"})):
+            self.assertEqual(compare_registries([shared, reservation], [shared, added], 1), ([], []))
+            for own, records in (([shared, schema("c", 101)], [shared, added]), ([shared, added], [shared])):
+                (conflict,) = compare_registries(own, records, 1).conflicts
+                self.assertIn("contexts or aliases", conflict)
 
     def test_a_version_of_the_cluster(self) -> None:
         """If this failed, the source's records would remove a schema that the cluster's applications use."""
