@@ -69,7 +69,7 @@ def compare_registries(stored: Sequence[Record], records: Sequence[Record], pres
         if new is None or (new.id, new.deleted) != (old.id, old.deleted):
             is_own = old.timestamp > newest_ms or old.id > source.last_ids.get(context_of(old.subject)[0], 0)
             (conflicts if is_own else replaced).append(f"version {old.version} of {old.subject}")
-        elif old[:3] not in shared and _meaning(merged, old) != _meaning(own, old):
+        if old[:3] not in shared and _meaning(merged, old) not in ([], _meaning(own, old)):
             changed.add(old.id)
     contents = {record[1:] for record in records}
     has_changed = any(record[1:] not in contents and not is_reservation(record) for record in stored)

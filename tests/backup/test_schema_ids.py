@@ -70,6 +70,12 @@ class ComparisonTests(SynchronousTestCase):
         own, records = [shared, schema("b", 100, refers_to="a")], [shared, schema("a", 2, other)]
         self.assertEqual(compare_registries(own, records, 1), (["ID 100"], ["version 1 of a"]))
 
+    def test_references_of_a_softly_deleted_version(self) -> None:
+        """If this failed, an ID that still decodes records would refer to another schema."""
+        own = [schema("a", 1), schema("b", 2, refers_to="a")]
+        records = [record("DELETE_SUBJECT", "b", {"version": 1}), schema("a", 3, '"long"')]
+        self.assertEqual(compare_registries(own, records).conflicts, ["ID 2"])
+
     def test_circular_references(self) -> None:
         """If this failed, records that a program has written to the topic would hang a rescue."""
         records = [schema("a", 1, refers_to="b"), schema("b", 2, refers_to="a")]
