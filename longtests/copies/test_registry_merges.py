@@ -10,7 +10,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.backup.schema_ids import compare_registries
+from nebula.backup.registry_merge import compare_registries
 from nebula.records.record import Record
 from tests.schemas.test_api import ManualRegistry
 
@@ -49,12 +49,39 @@ def change(registry, drawn, serial) -> None:
 
 
 def decoded_with(registry, number, subject) -> list:
-    """The schemas that a deserializer fetches for an ID in a record of the subject's topic."""
-    found = [registry(f"GET schemas/ids/{number}?subject={subject}")]
-    for each in itertools.islice(found, 20):
-        for reference in each.get("references", ()) if isinstance(each, dict) else ():
-            found.append(registry(f"GET subjects/{reference['subject']}/versions/{reference['version']}?deleted=true"))
-    return [each["schema"] if isinstance(each, dict) else None for each in found]
+    """The schemas for an ID in a record of the subject's topic: as a broker finds them, and as deserializers fetch them
+    that take a reference's subject literally, or in the context of the schema."""
+    direct = registry.store.named(number, subject)[:1]
+    for each in itertools.islice(direct, 20):
+        references = registry.store.referred(each.subject, each.content) if each else ()
+        direct += [registry.store.subjects.get(there, {}).get(version) for _name, there, version in references]
+    ways = [[each and each.content["schema"] for each in direct]]
+    for qualifies in (False, True):
+        found = [registry(f"GET schemas/ids/{number}?subject={subject}")]
+        for each in itertools.islice(found, 20):
+            for reference in each.get("references", ()) if isinstance(each, dict) else ():
+                there = reference["subject"]
+                if qualifies and not there.startswith(":") and each["subject"].startswith(":"):
+                    there = f":.x:{there}"
+                found.append(registry(f"GET subjects/{there}/versions/{reference['version']}?deleted=true"))
+        ways.append([each["schema"] if isinstance(each, dict) else None for each in found])
+    return ways
+
+
+def changed_lookups(origin, merged, numbers) -> list:
+    """The IDs and subjects with which the origin decodes a record, and the merged registry does not do the same."""
+    return [
+        (number, subject)
+        for number, subject in itertools.product(numbers, [*SUBJECTS, "other", ":.x:other"])
+        for old, new in zip(decoded_with(origin, number, subject), decoded_with(merged, number, subject), strict=True)
+        if old and all(old) and old != new
+    ]
+
+
+def schemas_by_id(log) -> set:
+    """Context, ID and schema of every version that a registry ever had."""
+    values = (json.loads(value) for _key, value in log if value)
+    return {(each["subject"][0] == ":", each["id"], each["schema"]) for each in values if "schema" in each}
 
 
 def as_records(log) -> list[Record]:
@@ -75,7 +102,7 @@ class RegistryMergeTests(SynchronousTestCase):
     @example([("register", ":.x:a", "a"), ("alias", "c", ":.x:a")], [], [("unset", "c", "c")])
     def test_each_id_keeps_its_meaning(self, before, in_source, in_copy) -> None:
         """If this failed, a rescue would exit with status 0 although records are decoded with other schemas, or one of
-        the copy's versions is deleted or brought back."""
+        the copy's versions is deleted or brought back. Or it would refuse registries that can be merged."""
         source, serial = ManualRegistry(), itertools.count()
         change(source, [("register", "a", "a"), ("register", "b", "b"), *before], serial)
         shared, copied = len(source.log), {each[:3] for each in source.store.everything()}
@@ -84,14 +111,13 @@ class RegistryMergeTests(SynchronousTestCase):
         change(copy, in_copy, serial)
         merge = compare_registries(as_records(copy.log), as_records(source.log), shared)
         self.assertTrue(in_copy or not merge.conflicts, "an unchanged copy is refused")
-        if merge.conflicts:
-            return
         appended = ManualRegistry([*copy.log, *source.log[shared:]])
         own = [each for each in copy.store.everything() if each[:3] not in copied]
         own = [each for each in own if f"version {each.version} of {each.subject}" not in merge.replaced]
+        given = schemas_by_id(appended.log)
+        faults = ["one ID has two schemas"] if len({each[:2] for each in given}) < len(given) else []
         for merged in (appended, appended.compacted()):
-            for origin, versions in ((source, source.store.everything()), (copy, own)):
-                for number, subject in itertools.product({each.id for each in versions}, SUBJECTS):
-                    self.assertEqual(decoded_with(merged, number, subject), decoded_with(origin, number, subject))
-            for each in own:
-                self.assertEqual(merged.store.subjects[each.subject][each.version], each)
+            faults += changed_lookups(source, merged, {each.id for each in source.store.everything()})
+            faults += changed_lookups(copy, merged, {each.id for each in own})
+            faults += [each for each in own if merged.store.subjects.get(each.subject, {}).get(each.version) != each]
+        self.assertEqual(bool(merge.conflicts), bool(faults), (merge.conflicts, faults))

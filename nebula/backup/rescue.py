@@ -18,9 +18,10 @@ from nebula.backup.catalog import BackupFailed
 from nebula.backup.checking import join_faults
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.cluster_defaults import values_to_keep
+from nebula.backup.registry_merge import compare_registries
 from nebula.backup.rescue_target import TargetComparison, compare_target, count_repeated, surplus_keys
 from nebula.backup.restore_notes import omitted_schemas
-from nebula.backup.schema_ids import ID_PROTECTION, compare_registries, is_reservation, reserve_schema_ids
+from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.survivor import Survivor, catalog_of
 from nebula.broker.disk.offline import (

@@ -226,14 +226,7 @@ class SubjectCall(RegistryCall):
     """A request that reads, registers or deletes schemas, subjects or contexts."""
 
     def _unaliased(self, subject: str) -> str:
-        alias = self._store.settings.get(("CONFIG", subject), {}).get("alias")
-        if not alias or not isinstance(alias, str):
-            return subject
-        return (
-            qualified_subject(*context_of(alias))
-            if alias.startswith(":.")
-            else qualified_subject(context_of(subject)[0], alias)
-        )
+        return self._store.unaliased(subject)
 
     def _namesakes(self, subject: str) -> list[str]:
         """The subjects in which to search for a version.

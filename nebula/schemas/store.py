@@ -258,6 +258,15 @@ class SchemaStore:
                     return here + there if isinstance(name, str) else there
         return here
 
+    def unaliased(self, subject: str) -> str:
+        """The subject that an alias stands for, or the same one if it is no alias."""
+        alias = self.settings.get(("CONFIG", subject), {}).get("alias")
+        if not alias or not isinstance(alias, str):
+            return subject
+        if alias.startswith(":."):
+            return qualified_subject(*context_of(alias))
+        return qualified_subject(context_of(subject)[0], alias)
+
     def namesakes(self, subject: str) -> list[str]:
         """The subject, and if it names no context also the existing subjects of its name in other contexts."""
         others = [qualified_subject(each, subject) for each in sorted(self.last_ids.keys() - {DEFAULT})]

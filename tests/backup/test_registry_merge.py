@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.backup.schema_ids import compare_registries
+from nebula.backup.registry_merge import compare_registries
 from nebula.records.record import Record
 from nebula.schemas.store import LAST_ID, SchemaStore
 
@@ -36,14 +36,26 @@ class ComparisonTests(SynchronousTestCase):
         for added in (schema("a", 1), schema("b", 1), schema("b", 2, '"long"')):
             self.assertEqual(compare_registries([schema("a", 1, timestamp=5)], [added]), ([], []))
 
-    def test_contexts_and_aliases(self) -> None:
-        """If this failed, an ID could find another schema for some subjects, or an unchanged copy would be refused."""
+    def test_contexts_and_aliases_that_change_no_lookup(self) -> None:
+        """If this failed, a rescue would be refused although each ID finds the same schema afterwards."""
         shared, reservation = schema("a", 1), record("NOOP", LAST_ID, {"id": 100})
         for added in (schema(":.other:b", 1, '"long"'), record("CONFIG", "b", {"alias": "a"})):
-            self.assertEqual(compare_registries([shared, reservation], [shared, added], 1), ([], []))
-            for own, records in (([shared, schema("c", 101)], [shared, added]), ([shared, added], [shared])):
-                (conflict,) = compare_registries(own, records, 1).conflicts
-                self.assertIn("contexts or aliases", conflict)
+            for own in ([shared, reservation], [shared, reservation, schema("c", 101)]):
+                self.assertEqual(compare_registries(own, [shared, added], 1), ([], []))
+        own = [shared, record("CONFIG", "b", {"alias": "a"})]
+        self.assertEqual(compare_registries(own, [shared, schema("c", 2)], 1), ([], []))
+
+    def test_contexts_and_aliases_that_change_a_lookup(self) -> None:
+        """If this failed, the ID in a record of the topic b would find another schema after a rescue."""
+        shared, added = [schema("a", 1), schema(":.other:b", 1, '"long"')], schema("c", 2)
+        for own in (schema("b", 1), record("CONFIG", "b", {"alias": "a"})):
+            self.assertEqual(compare_registries([*shared, own], [*shared, added], 2), (["ID 1"], []))
+
+    def test_an_alias_that_changes_a_reference(self) -> None:
+        """If this failed, a client would fetch another schema for a reference after a rescue."""
+        shared = [schema("a", 1), schema("b", 2, '"long"')]
+        own, records = [*shared, record("CONFIG", "a", {"alias": "b"})], [*shared, schema("c", 3, refers_to="a")]
+        self.assertEqual(compare_registries(own, records, 2), (["ID 3"], []))
 
     def test_a_version_of_the_cluster(self) -> None:
         """If this failed, the source's records would remove a schema that the cluster's applications use."""

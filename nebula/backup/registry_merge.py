@@ -1,0 +1,122 @@
+"""Predicts the effect of appending the records of one schema registry to those of another."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+from nebula.backup.schema_ids import store_of
+from nebula.records.record import Record
+from nebula.schemas.store import DEFAULT, SchemaStore, SchemaVersion, context_of, qualified_subject
+
+Resolver = Callable[[SchemaStore, SchemaVersion], Iterable[SchemaVersion | None]]
+"""Finds the versions that a version refers to, or None for each one that does not exist."""
+
+
+class RegistryMerge(NamedTuple):
+    """The effect of appending the records of a source's registry to those of another one."""
+
+    conflicts: list[str]
+    """The IDs that would lose or change their meaning, and the other registry's own versions that would be removed."""
+    replaced: list[str]
+    """The versions that the source has removed after the other registry was copied from it."""
+
+
+def compare_registries(stored: Sequence[Record], records: Sequence[Record], present: int = 0) -> RegistryMerge:
+    """Compare both registries with the one that results if the source's `records` follow the `stored` ones, which
+    include the first `present` of them. Schemas that compaction has removed are unknown."""
+    own, source = store_of(stored), store_of(records)
+    merged = store_of(_compacted([*stored, *records[present:]]))
+    given = _given_ids(records)
+    changed = {key[1] for key, content in _given_ids(stored).items() if given.get(key, content) != content}
+    changed |= _changed_ids(source, merged, {each.id for each in source.everything()})
+    shared = {each[:3] for each in source.everything()}  # subject, version and ID
+    conflicts, replaced, remaining = list[str](), list[str](), set[int]()
+    newest_ms = max((record.timestamp for record in records), default=0)
+    for old in own.everything():
+        new = merged.subjects.get(old.subject, {}).get(old.version)
+        if new is None or (new.id, new.deleted) != (old.id, old.deleted):
+            is_own = old.timestamp > newest_ms or old.id > source.last_ids.get(context_of(old.subject)[0], 0)
+            (conflicts if is_own else replaced).append(f"version {old.version} of {old.subject}")
+        if old[:3] not in shared and new is not None and new.id == old.id:
+            remaining.add(old.id)
+    changed |= _changed_ids(own, merged, remaining)
+    return RegistryMerge([*(f"ID {number}" for number in sorted(changed)), *conflicts], replaced)
+
+
+def _compacted(records: Sequence[Record]) -> list[Record]:
+    """The last record of each key. The deletion of a subject may replace that of more of its versions."""
+    last = {record.key: index for index, record in enumerate(records)}
+    return [record for index, record in enumerate(records) if last[record.key] == index]
+
+
+def _given_ids(records: Iterable[Record]) -> dict[tuple[str, int], dict[str, Any]]:
+    """The schemas by context and ID, including the deleted ones, because records may still name them."""
+    versions = (each for record in records for each in store_of([record]).everything())
+    return {(context_of(each.subject)[0], each.id): each.content for each in versions}
+
+
+def _changed_ids(before: SchemaStore, after: SchemaStore, numbers: Collection[int]) -> set[int]:
+    """Those IDs that decode a record of any subject in the first registry, and do not in the same way in the second.
+
+    With contexts and aliases, the schema depends on the subject in the request, which the registry's records do not
+    show. So every subject is tried that can give another result than the others.
+    """
+    configured = {subject for store in (before, after) for _kind, subject in store.settings}
+    targets = {(before.unaliased(subject), after.unaliased(subject)) for subject in configured}
+    changed_aliases = [(old, new) for old, new in targets if old != new]
+
+    def is_changed(number: int) -> bool:
+        subjects = {*_distinct_subjects(before, number), *_distinct_subjects(after, number)}
+        for old, new in [*((subject, subject) for subject in subjects), *changed_aliases]:
+            was, becomes = before.named(number, old)[:1], after.named(number, new)[:1]
+            for resolve in (_as_stored, _as_requested, _as_requested_in_context) if was else ():
+                meaning = _meaning(before, was, resolve)
+                if all(meaning) and meaning != _meaning(after, becomes, resolve):
+                    return True
+        return False
+
+    return set(filter(is_changed, numbers))
+
+
+def _distinct_subjects(store: SchemaStore, number: int) -> Iterator[str]:
+    """The subjects that `SchemaStore.named` tells apart for an ID: one of each context, and the names that it finds in
+    another context than the default one."""
+    for context in store.last_ids:
+        if versions := store.having(number, context):
+            yield qualified_subject(context, "")
+            yield from (context_of(each.subject)[1] for each in versions if context != DEFAULT)
+
+
+def _meaning(store: SchemaStore, versions: Iterable[SchemaVersion], resolve: Resolver) -> list[dict[str, Any] | None]:
+    """The schemas of these versions, and all that they refer to."""
+    found: list[SchemaVersion | None] = list(versions)
+    seen = set[tuple[str, int]]()
+    for each in found:  # the list grows
+        if each is not None and each[:2] not in seen:
+            seen.add(each[:2])
+            found += resolve(store, each)
+    return [None if each is None else each.content for each in found]
+
+
+def _as_stored(store: SchemaStore, version: SchemaVersion) -> list[SchemaVersion | None]:
+    """The references as the nodes resolve them."""
+    references = store.referred(version.subject, version.content)
+    return [store.subjects.get(subject, {}).get(number) for _name, subject, number in references]
+
+
+def _as_requested(store: SchemaStore, version: SchemaVersion) -> list[SchemaVersion | None]:
+    """The references for a client that requests their subjects as they are written."""
+    return [_requested(store, subject, number) for _name, subject, number in store.referred("", version.content)]
+
+
+def _as_requested_in_context(store: SchemaStore, version: SchemaVersion) -> list[SchemaVersion | None]:
+    """The references for a client that adds the context of the referring schema to their subjects."""
+    references = store.referred(version.subject, version.content)
+    return [_requested(store, subject, number) for _name, subject, number in references]
+
+
+def _requested(store: SchemaStore, subject: str, number: int) -> SchemaVersion | None:
+    """The version in the response to a request, which follows an alias and searches the other contexts."""
+    versions = (store.subjects.get(each, {}).get(number) for each in store.namesakes(store.unaliased(subject)))
+    return next(filter(None, versions), None)
