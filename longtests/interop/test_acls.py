@@ -34,10 +34,10 @@ from kafka.admin import (
 from kafka.admin import ResourceType as KafkaResourceType
 from twisted.trial.unittest import SynchronousTestCase
 
+from longtests.interop.test_python_logins import PASSWORD, the_node
 from nebula.testing.processes import eventually
 from tests.cli.running import nebula
 from tests.interop.shared import fresh
-from tests.interop.test_logins import PASSWORD, the_node
 
 PAGE = Path(__file__).parents[2] / "docs/permissions.md"
 

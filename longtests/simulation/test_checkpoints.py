@@ -82,8 +82,6 @@ class ShortLists:
 class EveryOperationWithListsTests(ShortLists, test_crash.EveryOperationTests):
     """Power cuts at every operation, where checkpoints name lists."""
 
-    seeds = range(2)
-
 
 class CompactionWithListsTests(ShortLists, test_compaction.PassTests):
     """Compaction changes rows that stand in a list."""

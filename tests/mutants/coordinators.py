@@ -23,7 +23,7 @@ from tests.mutants.mutation import Mutant
 COSTS = "broker.coordinators.test_transaction_costs"
 ORDER = "broker.kafka.test_idempotence.ConnectionTests"
 QUEUES = "broker.coordinators.test_queue_costs"
-STEADY = Test("broker.kafka.test_steady_members")
+STEADY = Test("simulation.test_steady_members", suite="longtests")
 
 # fmt: off
 COORDINATORS = (

@@ -14,7 +14,7 @@ from tests.mutants.catchers import Model, Seeds, Test, TimedModel
 from tests.mutants.mutation import Mutant
 
 RAFT = "raft.test_members_in_markers"
-MOVES = "broker.control.test_moves_during_restore.MoveTests"
+MOVES = "simulation.test_moves_during_restore.MoveTests"
 
 # fmt: off
 MEMBERS_IN_MARKERS = (
@@ -44,10 +44,11 @@ MEMBERS_IN_MARKERS = (
            (Seeds("moves during a restore", (3,)), TimedModel("moves in markers"))),
     Mutant("the survivor of two replicas takes an offset of a topic that is being restored",
            LoneReplicas._go_on, "(lost, in_marker)", "(lost)",
-           (Test(f"{MOVES}.test_one_of_two_disks_is_replaced"), TimedModel("a lost disk of two"))),
+           (Test(f"{MOVES}.test_one_of_two_disks_is_replaced", suite="longtests"), TimedModel("a lost disk of two"))),
     Mutant("a leader whose marker names a dead voter is left alone",
            ReplicaMover._due, " or replica.members.changing_in_marker", "",
-           (Test(f"{MOVES}.test_the_new_replica_dies_as_it_is_promoted"), TimedModel("moves in markers"))),
+           (Test(f"{MOVES}.test_the_new_replica_dies_as_it_is_promoted", suite="longtests"),
+            TimedModel("moves in markers"))),
     Mutant("a steady leader resigns while it stands to change the members",
            SteadyGroups._send_resignations, "replica.members.changing_in_marker", "False",
            (Test("broker.replicas.test_steady.LeaderFaultTests.test_standing_to_change_members"),

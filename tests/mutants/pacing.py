@@ -14,10 +14,10 @@ from tests.mutants.mutation import Mutant
 PACING = (
     Mutant("pacing: a follower that is behind gets all windows at once",
            Leader._feed, "not paced_by.allows(voter)", "False",
-           (Test("broker.replicas.test_catch_up.ClusterTests"),)),
+           (Test("simulation.test_catch_up.ClusterTests", suite="longtests"),)),
     Mutant("pacing: records are read for a connection that is full",
            CatchUpPacer.allows, " and self._queued_bytes(follower) < MAX_QUEUED_BYTES", "",
-           (Test("broker.replicas.test_catch_up.PacerTests"),)),
+           (Test("simulation.test_catch_up.PacerTests", suite="longtests"),)),
     Mutant("pacing: a fetch does not wait for the page cache",
            FetchAttempts._attempt, "yield loading or ", "yield ",
            (Test("broker.kafka.test_read_ahead.ReadAheadTests"),)),
