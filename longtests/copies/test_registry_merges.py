@@ -68,14 +68,26 @@ def decoded_with(registry, number, subject) -> list:
     return ways
 
 
-def changed_lookups(origin, merged, numbers) -> list:
-    """The IDs and subjects with which the origin decodes a record, and the merged registry does not do the same."""
-    return [
-        (number, subject)
+def changed_lookups(origin, other, numbers) -> set:
+    """Each ID, subject and way with which the origin decodes a record, and the other registry does not do the same."""
+    return {
+        (number, subject, way)
         for number, subject in itertools.product(numbers, [*SUBJECTS, "other", ":.x:other"])
-        for old, new in zip(decoded_with(origin, number, subject), decoded_with(merged, number, subject), strict=True)
-        if old and all(old) and old != new
-    ]
+        for new in [decoded_with(other, number, subject)]
+        for way, old in enumerate(decoded_with(origin, number, subject))
+        if old and all(old) and old != new[way]
+    }
+
+
+def changed_versions(origin, merged, versions) -> list:
+    """The versions that a request for their subject finds in the origin, and not in the merged registry."""
+    requests = {f"GET subjects/{each.subject}/versions/{each.version}": each for each in versions}
+
+    def finds(registry, request) -> bool:
+        found = registry(request)
+        return isinstance(found, dict) and found["subject"] == requests[request].subject
+
+    return [request for request in requests if finds(origin, request) and not finds(merged, request)]
 
 
 def schemas_by_id(log) -> set:
@@ -100,9 +112,14 @@ class RegistryMergeTests(SynchronousTestCase):
     @example([], [("alias", "a", ":.x:a")], [("purge", "a", "a"), ("register", "a", "a")])
     @example([("register", ":.x:a", "a")], [("configure", "a", "a")], [("alias", "a", ":.x:a")])
     @example([("register", ":.x:a", "a"), ("alias", "c", ":.x:a")], [], [("unset", "c", "c")])
+    @example([], [("register", "b", "a")], [("alias", "b", "a")])
+    @example([], [("alias", "c", "a")], [("register", "c", "a")])
+    @example([("reuse", "a", "a")], [], [("reuse", "c", "a"), ("alias", "a", "c")])
+    @example([("reuse", "c", "a")], [], [("reuse", "a", "a"), ("purge", "c", "c"), ("alias", "c", "a")])
     def test_each_id_keeps_its_meaning(self, before, in_source, in_copy) -> None:
         """If this failed, a rescue would exit with status 0 although records are decoded with other schemas, or one of
-        the copy's versions is deleted or brought back. Or it would refuse registries that can be merged."""
+        the copy's versions is deleted or brought back, or an alias hides a version. Or it would refuse registries that
+        can be merged."""
         source, serial = ManualRegistry(), itertools.count()
         change(source, [("register", "a", "a"), ("register", "b", "b"), *before], serial)
         shared, copied = len(source.log), {each[:3] for each in source.store.everything()}
@@ -114,10 +131,21 @@ class RegistryMergeTests(SynchronousTestCase):
         appended = ManualRegistry([*copy.log, *source.log[shared:]])
         own = [each for each in copy.store.everything() if each[:3] not in copied]
         own = [each for each in own if f"version {each.version} of {each.subject}" not in merge.replaced]
+        in_both = {each[:3] for each in source.store.everything()} & {each[:3] for each in copy.store.everything()}
+        only_own = [each for each in own if each[:3] not in in_both]
+        added = [each for each in source.store.everything() if each[:3] not in copied | in_both]
+        common = {number for _subject, _version, number in in_both}
+        changed_in_copy = changed_lookups(copy, ManualRegistry(source.log[:shared]), common)
         given = schemas_by_id(appended.log)
         faults = ["one ID has two schemas"] if len({each[:2] for each in given}) < len(given) else []
         for merged in (appended, appended.compacted()):
             faults += changed_lookups(source, merged, {each.id for each in source.store.everything()})
-            faults += changed_lookups(copy, merged, {each.id for each in own})
+            faults += changed_lookups(copy, merged, {each.id for each in only_own})
+            faults += changed_lookups(copy, merged, common) & changed_in_copy
+            faults += changed_versions(source, merged, added) + changed_versions(copy, merged, only_own)
             faults += [each for each in own if merged.store.subjects.get(each.subject, {}).get(each.version) != each]
+        for subject in SUBJECTS:
+            old, new = (each(f"GET config/{subject}") for each in (copy, appended))
+            if isinstance(old, dict) and old != new:
+                self.assertIn(f"the config of {subject}", merge.replaced)
         self.assertEqual(bool(merge.conflicts), bool(faults), (merge.conflicts, faults))

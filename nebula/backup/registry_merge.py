@@ -17,9 +17,11 @@ class RegistryMerge(NamedTuple):
     """The effect of appending the records of a source's registry to those of another one."""
 
     conflicts: list[str]
-    """The IDs that would lose or change their meaning, and the other registry's own versions that would be removed."""
+    """The IDs that would lose or change their meaning, the other registry's own versions that would be removed, and the
+    versions that only one registry has, and an alias of the other would hide."""
     replaced: list[str]
-    """The versions that the source has removed after the other registry was copied from it."""
+    """The versions that the source has removed after the other registry was copied from it, and the other registry's
+    configs and modes that the source's replace."""
 
 
 def compare_registries(stored: Sequence[Record], records: Sequence[Record], present: int = 0) -> RegistryMerge:
@@ -29,19 +31,35 @@ def compare_registries(stored: Sequence[Record], records: Sequence[Record], pres
     merged = store_of(_compacted([*stored, *records[present:]]))
     given = _given_ids(records)
     changed = {key[1] for key, content in _given_ids(stored).items() if given.get(key, content) != content}
-    changed |= _changed_ids(source, merged, {each.id for each in source.everything()})
+    changed |= _changed_ids(source, [merged], {each.id for each in source.everything()})
     shared = {each[:3] for each in source.everything()}  # subject, version and ID
     conflicts, replaced, remaining = list[str](), list[str](), set[int]()
     newest_ms = max((record.timestamp for record in records), default=0)
     for old in own.everything():
         new = merged.subjects.get(old.subject, {}).get(old.version)
-        if new is None or (new.id, new.deleted) != (old.id, old.deleted):
+        is_hidden = old[:3] not in shared and _is_hidden(old, own, merged)
+        if new is None or (new.id, new.deleted) != (old.id, old.deleted) or is_hidden:
             is_own = old.timestamp > newest_ms or old.id > source.last_ids.get(context_of(old.subject)[0], 0)
             (conflicts if is_own else replaced).append(f"version {old.version} of {old.subject}")
         if old[:3] not in shared and new is not None and new.id == old.id:
             remaining.add(old.id)
-    changed |= _changed_ids(own, merged, remaining)
+    changed |= _changed_ids(own, [merged], remaining)
+    known = {each[:3] for each in own.everything()}
+    # The source may change what both have, except for the lookups that the other registry has changed itself.
+    changed |= _changed_ids(own, [merged, store_of(records[:present])], {each[2] for each in known & shared})
+    added = (each for each in source.everything() if each[:3] not in known)
+    conflicts += [f"version {each.version} of {each.subject}" for each in added if _is_hidden(each, source, merged)]
+    for (kind, subject), setting in own.settings.items():
+        if merged.settings.get((kind, subject)) != setting:
+            replaced.append(f"the {kind.lower()} of {subject or 'the registry'}")
     return RegistryMerge([*(f"ID {number}" for number in sorted(changed)), *conflicts], replaced)
+
+
+def _is_hidden(version: SchemaVersion, before: SchemaStore, after: SchemaStore) -> bool:
+    """Whether both registries have the version, and only the second has an alias for its subject."""
+    subject = version.subject
+    exists = not version.deleted and version.version in after.subjects.get(subject, {})
+    return exists and before.unaliased(subject) == subject != after.unaliased(subject)
 
 
 def _compacted(records: Sequence[Record]) -> list[Record]:
@@ -56,23 +74,24 @@ def _given_ids(records: Iterable[Record]) -> dict[tuple[str, int], dict[str, Any
     return {(context_of(each.subject)[0], each.id): each.content for each in versions}
 
 
-def _changed_ids(before: SchemaStore, after: SchemaStore, numbers: Collection[int]) -> set[int]:
-    """Those IDs that decode a record of any subject in the first registry, and do not in the same way in the second.
+def _changed_ids(origin: SchemaStore, others: Sequence[SchemaStore], numbers: Collection[int]) -> set[int]:
+    """Those IDs that decode a record of any subject in the origin, and in the same way in none of the other registries.
 
     With contexts and aliases, the schema depends on the subject in the request, which the registry's records do not
     show. So every subject is tried that can give another result than the others.
     """
-    configured = {subject for store in (before, after) for _kind, subject in store.settings}
-    targets = {(before.unaliased(subject), after.unaliased(subject)) for subject in configured}
-    changed_aliases = [(old, new) for old, new in targets if old != new]
+    stores = [origin, *others]
+    configured = {subject for store in stores for _kind, subject in store.settings}
+    targets = {tuple(store.unaliased(subject) for store in stores) for subject in configured}
+    changed_aliases = [each for each in targets if len(set(each)) > 1]
 
     def is_changed(number: int) -> bool:
-        subjects = {*_distinct_subjects(before, number), *_distinct_subjects(after, number)}
-        for old, new in [*((subject, subject) for subject in subjects), *changed_aliases]:
-            was, becomes = before.named(number, old)[:1], after.named(number, new)[:1]
-            for resolve in (_as_stored, _as_requested, _as_requested_in_context) if was else ():
-                meaning = _meaning(before, was, resolve)
-                if all(meaning) and meaning != _meaning(after, becomes, resolve):
+        subjects = {subject for store in stores for subject in _distinct_subjects(store, number)}
+        for names in [*((subject,) * len(stores) for subject in subjects), *changed_aliases]:
+            found = [(store, store.named(number, name)[:1]) for store, name in zip(stores, names, strict=True)]
+            for resolve in (_as_stored, _as_requested, _as_requested_in_context):
+                meaning, *other_meanings = (_meaning(store, versions, resolve) for store, versions in found)
+                if meaning and all(meaning) and meaning not in other_meanings:
                     return True
         return False
 

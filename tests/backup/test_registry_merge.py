@@ -51,11 +51,39 @@ class ComparisonTests(SynchronousTestCase):
         for own in (schema("b", 1), record("CONFIG", "b", {"alias": "a"})):
             self.assertEqual(compare_registries([*shared, own], [*shared, added], 2), (["ID 1"], []))
 
+    def test_a_config_that_replaces_an_alias(self) -> None:
+        """If this failed, the ID in the cluster's own records of the topic c would find another schema."""
+        shared = [schema("a", 1), schema(":.other:b", 1, '"long"')]
+        alias, config = record("CONFIG", "c", {"alias": ":.other:b"}), record("CONFIG", "c", {"normalize": True})
+        own, replaced = [*shared, alias], ["the config of c"]
+        self.assertEqual(compare_registries(own, [*shared, config], 2), (["ID 1"], replaced))
+        self.assertEqual(compare_registries(own, [*shared, config]), (["ID 1"], replaced))
+        self.assertEqual(compare_registries(own, [*own, config], 3), ([], replaced))
+
+    def test_replaced_settings(self) -> None:
+        """If this failed, a rescue would change the cluster's compatibility level or mode without naming it."""
+        same, kept = record("CONFIG", "a", {"normalize": True}), record("CONFIG", "b", {"normalize": True})
+        own = [
+            same,
+            kept,
+            record("CONFIG", "", {"compatibilityLevel": "FULL"}),
+            record("MODE", "a", {"mode": "IMPORT"}),
+        ]
+        records = [same, record("CONFIG", "", {"compatibilityLevel": "NONE"}), record("MODE", "a", None)]
+        self.assertEqual(compare_registries(own, records), ([], ["the config of the registry", "the mode of a"]))
+
     def test_an_alias_that_changes_a_reference(self) -> None:
         """If this failed, a client would fetch another schema for a reference after a rescue."""
         shared = [schema("a", 1), schema("b", 2, '"long"')]
         own, records = [*shared, record("CONFIG", "a", {"alias": "b"})], [*shared, schema("c", 3, refers_to="a")]
         self.assertEqual(compare_registries(own, records, 2), (["ID 3"], []))
+
+    def test_an_alias_that_hides_a_version(self) -> None:
+        """If this failed, a request for the subject b would get the schemas of a after a rescue."""
+        shared, alias, version = schema("a", 1), record("CONFIG", "b", {"alias": "a"}), schema("b", 100, '"long"')
+        self.assertEqual(compare_registries([shared, version], [shared, alias], 1), (["version 1 of b"], []))
+        self.assertEqual(compare_registries([shared, alias], [shared, version], 1), (["version 1 of b"], []))
+        self.assertEqual(compare_registries([shared, version], [shared, version, alias], 2), ([], []))
 
     def test_a_version_of_the_cluster(self) -> None:
         """If this failed, the source's records would remove a schema that the cluster's applications use."""
