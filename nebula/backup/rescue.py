@@ -19,7 +19,13 @@ from nebula.backup.checking import join_faults
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
 from nebula.backup.cluster_defaults import values_to_keep
 from nebula.backup.registry_merge import compare_registries
-from nebula.backup.rescue_target import TargetComparison, compare_target, count_repeated, surplus_keys
+from nebula.backup.rescue_target import (
+    TargetComparison,
+    compare_target,
+    count_repeated,
+    exact_copy_advice,
+    surplus_keys,
+)
 from nebula.backup.restore_notes import omitted_schemas
 from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
@@ -352,7 +358,7 @@ class Rescue:
                 " Rescued records may not be decoded correctly here"
             )
             if found.present < len(records):
-                return found._replace(refusal=f"{text}; rescue into a cluster that never had schemas")
+                return found._replace(refusal=f"{text}; {exact_copy_advice(SCHEMAS_TOPIC)}")
             self.notes.append(text)  # the cluster had all of the source's schemas, and has changed them since
         if merge.replaced:
             self.notes.append(f"the rescued schemas delete or replace {join_faults(merge.replaced, ', ')}")
@@ -534,7 +540,7 @@ class Rescue:
             others = (record for span in spans for record in cluster.committed_records(new, *span))
             if repeated := count_repeated(others, islice(self._records(tp, files), present, None)):
                 why = f"{repeated:,} records are repeated, because another rescue ran at the same time"
-                self.missing[f"{new} ({why}; for an exact copy, use --topic {tp.topic} --to NEW_TOPIC)"] = None
+                self.missing[f"{new} ({why}; for an exact copy, {exact_copy_advice(tp.topic)})"] = None
         return translation
 
     def _position_groups(self, writer: StateWriter, translations: Mapping[TopicPartition, Translation]) -> None:

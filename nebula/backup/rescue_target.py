@@ -15,6 +15,7 @@ from nebula.cluster.admission import Admission
 from nebula.model import NebulaError, Offset, TopicPartition
 from nebula.records.record import Record, build_batch
 from nebula.records.schedules import DELIVERY_ID
+from nebula.schemas.store import SCHEMAS_TOPIC
 
 
 class TargetComparison(NamedTuple):
@@ -75,13 +76,17 @@ def compare_target(
     now_ms, refusal = int(time.time() * 1000), ""
     for record in chain([pending], records):
         if may_be_compacted or _content(record) in others:
-            return TargetComparison(
-                present,
-                f"it has some of them, and the others would be repeated or out of order; to copy all, use --topic"
-                f" {tp.topic} --to NEW_TOPIC",
-            )
+            text = "it has some of them, and the others would be repeated or out of order"
+            return TargetComparison(present, f"{text}; to copy all, {exact_copy_advice(tp.topic)}")
         refusal = refusal or _refusal(tp, admission, record, now_ms)
     return TargetComparison(present, refusal, later > 0 or (not present and span[1] > 0))
+
+
+def exact_copy_advice(topic: str) -> str:
+    """How to get an exact copy of a topic that the cluster has already. The registry reads no topic of another name."""
+    if topic == SCHEMAS_TOPIC:
+        return "rescue into a cluster that never had schemas"
+    return f"use --topic {topic} --to NEW_TOPIC"
 
 
 def _refusal(tp: TopicPartition, admission: Admission, record: Record, now_ms: int) -> str:

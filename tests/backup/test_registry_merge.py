@@ -5,6 +5,9 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.registry_merge import compare_registries
+from nebula.backup.rescue_target import compare_target
+from nebula.cluster.admission import Admission
+from nebula.model import TopicPartition
 from nebula.records.record import Record
 from nebula.schemas.store import LAST_ID, SchemaStore
 
@@ -115,6 +118,13 @@ class ComparisonTests(SynchronousTestCase):
         own = [schema("a", 1), schema("b", 2, refers_to="a")]
         records = [record("DELETE_SUBJECT", "b", {"version": 1}), schema("a", 3, '"long"')]
         self.assertEqual(compare_registries(own, records).conflicts, ["ID 2"])
+
+    def test_advice_for_a_compacted_registry(self) -> None:
+        """If this failed, a rescue would advise a copy under another name, which the registry does not read."""
+        records = [schema("a", 1), schema("b", 2), schema("c", 3)]
+        for topic, advice in (("_schemas", "a cluster that never had schemas"), ("t", "--topic t --to NEW_TOPIC")):
+            arguments = (Admission.of({}), (0, 2), records[::2], iter(records), 0, lambda *offsets: None)
+            self.assertIn(advice, compare_target(TopicPartition(topic, 0), *arguments).refusal)
 
     def test_circular_references(self) -> None:
         """If this failed, records that a program has written to the topic would hang a rescue."""
