@@ -304,18 +304,18 @@ def plot(title: str, unit: str, rows: tuple[tuple[str, float, float], ...], name
 def silences() -> Picture:
     """The pause that a producer sees when a leader is killed, by `benchmarks/failover.py`."""
     rows = (
-        ("confluent-kafka", 117, 142),
-        ("Java", 135, 259),
-        ("kafka-python", 125, 184),
-        ("aiokafka", 99, 109),
-        ("Nebula", 104, 166),
+        ("confluent-kafka", 115, 177),
+        ("Java", 134, 159),
+        ("kafka-python", 98, 131),
+        ("aiokafka", 102, 141),
+        ("Nebula", 113, 125),
     )
     return plot("Producer pause after kill -9 of the leader", "ms", rows, ("median", "maximum"))
 
 
 def clients() -> Picture:
     """Records of 100 bytes that Python clients publish and read, by `benchmarks/clients.py`."""
-    rows = (("nebula", 149, 375), ("confluent-kafka", 179, 274), ("aiokafka", 27, 196), ("kafka-python", 13, 44))
+    rows = (("nebula", 134, 347), ("confluent-kafka", 131, 323), ("aiokafka", 37, 207), ("kafka-python", 16, 41))
     return plot("Throughput (thousand records/s)", "k/s", rows, ("produce", "consume"))
 
 
