@@ -27,8 +27,8 @@ Committed offsets are read before the partitions' end offsets, and none is resto
   cluster.
 - `restored_mirrors`: creates the mirrors again.
 - `schema_ids`: keeps a restored registry from giving out an ID again.
-- `registry_merge`: whether a rescue's schemas can follow those of an existing registry.
 - `rescue`: does the same from the files of a surviving node, without a backup.
   `survivor`: reads those files. `rescue_target`: whether it can publish to a partition that exists already.
+  `registry_merge`: whether a rescue's schemas can follow those of an existing registry.
 - `checking`: verifies a backup.
 """

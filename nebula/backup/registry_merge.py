@@ -32,22 +32,22 @@ def compare_registries(stored: Sequence[Record], records: Sequence[Record], pres
     given = _given_ids(records)
     changed = {key[1] for key, content in _given_ids(stored).items() if given.get(key, content) != content}
     changed |= _changed_ids(source, [merged], {each.id for each in source.everything()})
-    shared = {each[:3] for each in source.everything()}  # subject, version and ID
+    in_source = {each[:3] for each in source.everything()}  # subject, version and ID
     conflicts, replaced, remaining = list[str](), list[str](), set[int]()
     newest_ms = max((record.timestamp for record in records), default=0)
     for old in own.everything():
         new = merged.subjects.get(old.subject, {}).get(old.version)
-        is_hidden = old[:3] not in shared and _is_hidden(old, own, merged)
+        is_hidden = old[:3] not in in_source and _is_hidden(old, own, merged)
         if new is None or (new.id, new.deleted) != (old.id, old.deleted) or is_hidden:
             is_own = old.timestamp > newest_ms or old.id > source.last_ids.get(context_of(old.subject)[0], 0)
             (conflicts if is_own else replaced).append(f"version {old.version} of {old.subject}")
-        if old[:3] not in shared and new is not None and new.id == old.id:
+        if old[:3] not in in_source and new is not None and new.id == old.id:
             remaining.add(old.id)
     changed |= _changed_ids(own, [merged], remaining)
-    known = {each[:3] for each in own.everything()}
+    in_own = {each[:3] for each in own.everything()}
     # The source may change what both have, except for the lookups that the other registry has changed itself.
-    changed |= _changed_ids(own, [merged, store_of(records[:present])], {each[2] for each in known & shared})
-    added = (each for each in source.everything() if each[:3] not in known)
+    changed |= _changed_ids(own, [merged, store_of(records[:present])], {each[2] for each in in_own & in_source})
+    added = (each for each in source.everything() if each[:3] not in in_own)
     conflicts += [f"version {each.version} of {each.subject}" for each in added if _is_hidden(each, source, merged)]
     for (kind, subject), setting in own.settings.items():
         if merged.settings.get((kind, subject)) != setting:
@@ -75,7 +75,7 @@ def _given_ids(records: Iterable[Record]) -> dict[tuple[str, int], dict[str, Any
 
 
 def _changed_ids(origin: SchemaStore, others: Sequence[SchemaStore], numbers: Collection[int]) -> set[int]:
-    """Those IDs that decode a record of any subject in the origin, and in the same way in none of the other registries.
+    """The schema IDs that, for some subject, find a schema in `origin` and the same one in none of the `others`.
 
     With contexts and aliases, the schema depends on the subject in the request, which the registry's records do not
     show. So every subject is tried that can give another result than the others.
