@@ -143,7 +143,7 @@ DIFFERENCES = (
             "The record is always delivered alone.", "One bad record does not use up the delivery attempts of others."),
         Row("A record whose lock is renewed stops its partition once share.partition.max.record.locks records "
             "have passed it.",
-            "The accepted records after it do not count against that limit.", "One long job does not stop a queue."),
+            "The finished records after it do not count against that limit.", "One long job does not stop a queue."),
         Row("Transaction markers are acquired like records.",
             "They are skipped, so acknowledgement callbacks never name their offsets.",
             "A member has nothing to process."),

@@ -284,6 +284,29 @@ class TestAtRandom(SynchronousTestCase):
         for seed in range(30):
             _RandomRun(random.Random(seed)).go(120)
 
+    def test_number_of_spans_is_bounded(self) -> None:
+        """If this failed, the state would grow with each job or transaction marker that passes an unfinished job,
+        or rejected jobs would stop the partition."""
+        settling = AcknowledgeType.ACCEPT, AcknowledgeType.REJECT, AcknowledgeType.GAP
+        for seed in range(20):
+            rng, partition, unfinished = random.Random(seed), SharePartition(0), 0
+            settings = rng.choice((SETTINGS, LETTERS))
+            for _ in range(200):
+                partition.skip(partition.end, at := partition.end + rng.randrange(2))
+                self.assertEqual(partition.next_offset(settings), at, seed)
+                partition.acquire("a", at, at + 1, 1, 0, settings)
+                partition.note_worker("a", False)
+                row = MemberAcknowledgements(at, at, [rng.choice(settling)])
+                if unfinished < 5 and rng.random() < 0.05:
+                    unfinished += 1
+                    kind = rng.choice((AcknowledgeType.RENEW, AcknowledgeType.RELEASE))
+                    row = MemberAcknowledgements(at, at, [kind], delay_ms=60_000)
+                partition.answer("a", [row], 0, settings)
+                for letter in partition.letters():
+                    partition.buried(letter)
+                is_full = partition.end - partition.start >= settings.most_out
+                self.assertLessEqual(len(partition.spans), 2 * unfinished + 1 if is_full else settings.most_out, seed)
+
 
 class _RandomRun:
     """`rows` is the model: state, deliveries, member and end of the lock of each record."""
@@ -354,11 +377,9 @@ class _RandomRun:
         assert partition.start == self.gone
         for span in partition.spans:
             assert span.first == at < span.end
-            fields = (
-                1 if span[2:4] == (RecordState.ACKNOWLEDGED, 0) else 4
-            )  # it has passed a long job, and lost its count
+            is_passed = span[2:4] == (RecordState.ACKNOWLEDGED, 0)  # behind a long job, all settled records are alike
             rows = self.rows[span.first : span.end]
-            assert all(row[:fields] == span[2 : 2 + fields] for row in rows), (span, self.rows)
+            assert all(row[0] in (2, 4) if is_passed else row == span[2:] for row in rows), (span, self.rows)
             at = span.end
         assert at == partition.end
         assert all(row[0] == row[1] == 0 for row in self.rows[at:])

@@ -698,7 +698,7 @@ class SharePartition:
             self._spans[: len(front)] = joined(passed)
 
     def _pass_long_jobs(self) -> None:
-        """Stop counting accepted records that follow long jobs as `held`.
+        """Stop counting settled records that follow long jobs as `held`, and join their spans.
         Otherwise one long job would block the whole partition."""
 
         def is_passed(span: RecordSpan) -> bool:
@@ -707,7 +707,7 @@ class SharePartition:
             )
 
         front = list(takewhile(is_passed, self._spans))
-        passed = [span._replace(deliveries=0) if span.state is ACKNOWLEDGED else span for span in front]
+        passed = [RecordSpan(span.first, span.end, ACKNOWLEDGED) if span.state in _SETTLED else span for span in front]
         if passed != front:
             self._spans[: len(front)] = joined(passed)
             self.version += 1
