@@ -84,7 +84,7 @@ class SharingLeaders(AssigningCoordinator):
             self.epochs[key], self.named[key] = 0, set()
         if body["share_session_epoch"] != self.epochs.get(key, 0):
             return {"error_code": errors.INVALID_SHARE_SESSION_EPOCH, "error_message": None, "responses": []}
-        self.links[key], self.epochs[key] = link, self.epochs.get(key, 0) + 1
+        self.links[key], self.epochs[key] = link, self.epochs.get(key, 0) % (2**31 - 1) + 1
         codes, rows = {}, []
         for topic in body["topics"]:
             for row in topic["partitions"]:

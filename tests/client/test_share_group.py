@@ -90,6 +90,21 @@ class ShareGroupTests(SynchronousTestCase):
         self.world.run(1.0)
         self.assertEqual(self.left, 0)
 
+    def test_the_session_epoch_wraps_to_1(self):
+        """If this failed, a worker would stop at its 2^31st request to a leader."""
+        member = self.member()
+        self.work(member)
+        skipped = 2**31 - 1 - max(self.server.epochs.values())
+        for session in member._fetcher._sessions.values():
+            session.epoch += skipped
+        self.server.epochs = {key: epoch + skipped for key, epoch in self.server.epochs.items()}
+        links = dict(self.server.links)
+        for log in self.world.logs.values():
+            log.append(build_batch([(None, b"job", (), 0)]))
+        self.assertEqual(sorted(self.work(member)), [(0, 10), (1, 10), (2, 10)])
+        self.assertEqual((self.left, self.server.links), (0, links))
+        self.assertLess(min(self.server.epochs.values()), 1000)
+
     def test_a_slow_worker_leaves_work_to_others(self) -> None:
         """Broken: one worker would hold many records while the others have nothing to do."""
         self.work(self.member(), 2.0, most=4)

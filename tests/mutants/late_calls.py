@@ -88,7 +88,7 @@ LATE_CALLS = (
     Mutant("a share state is written for an earlier leader",
            ShareStateShard.replace, "state.leader_epoch < known.leader_epoch", "False", (SHARE_WRITES,)),
     Mutant("a share state is replaced by an earlier one of its leader",
-           ShareStateShard.replace, "state.serial <= known.serial", "False", (SHARE_WRITES,)),
+           ShareStateShard.replace, "not is_later(state.serial, known.serial)", "False", (SHARE_WRITES,)),
     Mutant("a late call begins the rotation to an earlier secret",
            Rotation.begin, " or new.rank < max(each.rank for each in mine)", "",
            (Test("simulation.test_secret_rotation.RotationTests.test_old_news", suite="longtests"),)),

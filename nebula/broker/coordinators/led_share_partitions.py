@@ -32,6 +32,7 @@ from nebula.cluster.shares.partition import (
     duration_ms,
 )
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
+from nebula.cluster.wrapping import wrapped
 from nebula.errors.words import format_count
 from nebula.model import Offset
 from nebula.storage import CorruptLog, NotLocal
@@ -530,7 +531,7 @@ class LedSharePartition:
         self._in_flight, self._waiting = StateWrite(machine.version, letters, self._waiting), []
         spans = tuple(machine.stored(*self._moment()))
         self._state = ShareState(
-            last.state_epoch, self.term, last.serial + 1, machine.start, machine.settled, spans, *last[6:]
+            last.state_epoch, self.term, wrapped(last.serial + 1), machine.start, machine.settled, spans, *last[6:]
         )
         return self._state
 

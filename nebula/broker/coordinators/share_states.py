@@ -47,6 +47,7 @@ from nebula.cluster.groups.share import NewState, ShareGroup
 from nebula.cluster.shares import RecordState, SharePartition, ShareRefused, StoredSpan
 from nebula.cluster.shares import records as formats
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState
+from nebula.cluster.wrapping import is_later
 from nebula.levels import SHARE_NOTICES, SHARE_STATES_BY_GROUP
 from nebula.model import GroupID, NebulaError, NodeName, NotLeading, Offset, Term, TopicPartition
 from nebula.rare_branches import mark_rare
@@ -184,7 +185,7 @@ class ShareStateShard(Shard):
             raise ShareRefused(
                 errors.FENCED_LEADER_EPOCH, f"the state belongs to a leader of term {known.leader_epoch}"
             )
-        if state.leader_epoch == known.leader_epoch and state.serial <= known.serial:
+        if state.leader_epoch == known.leader_epoch and not is_later(state.serial, known.serial):
             if (state.serial, state.start, state.spans) != (known.serial, known.start, known.spans):
                 raise ShareRefused(errors.FENCED_LEADER_EPOCH, "the leader has written a newer state")
             return self._answer(key, known)  # it came twice

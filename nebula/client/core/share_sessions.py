@@ -34,6 +34,7 @@ WITH_OTHERS, ALONE, SKIPS_LAST_TRIES = 1, 2, 3
 attempt, which must not fail because of another record. The others get no records while that one waits, unless they skip
 it.
 """
+MAX_SESSION_EPOCH = (1 << 31) - 1
 MAX_RECORDS_AT_ONCE = 500
 WORK_S = 1.0
 """A member takes as many records as it can work off in about this time, so that others have work too."""
@@ -137,6 +138,8 @@ class LeaderSession:
 
     def __init__(self) -> None:
         self.epoch = 0
+        self.is_new = False
+        """Whether the last successful request has opened the session."""
         self.known: set[IdentifiedPartition] = set()
         """The partitions that the leader knows to be read."""
         self.fetching = False
@@ -339,7 +342,7 @@ class ShareFetcher:
         response = await self._ask(leader, session, SHARE_FETCH, body, wait_s)
         # If the request before this one has failed, this one has begun a session that has only the
         # partitions in `rows`.
-        session.known = set(rows if session.epoch == 1 else here)
+        session.known = set(rows if session.is_new else here)
         session.last_try = response.get("last_try", False)
         self.delay_max_ms, self.delivery_limit = response.get("delay_max_ms", 0), response.get("delivery_limit", 0)
         self._lock_s = response["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
@@ -394,7 +397,7 @@ class ShareFetcher:
                 raise from_kafka(
                     response["error_code"], f"group {self._group!r}: {response['error_message'] or 'rejected'}"
                 )
-            session.epoch += 1
+            session.is_new, session.epoch = not session.epoch, session.epoch % MAX_SESSION_EPOCH + 1
             return response
         except ClientError:
             session.reset()

@@ -1,0 +1,20 @@
+"""Counters that are sent or stored as int32, and continue with 1 after the maximum: epochs and serial numbers.
+
+Zero and negative values have special meanings. They are never reached by counting, and precede all others.
+"""
+
+from __future__ import annotations
+
+MAX_COUNTER = (1 << 31) - 1
+
+
+def wrapped(value: int) -> int:
+    """The value of a counter that has just been incremented."""
+    return value - MAX_COUNTER if value > MAX_COUNTER else value
+
+
+def is_later(value: int, other: int) -> bool:
+    """Whether `value` follows `other` by less than half of the counter's range."""
+    if value <= 0 or other <= 0:
+        return value > other
+    return 0 < (value - other) % MAX_COUNTER <= MAX_COUNTER // 2
