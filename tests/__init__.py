@@ -25,7 +25,8 @@ settings.register_profile(
     "nebula",
     deadline=None,
     derandomize=os.environ.get("NEBULA_EXAMPLES") != "new",
-    suppress_health_check=[HealthCheck.too_slow],
+    # The catchers of mutants run a test several times in one process.
+    suppress_health_check=[HealthCheck.too_slow, HealthCheck.differing_executors],
 )
 settings.load_profile("nebula")
 if settings.default.derandomize:

@@ -15,7 +15,6 @@ class MutantTests(SynchronousTestCase):
         survivors = []
         for mutant in MUTANTS:
             for catcher in mutant.caught_by:
-                with mutant.alive():
-                    if not catcher.catch():
-                        survivors.append(f"{mutant.name}: {catcher}")
+                if not catcher.catch(mutant.alive):
+                    survivors.append(f"{mutant.name}: {catcher}")
         self.assertEqual(survivors, [])

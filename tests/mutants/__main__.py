@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import chdir
 from tempfile import TemporaryDirectory
 
-from tests.mutants.catchers import Catcher, Seeds
+from tests.mutants.catchers import Catcher, InvalidCatch, Seeds
 from tests.mutants.mutation import Mutant
 from tests.mutants.table import MUTANTS
 from tests.simulator.kinds import WORLDS
@@ -42,11 +42,13 @@ def _try(mutant: Mutant, catchers: Sequence[Catcher]) -> bool:
     print(mutant.name, flush=True)
     survives = False
     for catcher in catchers:
-        began = time.perf_counter()
-        with mutant.alive():
-            found = catcher.catch()
+        began = time.process_time()
+        try:
+            found, problem = catcher.catch(mutant.alive), f"SURVIVES {catcher}"
+        except InvalidCatch as error:
+            found, problem = "", f"INVALID: {error}"
         survives = survives or not found
-        print(f"    {time.perf_counter() - began:5.1f} s  {found[:SHOWN] or f'SURVIVES {catcher}'}", flush=True)
+        print(f"    {time.process_time() - began:5.1f} s  {found[:SHOWN] or problem}", flush=True)
     return survives
 
 

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections import Counter
 from pathlib import Path
+from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.mutants.catchers import Test
+from longtests.tools import need
+from tests.mutants.catchers import InvalidCatch, Model, Seeds, Test, TimedModel
+from tests.mutants.mutation import edited
 from tests.mutants.table import MUTANTS
+from tests.simulator.kinds import WORLDS
 
 
 class TableTests(SynchronousTestCase):
@@ -36,7 +41,43 @@ class TableTests(SynchronousTestCase):
         """If this failed, tests and simulated worlds would hold whatever the product does."""
         for word in ("two votes in a term", "records count as durable when"):
             (mutant,) = (each for each in MUTANTS if word in each.name)
-            with mutant.alive():
-                self.assertNotEqual(mutant.caught_by[0].catch(), "", mutant.name)
-            if isinstance(mutant.caught_by[0], Test):
-                self.assertEqual(mutant.caught_by[0].catch(), "")
+            self.assertNotEqual(mutant.caught_by[0].catch(mutant.alive), "", mutant.name)
+
+
+class CatcherTests(SynchronousTestCase):
+    """Only a case that exists, runs, and passes without the mutant catches it."""
+
+    Example = None
+
+    def catcher(self, body):
+        """A catcher whose only test has this body."""
+        self.patch(CatcherTests, "Example", type("Example", (SynchronousTestCase,), {"test_example": body}))
+        return Test(f"{__name__.removeprefix('tests.')}.CatcherTests.Example")
+
+    def test_unknown_names_are_refused(self):
+        """If this failed, a test that was moved or renamed would count as catching its mutants."""
+        names = "no.such_test", "raft.test_paper.NoSuchTests", "raft.test_paper.ElectionTests.test_none", "raft.script"
+        for catcher in (*map(Test, names), Seeds("no such world"), Model("none"), TimedModel("none")):
+            self.assertRaisesRegex(InvalidCatch, "does not exist", catcher.catch)
+
+    def test_a_case_that_always_fails_is_refused(self):
+        """If this failed, a broken test or world would catch every mutant."""
+        self.enterContext(patch.dict(WORLDS, broken=lambda seed: 1 / 0))
+        for catcher in (self.catcher(lambda test: test.fail("always")), Seeds("broken")):
+            self.assertRaisesRegex(InvalidCatch, "fails without the mutant", catcher.catch)
+
+    def test_a_skipped_test_is_refused(self):
+        """If this failed, a test would count although its program is not installed."""
+        self.enterContext(patch.dict(os.environ, PATH=""))
+        self.assertRaisesRegex(InvalidCatch, "did not run", self.catcher(lambda test: need("kcat")).catch)
+
+    def test_only_a_wrong_result_is_a_catch(self):
+        """If this failed, a harmless mutant, or one that uses a renamed attribute, would count as caught."""
+        catcher = self.catcher(lambda test: test.assertEqual(majority(3), 2))
+        self.assertIn("1 != 2", catcher.catch(lambda: edited(majority, "+ 1", "+ 0")))
+        self.assertEqual(catcher.catch(lambda: edited(majority, "+ 1", "+ 2 - 1")), "")
+        self.assertRaisesRegex(InvalidCatch, "outdated", catcher.catch, lambda: edited(majority, "+ 1", "+ voters.old"))
+
+
+def majority(voters):
+    return voters // 2 + 1
