@@ -53,7 +53,7 @@ class HeardSender:
             self.seen = (self.seen << min(ahead, WINDOW) | 1) & (1 << WINDOW) - 1
             self.highest = count
             return True
-        bit = 1 << -ahead
+        bit = 1 << min(-ahead, WINDOW)
         if -ahead >= WINDOW or self.seen & bit:
             return False
         self.seen |= bit

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.gossip.seal import SILENCE, WINDOW, Seal
+from nebula.gossip.seal import SILENCE, WINDOW, HeardSender, Seal
 
 OLD, NEW = b"o" * 32, b"n" * 32
 
@@ -48,6 +48,10 @@ class SealTests(SynchronousTestCase):
             new = number not in came and number > max(came, default=0) - WINDOW
             self.assertEqual(theirs.open(sealed[number], 0.0), b"%d" % number if new else None)
             came |= {number} if new else set()
+
+    def test_a_very_old_number_is_refused_in_constant_memory(self):
+        """If this failed, a repeated datagram would allocate a bit for each one that its sender has sent since."""
+        self.assertFalse(HeardSender(100, 2**64 - 1, 1, 0.0).take(1))
 
     def test_restarts(self) -> None:
         """Broken: what a node said before its restart is believed again,
