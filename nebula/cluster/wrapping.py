@@ -5,6 +5,8 @@ Zero and negative values have special meanings. They are never reached by counti
 
 from __future__ import annotations
 
+from functools import reduce
+
 MAX_COUNTER = (1 << 31) - 1
 
 
@@ -18,3 +20,7 @@ def is_later(value: int, other: int) -> bool:
     if value <= 0 or other <= 0:
         return value > other
     return 0 < (value - other) % MAX_COUNTER <= MAX_COUNTER // 2
+
+
+def latest(*values: int) -> int:
+    return reduce(lambda found, value: value if is_later(value, found) else found, values)

@@ -9,6 +9,7 @@ from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import MembershipResult
 from nebula.cluster.groups.assigned.group import check_reader, committing_member, may_commit
 from nebula.cluster.groups.consumer import CONSUMER_RECORDS, ConsumerGroupSettings, RecordKind
+from nebula.cluster.wrapping import latest
 from nebula.wire import errors
 from tests.cluster.consumer_story import ConsumerStory, places
 from tests.cluster.outcomes import code
@@ -43,6 +44,25 @@ class RebalanceTests(ConsumerStory):
         self.assertEqual(self.beat("a", 2, owned=frozenset(FIRST)), MembershipResult("a", 3, None))
         self.assertEqual(self.beat("b", 3), MembershipResult("b", 3, SECOND))
         self.assertEqual(self.group.state, "Stable")
+
+    def test_the_group_epoch_wraps(self):
+        """If this failed, a group would stop after 2^31 joins and leaves, or accept a commit of a former owner."""
+        last = 2**31 - 1
+        self.group.epoch = self.group.goal_epoch = last - 1
+        self.assertEqual([self.join(name).epoch for name in "ab"], [last, last])
+        self.assertEqual(self.group.state, "Assigning")
+        self.later(2)
+        self.assertEqual(self.beat("a", last), MembershipResult("a", last, FIRST))
+        self.assertEqual(self.beat("a", last, owned=frozenset(FIRST)).epoch, 2)
+        self.assertEqual(self.beat("b", last), MembershipResult("b", 2, SECOND))
+        self.restart()
+        self.assertEqual(self.group.state, "Stable")
+        a, b = (committing_member(self.group, name, None, last, 9, in_transaction=False) for name in "ab")
+        self.assertEqual((may_commit(a, FIRST[0], last), may_commit(b, SECOND[0], last)), (True, False))
+
+    def test_the_latest_epoch_may_have_wrapped(self):
+        """If this failed, a group would return to the classic protocol with an outdated generation."""
+        self.assertEqual((latest(0, 2**31 - 1, -2), latest(2**31 - 2, 2, 2**31 - 1)), (2**31 - 1, 2))
 
     def test_nothing_new_is_told_as_null(self) -> None:
         """Broken: members lose their partitions with each heartbeat, for an empty list means none."""

@@ -30,6 +30,12 @@ class LifeTests(Story):
         self.assertEqual(self.sync(joined, {joined.member_id: b"mine"}), [SyncResult("consumer", "range", b"mine")])
         self.assertEqual((self.group.state, self.beat(joined)), ("Stable", 0))
 
+    def test_the_generation_wraps_to_1(self):
+        """If this failed, no member could join a group after its 2^31st rebalance."""
+        self.group.generation = 2**31 - 1
+        (joined,) = self.stable(1)
+        self.assertEqual((joined.generation, self.beat(joined)), (1, 0))
+
     def test_the_second_waits_for_the_first(self) -> None:
         """Broken: two members read the same partitions at once."""
         (first,) = self.stable(1)

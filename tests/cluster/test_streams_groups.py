@@ -85,6 +85,13 @@ class StreamsStory(SynchronousTestCase):
 class TaskTests(StreamsStory):
     """Who runs what."""
 
+    def test_the_endpoint_epoch_wraps_to_1(self):
+        """If this failed, no heartbeat could be answered after the 2^31st change of a group's endpoints."""
+        for change in (lambda: self.join("a", endpoint=StreamsEndpoint("host", 80)), lambda: self.beat("a", -1)):
+            self.group.endpoint_epoch = 2**31 - 1
+            change()
+            self.assertEqual(self.group.endpoint_epoch, 1)
+
     def test_tasks_move_one_by_one(self) -> None:
         """Broken: two instances run one task, or one stops all its tasks when another joins."""
         self.assertEqual(self.join("a"), MembershipResult("a", 2, active(0, 1, 2, 3)))

@@ -297,7 +297,8 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     def remove(self, member: ConsumerMember) -> None:
         if member.classic is None:
-            self.epoch_at_last_leave = self.epoch + self._changed  # an earlier change may still await its epoch
+            # An earlier change may still await its epoch.
+            self.epoch_at_last_leave = self._next_epoch() if self._changed else self.epoch
         super().remove(member)
         self._drop_patterns()
 

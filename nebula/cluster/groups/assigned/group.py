@@ -28,6 +28,7 @@ from nebula.cluster.groups.assigned.member import (
 )
 from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved
 from nebula.cluster.groups.offsets import OffsetsOwner
+from nebula.cluster.wrapping import MAX_COUNTER, is_later
 from nebula.model import DecodeError
 from nebula.wire import errors
 from nebula.wire.log_records import LogRecords
@@ -150,7 +151,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
             return "Dead"
         if not self.live:
             return "Empty"
-        if self.epoch > self.goal_epoch:
+        if self.epoch != self.goal_epoch:
             return "Assigning"
         stable = ReconciliationState.STABLE
         arrived = all(member.state is stable and member.epoch == self.goal_epoch for member in self.roster)
@@ -326,7 +327,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
         self._check_topics()
         if self._changed:
             self._changed = False
-            self.epoch += 1
+            self.epoch = self._next_epoch()
             self._note_group()
         if self.epoch == self.goal_epoch or self._computing or not self.live:
             return
@@ -336,6 +337,10 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
         self._computing = True
         task = self._task()
         self._coordinator.assign(task, partial(self._assigned, task))
+
+    def _next_epoch(self) -> int:
+        """The epoch after the current one. It wraps, and skips `FIRST_EPOCH`, which marks an unused group."""
+        return (self.epoch if self.epoch < MAX_COUNTER else FIRST_EPOCH) + 1
 
     def _needed(self) -> frozenset[str]:
         """The topics that assignments depend on."""
@@ -724,7 +729,7 @@ def committing_member(
         return None
     member = _member(group, member_id)
     if member.speaks_classic:
-        if not 0 <= epoch <= member.epoch:
+        if epoch < 0 or is_later(epoch, member.epoch):
             raise GroupError(errors.ILLEGAL_GENERATION, f"The member has generation {member.epoch}, not {epoch}.")
         return member
     if version < WITH_EPOCHS and not in_transaction:
@@ -733,7 +738,7 @@ def committing_member(
             f"Version {WITH_EPOCHS} or newer is required."
         )
         raise GroupError(errors.UNSUPPORTED_VERSION, text)
-    if epoch < 0 or epoch > member.epoch:
+    if epoch < 0 or is_later(epoch, member.epoch):
         raise GroupError(errors.STALE_MEMBER_EPOCH, f"The member has epoch {member.epoch}, not {epoch}.")
     return member
 
@@ -747,7 +752,7 @@ def may_commit(member: AssignedMember[AnyUnit], tp: AnyUnit | None, epoch: int) 
     if epoch == member.epoch:
         return True
     since = member.held_since(tp) if tp is not None else None
-    return since is not None and since <= epoch
+    return since is not None and not is_later(since, epoch)
 
 
 def check_reader(group: AssignedGroup[Any, AnyMember, Any], member_id: str | None, epoch: int) -> None:
