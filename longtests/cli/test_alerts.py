@@ -248,6 +248,7 @@ class AlertTests(SynchronousTestCase):
             cluster.tell("n3", "computes", 0.7)
             cluster.page("n3", "/healthz")
             kinds = set(get_args(ProblemKind)) - {"replica", "fitness", "file_system"}  # their alerts were played above
+            kinds.remove("share_state")  # it would hold back the dead letters, so its series is added below
             for kind in kinds:
                 eventually(f"a trouble: {kind}", lambda kind=kind: kind in [each["kind"] for each in self.troubles()])
             eventually(
@@ -257,6 +258,7 @@ class AlertTests(SynchronousTestCase):
             # Whether the machine's real disk is filling up is not in the test's hands.
             filling = {'nebula_tier_disk_full_seconds{job="nebula",instance="n1"}': f"3600+0x{MINUTES}"}
             filling['nebula_backup_age_seconds{job="nebula",instance="n1"}'] = f"100000+60x{MINUTES}"
+            filling['nebula_trouble{job="nebula",instance="n1",kind="share_state",about="jobs"}'] = f"1+0x{MINUTES}"
             # The stall of n3 can move the coordinator, and a new one knows the groups' lag only after its
             # next measurement.
             self.fire(eventually("each kind in one scrape", lambda: self.series_with(kinds)) | filling, [
@@ -264,6 +266,7 @@ class AlertTests(SynchronousTestCase):
                 "NebulaGroupUnread", "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls",
                 "NebulaDeadLettersBlocked", "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
                 "NebulaMirrorProblem", "NebulaPeerRejected", "NebulaSchedulesLate", "NebulaBackupOld",
+                "NebulaShareStateUnwritable",
             ])  # fmt: skip
             code, said = eventually("doctor names the group", lambda: self.doctor_with("The group billing"))
         self.assertEqual(code, 10, said)

@@ -50,6 +50,20 @@ MAX_IDLE_COUNTS = 10_000
 MAX_REPORTED_LIMITS = 10
 LOST_REPORTED_S = 3600.0
 """Seconds for which a group's jobs that were given up without a dead letter are reported, after the last one."""
+UNWRITABLE_AFTER_S = 15.0
+"""Seconds for which all writes of a state must have failed before that is reported. An election takes less."""
+UNWRITABLE_REPORTED_S = 60.0
+"""Seconds for which a failed write is remembered if no other write follows it."""
+
+
+class FailedWrites(NamedTuple):
+    """The writes of a partition's state since the last successful one."""
+
+    replica: Replica
+    first_at: float
+    last_at: float
+    code: int
+    """The error code of the last write."""
 
 
 class GroupTopic(NamedTuple):
@@ -90,6 +104,8 @@ class LedSharePartitions:
         self._given_up_seen = Counter[GroupTopic]()
         self._lost: dict[str, tuple[int, float]] = {}
         """For each group, the jobs that it has given up without a dead letter, and when it lost the last one."""
+        self._failed_writes: dict[ShareKey, FailedWrites] = {}
+        """These outlast a `LedSharePartition`, which some errors end."""
         self.is_stopping = False
         """Whether the node is closing its connections. That is no fault of their members, which keep their locks."""
         self._look_at = 0.0
@@ -146,10 +162,17 @@ class LedSharePartitions:
                 partial(self._cluster.wait_for_controller, patient=True),
                 self.queue(key.group),
                 TermMemory() if earlier is None else earlier.memory,
+                partial(self._note_write, key, replica),
             )
             self._led[key] = led
         led.used_at = led.memory.last_used_at = self._clock.seconds()
         return led
+
+    def _note_write(self, key: ShareKey, replica: Replica, code: int) -> None:
+        earlier = self._failed_writes.pop(key, None)
+        if code and code not in RESET_OR_DELETED:
+            now = self._clock.seconds()
+            self._failed_writes[key] = FailedWrites(replica, earlier.first_at if earlier else now, now, code)
 
     def _noticed(self, kind: str, key: ShareKey, replica: Replica) -> None:
         """Act on a notice from the coordinator of a partition's state."""
@@ -192,6 +215,11 @@ class LedSharePartitions:
             else:
                 led.tick(now)
         self._count_lost(now)
+        self._failed_writes = {
+            key: failed
+            for key, failed in self._failed_writes.items()
+            if failed.replica.leads and now - failed.last_at < UNWRITABLE_REPORTED_S
+        }
         groups = {key.group for key in self._led}
         self._queues = {group: queue for group, queue in self._queues.items() if group in groups or queue.waiting}
         self._settings = {group: known for group, known in self._settings.items() if group in self._queues}
@@ -233,6 +261,14 @@ class LedSharePartitions:
         """The partitions whose next dead letter cannot be written."""
         return [led for led in self._led.values() if led.dead_letter_error and led.alive]
 
+    def unwritable_states(self) -> list[tuple[str, FailedWrites]]:
+        """The group and the failed writes of each partition whose state cannot be written."""
+        return [
+            (key.group, failed)
+            for key, failed in self._failed_writes.items()
+            if failed.last_at - failed.first_at >= UNWRITABLE_AFTER_S
+        ]
+
     def samples(self) -> Iterator[Sample]:
         """The metrics about share groups."""
         out = Counter[GroupTopic]()
@@ -254,9 +290,8 @@ longer than a fetch may wait."""
 STAMP_S = 300.0
 """Seconds after which the state of a partition that is being read is rewritten,
 so that retention sees the group as active."""
-FINAL = frozenset(
-    (errors.FENCED_LEADER_EPOCH, errors.FENCED_STATE_EPOCH, errors.GROUP_ID_NOT_FOUND, errors.UNKNOWN_SERVER_ERROR)
-)
+RESET_OR_DELETED = frozenset((errors.FENCED_STATE_EPOCH, errors.GROUP_ID_NOT_FOUND))
+FINAL = RESET_OR_DELETED | {errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_SERVER_ERROR}
 """Write errors after which this leader must stop serving the partition."""
 LATE_ACCEPT_S = 2.0
 """Seconds for which a new leader withholds the records of earlier terms from workers, so that they can accept the
@@ -306,9 +341,11 @@ class LedSharePartition:
         catch_up: Callable[[], Awaitable[None]],
         queue: ShareQueue,
         memory: TermMemory,
+        on_write: OnStored,
     ) -> None:
         self.key = key
         self.memory = memory
+        self._on_write = on_write
         self.tp = TopicIdIndex(bytes.fromhex(key.topic_id), key.partition)
         self._queue = queue
         self.outcomes = outcomes
@@ -540,6 +577,7 @@ class LedSharePartition:
         write, self._in_flight = self._in_flight, None
         if write is None:
             return True  # serving has ended
+        self._on_write(code)
         if code:
             self._waiting[:0] = write.callers
             if code in FINAL or not self.alive:

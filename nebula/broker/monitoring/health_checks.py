@@ -169,6 +169,7 @@ class HealthChecks:
             self._clocks,
             self._restores,
             self._hanging,
+            self._share_states,
             self._dead_letters,
             self._disk,
             self._damaged,
@@ -253,6 +254,15 @@ class HealthChecks:
                     f"in {tp} at offset {first}."
                 )
                 yield health_problem("transaction", str(tp), text, ABORT_TRANSACTION)
+
+    def _share_states(self) -> Iterator[HealthProblem]:
+        for group, failed in self._shares.unwritable_states():
+            text = (
+                f"Share group {group} cannot store its acknowledgements for {failed.replica.name} "
+                f"(Kafka error {failed.code}). Finished jobs can run again, and new ones wait."
+            )
+            todo = f"Check that __share_group_state has leaders, and read their logs and that of {self._me}."
+            yield health_problem("share_state", group, text, todo, bad=True)
 
     def _dead_letters(self) -> Iterator[HealthProblem]:
         for led in self._shares.blocked_dead_letters():

@@ -13,6 +13,7 @@ ProblemKind = Literal[
     "restore",
     "group",
     "transaction",
+    "share_state",
     "dead_letter",
     "turn",
     "peer",

@@ -82,6 +82,8 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
     ("NebulaTransactionHangs", _health_problem("transaction"), "1m",
      "A hanging transaction is blocking consumers of {{ $labels.about }}. "
      + ABORT_TRANSACTION),
+    ("NebulaShareStateUnwritable", _health_problem("share_state"), "1m",
+     "Share group {{ $labels.about }} cannot store its acknowledgements. Run `nebula doctor`."),
     ("NebulaDeadLettersBlocked", _health_problem("dead_letter"), "1m",
      "Share group {{ $labels.about }} cannot write to its dead-letter topic, or gives up jobs without one. "
      "Run `nebula doctor`."),
@@ -103,6 +105,7 @@ Aggregations keep the labels `job` and `cluster`, which tell a cluster from its 
 CRITICAL = frozenset((
     "NebulaNodeDown", "NebulaNodeUnfit", "NebulaPartitionWithoutLeader", "NebulaDiskFull", "NebulaTierDiskFillsUp",
     "NebulaDataInMemory", "NebulaCertificateEnded", "NebulaTransactionHangs", "NebulaBitRot",
+    "NebulaShareStateUnwritable",
 ))  # fmt: skip
 """The alerts for which clients fail, or are one fault away from that. The others have the severity `warning`."""
 DESCRIPTIONS = {

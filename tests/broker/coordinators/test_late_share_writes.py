@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from nebula.broker.coordinators.led_share_partitions import UNWRITABLE_AFTER_S, UNWRITABLE_REPORTED_S
+from nebula.broker.coordinators.share_states import ShareStateShard
 from nebula.cluster.shares import RecordState, ShareRefused, StoredSpan
 from nebula.cluster.shares.records import ShareState, read_value, state_value
 from nebula.wire import errors
@@ -57,3 +59,46 @@ class FieldLimitTests(QueueTestCase):
             spans = (StoredSpan(8, 8 + count, RecordState.ACKNOWLEDGED, 0),)
             state = ShareState(0, start=7, settled=count, spans=spans)
             self.assertEqual(read_value(state_value(state)), state)
+
+    def test_a_state_with_the_highest_epoch_is_reset(self):
+        """If this failed, the offsets of a group that has reached its highest epoch could not be reset."""
+        shard = self.node.shares.states.shard_with(self.key())
+        resets = [shard.begin(self.key(), 2**31 - 1, 0) for _ in range(2)]
+        self.node.run()
+        self.assertEqual([self.successResultOf(each).state_epoch for each in resets], [2**31 - 1, 1])
+
+
+class UnwritableStateTests(QueueTestCase):
+    partitions = 1
+
+    def refuse_writes(self, code):
+        def refuse(*_arguments):
+            raise ShareRefused(code)
+
+        self.replica = self.node.shares.known(self.key()).replica
+        return self.patch(ShareStateShard, "replace", refuse)
+
+    def reported_after_writing(self, seconds):
+        for _ in range(int(seconds)):
+            led = self.node.shares.get(self.key(), self.replica)
+            self.node.run()
+            led.verify()
+            self.node.step_on(1.0)
+        return [(group, failed.code) for group, failed in self.node.shares.unwritable_states()]
+
+    def test_failing_writes_are_reported_until_one_succeeds(self):
+        """If this failed, `doctor` would miss a queue that has stopped, or report each election."""
+        for code in (errors.COORDINATOR_NOT_AVAILABLE, errors.UNKNOWN_SERVER_ERROR, errors.FENCED_LEADER_EPOCH):
+            refusal = self.refuse_writes(code)
+            self.assertEqual(self.reported_after_writing(3), [])
+            self.assertEqual(self.reported_after_writing(UNWRITABLE_AFTER_S), [("g", code)])
+            refusal.restore()
+            self.assertEqual(self.reported_after_writing(2), [])
+
+    def test_the_report_expires_without_further_writes(self):
+        """If this failed, `doctor` would report a group for ever after its workers have gone."""
+        self.refuse_writes(errors.UNKNOWN_SERVER_ERROR)
+        self.assertTrue(self.reported_after_writing(UNWRITABLE_AFTER_S + 3))
+        for _ in range(11):
+            self.node.step_on(UNWRITABLE_REPORTED_S / 10)
+        self.assertEqual(self.node.shares.unwritable_states(), [])

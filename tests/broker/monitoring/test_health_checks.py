@@ -34,6 +34,8 @@ class TroubleTests(SynchronousTestCase):
         )
         replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica}, damaged=lambda: self.damaged)
         nothing = SimpleNamespace(rows=list, shards=list, recent=list, blocked_dead_letters=list, lost_jobs=list)
+        self.unwritable = []
+        nothing.unwritable_states = lambda: self.unwritable
         self.troubles = HealthChecks(
             clock=clock,
             cluster=cluster,
@@ -69,6 +71,13 @@ class TroubleTests(SynchronousTestCase):
         ]
         self.assertEqual(self.after(0)[0], "The replica of bills-0 on n1 is closed: a bad sector.")
         self.assertEqual([each["status"] for each in self.troubles.all()], ["bad", "bad", "warn", "warn"])
+
+    def test_an_unwritable_share_state_is_a_bad_problem(self):
+        """If this failed, `doctor` would say that everything works while a queue stores no acknowledgements."""
+        self.unwritable = [("workers", SimpleNamespace(replica=SimpleNamespace(name="jobs-0"), code=15))]
+        [problem] = self.troubles.all()
+        self.assertEqual((problem["kind"], problem["about"], problem["status"]), ("share_state", "workers", "bad"))
+        self.assertIn("cannot store its acknowledgements for jobs-0", problem["text"])
 
     def test_a_transaction(self) -> None:
         """If this failed, a producer that is always in some transaction would be said to hang,
