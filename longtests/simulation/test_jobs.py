@@ -7,7 +7,9 @@ from __future__ import annotations
 from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.kafka.apis.share_fetch import ShareApi
 from nebula.client import Retry
+from nebula.client.core import job_scheduler
 from tests.simulator.cluster.jobs import (
     QUEUES,
     CeleryWorker,
@@ -76,6 +78,61 @@ class PatientWorker(JobWorker):
         await self.client.run(self.handle, MAILS, group=MAILS, protocol="share", concurrency=self.concurrency, pause=0)
 
 
+class ProgressTests(SynchronousTestCase):
+    """One leader with three partitions, and a worker that is never idle by chance, because jobs keep arriving."""
+
+    def setUp(self):
+        self.cluster = JobCluster(size=1)
+        self.cluster.partitions = (3,)
+        self.enterContext(self.cluster.running())
+
+    def keep_sending(self, rounds):
+        """Send jobs of 0.5 s five times a second. Returns the longest wait of one, including those that still wait."""
+        cluster, sent = self.cluster, {}
+        for kinds in rounds:
+            cluster.send(MAILS, kinds, 0.5)
+            sent = dict.fromkeys(cluster.jobs, cluster.clock.now) | sent
+            cluster.run_for(0.2)
+        began = {run.job: run.began for run in reversed(cluster.runs)}
+        return max(began.get(job, cluster.clock.now) - at for job, at in sent.items())
+
+    def check_failing_jobs(self, kind):
+        kind(self.cluster, 32, (MAILS,))
+        self.cluster.run_for(2.0)
+        self.assertLess(self.keep_sending([["healthy", "flaky"]] * 30), 0.3)
+        self.assertIn("flaky-1", self.cluster.finished())
+
+    def test_failing_jobs_delay_no_other_job_of_run(self):
+        """If this failed, ordinary exceptions would make `run` handle one job at a time."""
+        self.check_failing_jobs(PatientWorker)
+
+    def test_failing_jobs_delay_no_other_task_of_celery(self):
+        """If this failed, requeued tasks would make Celery run one task at a time."""
+        self.check_failing_jobs(CeleryWorker)
+
+    def check_crashed_job(self):
+        self.cluster.send(MAILS, ["flaky"], 0.5)
+        worker = PatientWorker(self.cluster, 32)
+        self.cluster.wait("the job runs", lambda: self.cluster.runs)
+        worker.kill()
+        self.assertLess(self.keep_sending([["healthy"] * 3] * 40), 4.0)
+        self.assertIn("flaky-0", self.cluster.finished())
+
+    def test_a_crashed_job_gets_its_turn(self):
+        """If this failed, a worker that waits to become idle would keep acquiring the jobs of other partitions."""
+        self.check_crashed_job()
+
+    def test_a_crashed_job_gets_its_turn_without_probes(self):
+        """If this failed, a job that must run alone would never start while its leader has Nebula 0.5.0."""
+        respond = ShareApi.fetch_response
+
+        def respond_as_before(api, body, *more):
+            return respond(api, body, *more) | ({} if body["max_records"] else {"probed": False, "last_try": False})
+
+        self.patch(ShareApi, "fetch_response", respond_as_before)
+        self.check_crashed_job()
+
+
 class SceneTests(SynchronousTestCase):
     """One node, and two queues of one partition."""
 
@@ -134,18 +191,58 @@ class SceneTests(SynchronousTestCase):
         self.assertEqual(self.order_behind_a_backlog(InStrictOrder), "uuuuu")
 
     def test_a_last_attempt_beside_a_long_job(self):
-        """If this failed, a last attempt would run beside another job, or stop the queue for as long as that takes."""
+        """If this failed, a job that was in no crash would wait for the worker's other jobs."""
         self.cluster.send(MAILS, ["long"], 40.0)
         self.cluster.send(MAILS, ["flaky"], 0.1)
         PatientWorker(self.cluster, 4)
-        self.wait_for_runs(5)
+        self.wait_for_runs(6, 5.0)
+        self.assertEqual(self.started(), ["long", *["flaky"] * 5])
+
+    def isolate_beside_a_long_job(self, seconds):
+        """Leave one worker, which runs a long job while a job of three crashes waits."""
+        self.cluster.send(MAILS, ["long"], seconds)
+        busy = CeleryWorker(self.cluster, 4, (MAILS,))
+        self.wait_for_runs(1)
+        self.cluster.run_for(0.5)
+        busy.process.stand_still()
+        self.cluster.run_for(0.5)
+        self.cluster.send(MAILS, ["crashed"], 1.0)
+        for runs in (2, 3, 4):
+            worker = PatientWorker(self.cluster, 1)
+            self.wait_for_runs(runs)
+            worker.exit("killed")
+        busy.process.go_on()
         self.cluster.run_for(1.0)
         self.assertIn("must run alone", self.limits()[0])
+
+    def test_a_crashed_job_beside_a_long_job(self):
+        """If this failed, a job of three crashes would run beside another, or stop the queue until that has ended."""
+        self.isolate_beside_a_long_job(30.0)
         self.cluster.send(MAILS, ["healthy"] * 3)
-        self.wait_for_runs(8, 6.0)
+        self.wait_for_runs(7, 6.0)
         self.cluster.drain((MAILS,))
-        self.assertEqual(self.started(), ["long", *["flaky"] * 4, *["healthy"] * 3, "flaky"])
+        self.assertEqual(self.started(), ["long", *["crashed"] * 3, *["healthy"] * 3, "crashed"])
         self.assertGreater(self.cluster.runs[-1].began, self.cluster.runs[0].ended)
+
+    def test_a_drain_ends_when_another_worker_takes_the_job(self):
+        """If this failed, all workers would pause for a job that one of them runs alone."""
+        self.isolate_beside_a_long_job(30.0)
+        PatientWorker(self.cluster, 1)
+        self.wait_for_runs(5)
+        self.cluster.send(MAILS, ["healthy"])
+        self.wait_for_runs(6, 0.5)
+        self.assertIs(self.cluster.runs[-1].worker, self.cluster.runs[0].worker)
+
+    def test_a_drain_is_bounded(self):
+        """If this failed, a worker with long jobs would pause for longer each time, without a limit."""
+        self.patch(job_scheduler, "MAX_DRAIN_S", job_scheduler.DRAIN_S)
+        self.isolate_beside_a_long_job(20.0)
+        self.cluster.send(MAILS, ["long"], 60.0)
+        self.cluster.wait("the first job has ended", self.cluster.finished)
+        self.cluster.run_for(1.0)
+        self.cluster.send(MAILS, ["healthy"])
+        self.wait_for_runs(6, job_scheduler.DRAIN_S)
+        self.assertEqual(self.started()[4:], ["long", "healthy"])
 
     def check_recreated(self):
         self.cluster.run_for(1.0)

@@ -140,7 +140,8 @@ DIFFERENCES = (
             "The portions also shrink across batches.",
             "One bad record does not use up the delivery attempts of others."),
         Row("A record's last delivery attempt can share a response with other records.",
-            "The record is always delivered alone.", "One bad record does not use up the delivery attempts of others."),
+            "The record is delivered alone; to `run` and Celery, only if it was in a crash.",
+            "One bad record does not use up the delivery attempts of others."),
         Row("A record whose lock is renewed stops its partition once share.partition.max.record.locks records "
             "have passed it.",
             "The finished records after it do not count against that limit.", "One long job does not stop a queue."),

@@ -26,7 +26,7 @@ class WorkerTests(SynchronousTestCase):
         self.partition = SharePartition(0)
 
     def take(self, member: str, end: int, skips: bool = False) -> list[int]:
-        partition, portion = self.partition, self.partition.portion(self.settings, skips)
+        partition, portion = self.partition, self.partition.portion(self.settings, skips, only_crashed=True)
         limit = partition.end - portion.first + partition.room(end, self.settings)
         rows = partition.acquire(member, portion.first, min(portion.end, end), limit, 0, self.settings)
         partition.note_worker(member, portion.last_try)
@@ -43,6 +43,18 @@ class WorkerTests(SynchronousTestCase):
         self.assertEqual(given, [[0, 1, 2]] * 3 + [[0]] * 2)
         self.assertEqual([span[:2] + span[3:4] for span in self.partition.spans], [(0, 1, 5), (1, 3, 0)])
         self.assertEqual(self.take("b", 5, skips=True), [3, 4])
+
+    def test_last_attempt_is_alone_only_after_a_crash(self) -> None:
+        """If this failed, ordinary failures would make workers run one job at a time, or a crash during a last attempt
+        would give up the jobs beside it."""
+        for _ in range(4):
+            self.assertEqual(self.take("a", 3), [0, 1, 2])
+            self.partition.answer("a", [MemberAcknowledgements(0, 2, [AcknowledgeType.RELEASE])], 0, self.settings)
+        self.assertTrue(self.partition.portion(self.settings).last_try, "for other clients")
+        for expected in ([0, 1, 2, 3], [0]):
+            self.assertEqual(self.take("a", 4), expected)
+            self.partition.release("a", self.settings)
+        self.assertEqual([span[:2] for span in self.partition.letters()], [(0, 1)])
 
     def test_locks(self) -> None:
         """If this failed, one worker's locks would stop the others, or the state of a partition could grow without

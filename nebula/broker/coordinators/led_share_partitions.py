@@ -406,7 +406,7 @@ class LedSharePartition:
         """Describe the limit that holds back the next job; empty if there is none."""
         if (machine := self.machine) is None:
             return ""
-        portion, name = machine.portion(self.settings), self.replica.name
+        portion, name = machine.portion(self.settings, only_crashed=True), self.replica.name
         if portion is None and machine.end < self.replica.high_watermark:
             return (
                 f"{name} delivers no new jobs: with {format_count(machine.out, 'acquired job')} among {machine.held:,} "

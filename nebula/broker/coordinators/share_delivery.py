@@ -47,6 +47,14 @@ class FetchLimits(NamedTuple):
     may_block: bool = False
     """Whether a job can keep the member from renewing its locks."""
 
+    @property
+    def is_concurrent(self) -> bool:
+        """Whether the member is `run` or Celery, which get a record alone only if it was in a crash.
+
+        A loop must be told of each last attempt, because only then does it set up its dead letter topic.
+        """
+        return self.is_worker and self.accepts_late
+
     def applied_to(self, settings: ShareSettings) -> ShareSettings:
         """The group's settings as they apply to this fetch."""
         settings = settings.for_member(self.may_block)
@@ -125,7 +133,7 @@ def acquire_records(led: LedSharePartition, member: str, wanted: FetchLimits, no
     machine.trim(replica.log_start)
     below, giving = deliverable_end(replica, settings), RecordCollector(machine, member, wanted, now, settings)
     for reads in range(READS):
-        portion = machine.portion(settings, wanted.skips_last_tries)
+        portion = machine.portion(settings, wanted.skips_last_tries, wanted.is_concurrent)
         if portion is None or portion.first >= below or (portion.suspect and giving.rows):
             break
         if wanted.accepts_late and portion.first < led.memory.earlier_end and now < led.memory.withheld_until:

@@ -239,11 +239,13 @@ class JobFetcher(ShareFetcher):
             session.requested, session.acknowledging = 0, False
             for each in positions:
                 each.fetching = False
-        session.had_jobs = any(row["acquired_records"] for row in rows)
-        if session.had_jobs:
+        has_jobs = any(row["acquired_records"] for row in rows)
+        if requested or not usable:
+            session.had_jobs = has_jobs
+        if has_jobs:
             session.fetched_at = self._loop.now  # a fetch that has waited has had its turn only now
-        session.has_last_try = mode == ALONE and session.last_try and session.had_jobs
-        if not usable and not session.had_jobs:
+        session.has_last_try = mode == ALONE and session.last_try and has_jobs
+        if not usable and not has_jobs:
             self.pump_soon()  # the other leaders may use the free handlers meanwhile
             await self._loop.sleep(PROBE_S if rows else self._cluster.settings.retry_max)
 

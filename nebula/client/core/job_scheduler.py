@@ -1,9 +1,9 @@
 """Decides which leader a client's queue workers ask for jobs next, and for how many.
 
-`JobSlots` divides the free handlers of one worker. `JobScheduler` serves all workers of a client, because a job's last
-attempt must run alone. When a leader reports that one waits, the scheduler fetches nothing else, and takes it once no
-job is left. If that takes too long, it asks for the jobs behind it until the long jobs have ended, and then waits twice
-as long. So the workers are idle for at most about half of the time, and the last attempt still gets its turn.
+`JobSlots` divides the free handlers of one worker. `JobScheduler` serves all workers of a client, because a job that
+was in a crash may have to run alone; the protocol calls that a last try. When a leader reports that one waits, the
+scheduler fetches nothing else, and takes it once no job is left. If that takes too long, it asks for the jobs behind it
+until the long jobs have ended, and then waits twice as long, up to `MAX_DRAIN_S`.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ PROBE_S = 0.1
 """The longest wait of a fetch while the worker has jobs, and the interval at which it then asks leaders that had
 none.
 """
-DRAIN_S = 5.0
-"""The first limit on the wait for running jobs to end, before a last attempt."""
+DRAIN_S, MAX_DRAIN_S = 5.0, 300.0
+"""The first and the highest limit on the wait for running jobs to end, before a job that must run alone."""
 
 
 class ScheduledFetcher(Protocol):
@@ -112,10 +112,10 @@ class JobScheduler:
         self._asked = False
         self._alarm = Alarm(self._loop, self.pump_soon)
         self._alone: JobSession | None = None
-        """The session that has asked for a last attempt, until that has ended."""
+        """The session that has asked for a job that must run alone, until that has ended."""
         self._drain_s, self._drain_until = DRAIN_S, math.inf
         self._long_jobs: set[Hashable] = set()
-        """The jobs that have outlasted the wait before a last attempt."""
+        """The jobs that have outlasted the wait before such a job."""
 
     def pump_soon(self) -> None:
         """Schedule the next requests, once per loop iteration."""
@@ -139,7 +139,7 @@ class JobScheduler:
         self._alarm.at(math.inf if is_waiting else self._loop.now + PROBE_S)
 
     def _last_tries(self, fetchers: Sequence[ScheduledFetcher]) -> int:
-        """How the next fetches treat last attempts; 0 if there must be no fetch, because one waits or runs."""
+        """How the next fetches treat jobs that run alone; 0 if there must be no fetch, because one waits or runs."""
         if (alone := self._alone) is not None and not alone.fetcher.closed:
             if alone.requested or (alone.has_last_try and alone.fetcher.active):
                 return 0
@@ -156,8 +156,8 @@ class JobScheduler:
         return WITH_OTHERS
 
     def _drain(self, fetchers: Sequence[ScheduledFetcher], session: JobSession) -> None:
-        """Take the session's last attempt if no job is left. Until then, keep asking whether another worker has taken
-        it.
+        """Take the session's job that must run alone if no other is left. Until then, keep asking whether another
+        worker has taken it. That fetch is for no jobs, or the leader's other partitions would keep the worker busy.
         """
         now = self._loop.now
         self._drain_until = min(self._drain_until, now + self._drain_s)
@@ -165,9 +165,9 @@ class JobScheduler:
             self._alone, self._drain_s, self._drain_until = session, DRAIN_S, math.inf
             session.fetcher.fetch(session, 1, 0.0, ALONE)
         elif now >= self._drain_until and (jobs := _jobs_of(fetchers)):
-            self._long_jobs, self._drain_s, self._drain_until = jobs, 2 * self._drain_s, math.inf
+            self._long_jobs, self._drain_s, self._drain_until = jobs, min(2 * self._drain_s, MAX_DRAIN_S), math.inf
         elif not session.fetching and now - session.fetched_at >= PROBE_S:
-            session.fetcher.fetch(session, 1, 0.0, WITH_OTHERS)
+            session.fetcher.fetch(session, 0, 0.0, WITH_OTHERS)
 
 
 def _jobs_of(fetchers: Sequence[ScheduledFetcher]) -> set[Hashable]:

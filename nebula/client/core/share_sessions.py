@@ -343,7 +343,8 @@ class ShareFetcher:
         # If the request before this one has failed, this one has begun a session that has only the
         # partitions in `rows`.
         session.known = set(rows if session.is_new else here)
-        session.last_try = response.get("last_try", False)
+        if records or response.get("probed"):
+            session.last_try = response.get("last_try", False)
         self.delay_max_ms, self.delivery_limit = response.get("delay_max_ms", 0), response.get("delivery_limit", 0)
         self._lock_s = response["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
         if response.get("no_dead_letter_topic"):

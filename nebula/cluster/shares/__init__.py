@@ -15,10 +15,12 @@ Rules:
    or retention has passed it.
 4. Acquisitions are not stored, so acquired records are redelivered if the leader fails.
    None is lost, but a delivery may go uncounted.
-5. A record is given up for failing only after it has failed alone.
-6. A *worker* is a member that runs a last attempt alone in its process, as the Python client does. Its loss counts only
+5. The loss of a member gives a record up only if it was delivered alone.
+6. A *worker* is a member that can run a record alone in its process, as the Python client does. Its loss counts only
    against a record that it ran alone. The records that were in several such crashes are delivered alone, and if one
    then crashes twice, all its crashes count.
+7. A worker that runs records concurrently gets one alone only if it was in a crash. Other members get each last attempt
+   alone.
 """
 
 from nebula.cluster.shares.partition import (

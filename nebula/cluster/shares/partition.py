@@ -373,30 +373,33 @@ class SharePartition:
     def _free(self) -> Iterator[RecordSpan]:
         return (span for span in self._spans if span.state is AVAILABLE and not span.until)
 
-    def _isolated(self, spans: Iterable[RecordSpan], often: int, last: int) -> Iterator[RecordSpan]:
-        """The same spans, in which each record that was in several crashes appears as a last attempt."""
+    def _isolated(self, spans: Iterable[RecordSpan], often: int, last: int, only_crashed: bool) -> Iterator[RecordSpan]:
+        """The same spans, in which each suspect record that was in a crash appears as a last attempt."""
         crashes = self.uncounted.crashes
         crashed = sorted(crashes)
         for span in spans:
-            at = span.first
+            at, others = span.first, span._replace(deliveries=often - 1) if only_crashed else span
             for offset in crashed[bisect_left(crashed, at) : bisect_left(crashed, span.end)]:
-                if often - crashes[offset] <= span.deliveries < last:
+                if often - crashes[offset] <= span.deliveries <= last:
                     if at < offset:
-                        yield span.part(at, offset)
+                        yield others.part(at, offset)
                     yield RecordSpan(offset, at := offset + 1, AVAILABLE, last)
             if at < span.end:
-                yield span.part(at, span.end)
+                yield others.part(at, span.end)
 
-    def portion(self, settings: ShareSettings, skips_last_tries: bool = False) -> Portion | None:
+    def portion(
+        self, settings: ShareSettings, skips_last_tries: bool = False, only_crashed: bool = False
+    ) -> Portion | None:
         """The next records that may go out together. None: as many are out as may be.
 
         A record that kills its member takes all with it that the member has. So from half of their deliveries on,
         records go out in halves, and the last time each alone: then only the deadly one is given up.
+        With `only_crashed`, a record that was in no crash is never suspect (rule 7).
         """
         last = settings.deliveries - 1
         often, free = min(last, max(2, (settings.deliveries + 1) // 2)), self._free()
-        if self.uncounted.crashes:
-            free = self._isolated(free, often, last)
+        if self.uncounted.crashes or only_crashed:
+            free = self._isolated(free, often, last, only_crashed)
         if skips_last_tries:
             free = dropwhile(lambda span: span.deliveries == last, free)
         span = next(free, None)

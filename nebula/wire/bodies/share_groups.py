@@ -171,6 +171,7 @@ class ShareFetchResponse(TypedDict, total=False):
     delivery_limit: int
     accepts_late: bool
     no_dead_letter_topic: bool
+    probed: bool
 
 
 class ShareAcknowledgeRequestAcknowledgementBatches(TypedDict, total=False):

@@ -1,4 +1,4 @@
-"""Messages of share groups (KIP-932). Tags from 10000 on are Nebula's own, and other brokers and clients pass over them:
+"""Messages of share groups (KIP-932). Tags from 10000 on are Nebula's own, which other brokers and clients ignore:
 
 - `from_start`: where no config says otherwise, the group begins at the start of the topics that are new to it.
 - `last_tries`: 1 if the member may get records of other leaders meanwhile, so that it must get none on its last try; 2
@@ -15,7 +15,8 @@
   and the session ends soon after the member's machine has stopped answering TCP keepalive probes.
 - `interrupted`: with `not_started`, the records did start, and an orderly stop has interrupted them.
 - `accepts_late`: the member sends, and the broker knows, `lock_lost`: accept these records although their locks may be
-  gone.
+  gone. For such a worker, only a record that was in a crash counts as a `last_try`.
+- `probed`: `last_try` is valid although such a worker has asked for no records. Nebula 0.5.0 does not check it then.
 """
 
 TEXT = """
@@ -125,6 +126,7 @@ response 78 ShareFetch 0
   delivery_limit int16 0+ tag 10002 0+
   accepts_late bool 0+ tag 10003 0+
   no_dead_letter_topic bool 0+ tag 10004 0+
+  probed bool 0+ tag 10005 0+
 request 79 ShareAcknowledge 0 served 1-2
   group_id string null 0+
   member_id string null 0+

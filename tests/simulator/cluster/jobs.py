@@ -401,8 +401,8 @@ class JobWorld(JobCluster):
         was_killed = any(map(self._was_killed_alone, runs)) or any(starmap(self._was_killed_between, pairwise(runs)))
         if not own or not (job.startswith("poison") or was_killed):
             self.fail(f"guarantee 2: {job} is a dead letter after {[run.outcome for run in runs]}")
-        elif not self._ran_alone(runs[-1]):
-            self.fail(f"guarantee 2: the last attempt of {job} did not run alone")
+        elif runs[-1].outcome != "failed" and not self._ran_alone(runs[-1]):
+            self.fail(f"guarantee 2: {job} was given up for a crash in which it did not run alone")
 
     def _was_killed_alone(self, run: Run) -> bool:
         """That includes a kill before the job's acknowledgement has arrived."""

@@ -129,16 +129,28 @@ class ShareFetchAttempts:
         left = left._replace(nbytes=min(left.nbytes, self._caller.connection.max_response_bytes()))
         self._may_wait = left.nbytes > 0 and left.records > 0 and bool(self.partitions)
         if not self._may_wait:
+            self.last_try = left.is_concurrent and not left.records and any(map(self._must_run_alone, self.partitions))
             return rows, False
         if self._least > 1 and not last and not self._is_enough(left):
             return rows, False
         self.add_records(rows, left.records, left.nbytes)
         return rows, bool(rows) or self._more or self.last_try
 
+    def _must_run_alone(self, tp: TopicIdIndex) -> bool:
+        """Whether the partition's next record was in a crash, and waits for a worker without other records."""
+        led = self._session.led.get(tp)
+        if led is None or not led.alive or led.machine is None or not led.machine.uncounted.crashes:
+            return False
+        portion = led.machine.portion(led.settings, only_crashed=True)
+        return portion is not None and portion.last_try
+
     def add_records(self, rows: ShareRows, count: int, room: int) -> None:
         """Add the rows of further partitions, within `count` records and `room` bytes. Any given rows have records."""
         gave, left = list(rows), self._wanted._replace(records=count, nbytes=room)
-        for tp in self._candidates():
+        candidates = self._candidates()
+        if left.alone and left.is_concurrent:  # the worker has become idle for such a record
+            candidates = sorted(candidates, key=self._must_run_alone, reverse=True)
+        for tp in candidates:
             if gave and (left.nbytes <= 0 or left.records <= 0):
                 break
             if tp in rows:
@@ -302,6 +314,8 @@ class ShareApi:
             response["delay_max_ms"] = MAX_DELAY_MS if self.cluster.finalized(DELAYED_RELEASES) else 0
             if body.get("accepts_late"):
                 response["accepts_late"] = True
+                if not body["max_records"]:
+                    response["probed"] = True
             if settings.letters_to and not self.cluster.topic(settings.letters_to):
                 response["no_dead_letter_topic"] = True
         return response
