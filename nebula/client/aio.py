@@ -112,6 +112,13 @@ class AsyncioSession(ClientSession):
         task = asyncio.current_task() if isinstance(error, asyncio.CancelledError) else None
         return task is not None and not task.cancelling()
 
+    def is_task_cancelled(self) -> bool:
+        try:
+            task = asyncio.current_task()
+        except RuntimeError:  # its event loop is gone
+            return True
+        return task is None or task.cancelling() > 0
+
     async def shut(self, timeout: float | None) -> None:
         await asyncio.get_running_loop().run_in_executor(None, self.live.close, timeout)
 

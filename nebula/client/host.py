@@ -125,6 +125,10 @@ class ClientHost(ABC):
         """Whether `error` says that something which the current task awaited was cancelled, and not the task itself."""
         return False
 
+    def is_task_cancelled(self) -> bool:
+        """Whether the current task is being cancelled, as all are when asyncio's event loop ends."""
+        return False
+
     def ends_loop(self, consumer: Consumer) -> bool:
         """Whether a loop over this closed consumer ends normally, instead of raising an error."""
         return True

@@ -326,6 +326,10 @@ class HandlerPool:
             if self._tracer is not None:
                 self._tracer.handler_failed(error)
             await self._handle_error(item, error)
+        except BaseException:
+            if not self._feed.stopping and not self._host.is_task_cancelled():
+                item.delay = 0.0  # it is the record's own failure, such as a call of sys.exit
+            raise
         else:
             self._feed.backlog.settle(item)
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 import signal
 import subprocess
@@ -23,6 +24,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula.client import NebulaClient, aio, deferred
 from nebula.client.checked_calls import at_once
+from nebula.client.core.building import counted_deliveries
 from nebula.errors import ConnectionRefused, InvalidArgument, RecordTooLarge, TransactionMisuse
 from nebula.testing import Broker
 from tests.client.test_contract import PATIENCE, got, program
@@ -92,6 +94,21 @@ class Workers(WithBroker):
         self.assertEqual(([each.offset for each in finished[30:]], self.lag()), ([0, 1], 0))
         by_key = sorted(finished, key=lambda each: each.key)
         self.assertEqual(by_key, sorted(finished, key=lambda each: (each.key, each.offset)))
+
+    @program
+    async def test_any_exception_uses_an_attempt(self):
+        """If this failed, a job that calls sys.exit would end one worker after the other, without a limit."""
+        self.other.publish("in", "k", "bad")
+        attempts = []
+        for kind in (SystemExit, KeyboardInterrupt, BaseException):
+
+            async def handle(job, kind=kind):
+                attempts.append(counted_deliveries(job))
+                raise kind
+
+            with contextlib.suppress(kind):
+                await self.work(handle, protocol="share")
+        self.assertEqual(attempts, [1, 2, 3])
 
     @program
     async def test_failures(self):
@@ -274,6 +291,22 @@ class AsyncioTests(Cancellable, SynchronousTestCase):
 
     make = aio.Client
     spawn = staticmethod(asyncio.create_task)
+
+    @program
+    async def test_a_cancelled_task_uses_no_attempt(self):
+        """If this failed, the end of the event loop, which cancels all tasks, would count against the running jobs."""
+        self.other.publish("in", "k", "healthy")
+        attempts = []
+
+        async def handle(job):
+            attempts.append(counted_deliveries(job))
+            asyncio.current_task().cancel()
+            await asyncio.Future()
+
+        for _ in range(2):
+            with self.assertRaises(asyncio.CancelledError):
+                await self.work(handle, protocol="share")
+        self.assertEqual(attempts, [1, 1])
 
 
 class TwistedTests(Cancellable, TestCase):
