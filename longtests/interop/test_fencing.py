@@ -9,8 +9,10 @@ from confluent_kafka import KafkaException, Producer
 from twisted.trial.unittest import SynchronousTestCase
 
 from longtests.interop.java_programs import program, with_program
+from nebula import NebulaClient
 from nebula.client.core import apis, transactions
 from nebula.errors import ProducerFenced
+from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
@@ -74,3 +76,31 @@ class FencingTests(SynchronousTestCase):
             self.assertEqual(java.stdout.readline(), "open\n")
             self.fence()
             self.assertEqual(java.communicate("\n", timeout=120)[0], "fenced\n")
+
+
+class ReusedSequenceTests(SynchronousTestCase):
+    """A producer that is not fenced, but needs a new epoch."""
+
+    def test_librdkafka_recovers_from_an_abort_after_a_lost_response(self) -> None:
+        """If this failed, the next transaction would commit without its record, or the producer would fail fatally."""
+        with Broker() as broker, NebulaClient(broker.bootstrap) as client:
+            client.create_topic("t", 1)
+            late_retry = {"retry.backoff.ms": 5000, "retry.backoff.max.ms": 5000, "log_level": 0}
+            producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": "x", **late_retry})
+            producer.init_transactions(60)
+            broker.lose_ack("t")
+            producer.begin_transaction()
+            producer.produce("t", b"aborted")
+            eventually("the stored batch", lambda: client.open_transactions("t"))
+            producer.flush(0.5)  # the client notices the closed connection, and queues the batch again
+            producer.abort_transaction(60)
+
+            def commit() -> None:
+                producer.begin_transaction()
+                producer.produce("t", b"committed")
+                producer.commit_transaction(60)
+
+            self.assertTrue(self.assertRaises(KafkaException, commit).args[0].txn_requires_abort())
+            producer.abort_transaction(60)
+            commit()
+            self.assertEqual(next(iter(client.consume("t", timeout=60))).text(), "committed")

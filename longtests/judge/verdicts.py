@@ -180,6 +180,14 @@ def _behind_a_refused_one(f: Finding) -> bool:
     return bool(own) and "error" in own[-1]
 
 
+def _reused_sequence(f: Finding) -> bool:
+    """A batch has a sequence number of a transaction that has ended."""
+    if f.step.name != "publish" or f.step.get("slip") not in ("again", "behind") or f.nebula != "UNKNOWN_PRODUCER_ID":
+        return False
+    has_ended = any(each.get("who") == f.step.get("who") for each in f.earlier("end"))
+    return has_ended and f.kafka in (None, "OUT_OF_ORDER_SEQUENCE_NUMBER")
+
+
 def _fenced_asked_again(f: Finding) -> bool:
     """A fenced producer has asked for its next epoch, and with that Kafka has aborted its successor's transaction."""
     begun: set[str] = set()
@@ -309,6 +317,7 @@ EXCUSES = (
     Excuse("mistakes", lambda f: "UNKNOWN_SERVER_ERROR" in str(f.whole[0]) and f.step.name in ("take", "answer"),
            _always),
     Excuse("producers", _behind_a_refused_one, _always),
+    Excuse("producers", _reused_sequence),
     Excuse("producers", _fenced_asked_again, _always),
     Excuse("producers", _end_too_large, _always),
     Excuse("waiting", _queue_as_it_was, _always),

@@ -35,6 +35,7 @@ from nebula.native.reference import (
     BEGIN,
     COMMIT,
     IN_TRANSACTION,
+    NO_SEQUENCE,
     OVERHEAD,
     PRODUCER,
     SEQUENCES,
@@ -71,6 +72,14 @@ class SequenceGap(ProducerError):
     """A batch before this one is missing."""
 
     code = "NEB-1011"
+
+
+class SequenceReused(SequenceGap):
+    """A transactional batch has a sequence number that an earlier transaction has used.
+
+    When librdkafka aborts, it drops the batches that wait for a retry, even if they were stored. It gives their numbers
+    to the next transaction's records, in the same epoch. Acknowledging those as duplicates would lose them.
+    """
 
 
 class InvalidProducerEpoch(ProducerError):
@@ -133,6 +142,7 @@ class ProducerState:
 
         :raises InvalidProducerEpoch: a newer epoch of the producer is known.
         :raises SequenceGap: a batch is missing before this one, or a new epoch does not begin at 0.
+        :raises SequenceReused: the batch's sequence number belongs to a transaction that has ended.
         :raises TransactionMismatch: the producer has a transaction open, and the batch does not belong to it.
         """
         if header.producer_id < 0:
@@ -153,6 +163,7 @@ class ProducerState:
                     f"epoch {header.producer_epoch} of producer {header.producer_id} starts at sequence {first}"
                 )
         elif first != expected:
+            self._check_reuse(known, header)
             return self._find(known, header, expected)
         if header.producer_id in self.transactions.open and not header.is_transactional:
             raise TransactionMismatch(
@@ -192,6 +203,8 @@ class ProducerState:
             return False
         try:
             return self.check(header) is None and header.producer_id not in self.rows
+        except SequenceReused:
+            return False
         except ProducerError as error:
             return isinstance(error, SequenceGap)
 
@@ -206,6 +219,24 @@ class ProducerState:
         if known is None or PRODUCER.unpack_from(known)[1] < epoch:
             return 0
         return int(BATCH.unpack_from(known, len(known) - BATCH.size)[1] + 1) % SEQUENCES
+
+    def _check_reuse(self, known: bytes, header: Header) -> None:
+        """Check that a transactional batch begins after the batches of its producer's earlier transactions.
+
+        Committed transactions count too. No client waits for a batch after its commit, and retention or compaction may
+        have removed the marker that tells the outcome.
+
+        :raises SequenceReused: it does not.
+        """
+        if not header.is_transactional:
+            return
+        began = self.transactions.open.get(header.producer_id, NEVER)
+        for _first, last, end, _term in _batches(known):
+            if end <= began and last != NO_SEQUENCE and (last - header.base_sequence) % SEQUENCES < SEQUENCES // 2:
+                raise SequenceReused(
+                    f"producer {header.producer_id} has used sequence {header.base_sequence} in an earlier transaction;"
+                    " abort this transaction, and repeat it with a new epoch"
+                )
 
     def _find(self, known: bytes, header: Header, expected: int) -> DuplicateBatch:
         """Find the batch that this one repeats. :raises SequenceGap: it repeats none of the last ones."""

@@ -32,7 +32,7 @@ NEB-1010 ProducerError
   what: A batch's producer id, epoch or sequence number conflicts with the producer's earlier batches. The batch was not stored.
   do: The Python client requests a new producer id automatically. With another client, restart the producer.
 NEB-1011 OutOfOrderSequence kafka 45 59
-  what: An earlier batch from this producer is missing from the log, so this batch was not stored.
+  what: The batch was not stored: an earlier one is missing from the log, or an earlier transaction has used its sequence number.
   do: Publish the failed records again if their order allows it. If the error recurs, check whether the topic was deleted and recreated.
 NEB-1012 InvalidProducerEpoch kafka 47 90
   what: This producer was fenced by a newer producer with the same id, and can no longer publish.

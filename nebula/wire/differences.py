@@ -173,6 +173,9 @@ DIFFERENCES = (
     Difference("producers", "Producers", "Produce InitProducerId EndTxn WriteTxnMarkers", (
         Row("A new producer's batch can be stored after its previous batch was rejected.",
             "The later batch is rejected too.", "Order is preserved."),
+        Row("A batch with the sequence numbers of an earlier transaction is acknowledged as a duplicate.",
+            "It [gets UNKNOWN_PRODUCER_ID](transactions.md#reused-sequence-numbers).",
+            "The transaction would commit without its records."),
         Row("A fenced producer can abort its successor's transaction.",
             "The transaction continues.", "The successor did nothing wrong."),
         Row("A fenced producer can take its ID back until its successor repeats InitProducerId.",

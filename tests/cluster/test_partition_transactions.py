@@ -12,10 +12,11 @@ from nebula.cluster.producers import (
     PartitionTransactions,
     ProducerState,
     SequenceGap,
+    SequenceReused,
     TransactionMismatch,
 )
 from nebula.model import Position
-from nebula.native.reference import BATCH, PRODUCER
+from nebula.native.reference import BATCH, PRODUCER, SEQUENCES
 from nebula.records.batch import TRANSACTIONAL, Header, read_header
 from nebula.records.control import TransactionEnd, end_batch, read_end
 from nebula.records.record import build_batch, read_records
@@ -130,6 +131,31 @@ class PartitionTests(SynchronousTestCase):
         self.assertIsNone(self.state.check(written(7, 1)))
         with self.assertRaises(SequenceGap):
             self.state.check(written(7, 5))
+
+    def test_sequences_of_an_ended_transaction_are_rejected(self) -> None:
+        """If this failed, new records would be acknowledged as duplicates, or get an error that is fatal."""
+        for producer, (first, ended) in enumerate([(0, ABORTED), (0, COMMITTED), (SEQUENCES - 4, ABORTED)]):
+            sequences = [(first + number) % SEQUENCES for number in range(7)]
+            for sequence in sequences:
+                self.write(producer, sequence)
+            self.finish(producer, ended)
+            self.state.transactions.aborted.forget(self.end)
+            for state in (self.state, ProducerState.decode(self.state.encode())):
+                for sequence in sequences:
+                    for delta in (0, 1, 20):
+                        header = written(producer, sequence)._replace(last_offset_delta=delta)
+                        self.assertRaises(SequenceReused, state.check, header)
+                        self.assertFalse(state.repeats(header) or state.skips(header) or state.continues(header))
+
+    def test_only_batches_of_the_open_transaction_are_duplicates(self) -> None:
+        """If this failed, the batches in flight after a reused number would hide it, or their retries would fail."""
+        self.write(7, 0)
+        self.finish(7, ABORTED)
+        offsets = {sequence: self.write(7, sequence) for sequence in range(1, 5)}
+        for state in (self.state, ProducerState.decode(self.state.encode())):
+            self.assertRaises(SequenceReused, state.check, written(7, 0))
+            self.assertEqual({each: state.check(written(7, each)).base_offset for each in offsets}, offsets)
+            self.assertTrue(state.skips(written(7, 6)))
 
     def test_an_end_fences(self) -> None:
         """If this failed, a late batch would begin a transaction that nobody ends, or the producer could not go on."""

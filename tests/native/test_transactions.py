@@ -86,7 +86,7 @@ class Comparison:
     def batch(self) -> bool:
         state, number = self.expected, self.rng.randrange(3)
         epoch = max(0, self.epochs[number] + self._usually(0, -1, 1))
-        gap = self._usually(0, 1)
+        gap = self._usually(0, 1, -1)  # only Python can tell a retry from a reused sequence number
         who = {
             "producer_id": number,
             "producer_epoch": epoch,

@@ -14,7 +14,13 @@ from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable, To
 from nebula.cluster.admission import TopicNotWritable
 from nebula.cluster.configs import BadConfig
 from nebula.cluster.groups import GroupError
-from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch, SequenceGap, TransactionMismatch
+from nebula.cluster.producers import (
+    CoordinatorFenced,
+    InvalidProducerEpoch,
+    SequenceGap,
+    SequenceReused,
+    TransactionMismatch,
+)
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.topics import BadTopicName
 from nebula.cluster.transactions import TransactionRefused
@@ -37,6 +43,8 @@ CODES: dict[type[BaseException], int] = {
     # Batches and their producers.
     InvalidBatch: errors.CORRUPT_MESSAGE,
     SequenceGap: errors.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    # Clients abort and get a new epoch (KIP-360). OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal for librdkafka.
+    SequenceReused: errors.UNKNOWN_PRODUCER_ID,
     InvalidProducerEpoch: errors.INVALID_PRODUCER_EPOCH,
     TransactionMismatch: errors.INVALID_TXN_STATE,
     CoordinatorFenced: errors.TRANSACTION_COORDINATOR_FENCED,

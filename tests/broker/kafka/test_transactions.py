@@ -223,6 +223,31 @@ class OlderDialectTests(TransactionTestCase):
         self.publish(b"a")
         self.assertEqual(self.publish(b"b", plain=True), errors.INVALID_TXN_STATE)
 
+    def reuse_an_aborted_sequence(self) -> None:
+        self.assertEqual((self.add(0), self.publish(b"aborted"), self.end(False), self.add(0)), ([0], 0, 0, [0]))
+        self.sequence = 0
+
+    def test_a_reused_sequence_needs_a_new_epoch(self) -> None:
+        """If this failed, librdkafka would commit a transaction without its records, or could not recover."""
+        self.reuse_an_aborted_sequence()
+        row = self.ask("Produce", 9, self.batch(b"a"))["responses"][0]["partition_responses"][0]
+        # Without a log start offset, Java's producer would only retry.
+        self.assertEqual((row["error_code"], row["log_start_offset"]), (errors.UNKNOWN_PRODUCER_ID, 0))
+        self.end(False)
+        self.begin(producer_id=self.number, producer_epoch=self.epoch)
+        self.assertEqual((self.add(0), self.publish(b"a"), self.end(), self.read()), ([0], 0, 0, [b"a"]))
+
+    def test_no_batch_overtakes_a_reused_sequence(self) -> None:
+        """If this failed, librdkafka would take the second batch's success as an acknowledgement of the first."""
+        self.reuse_an_aborted_sequence()
+        moving = self.patch(self.node.replicas.by_name["t", 0], "append_then", Mock(side_effect=NotLeading()))
+        self.assertEqual(self.publish(b"a"), errors.NOT_LEADER_OR_FOLLOWER)
+        moving.restore()
+        self.sequence = 1
+        self.assertEqual(self.publish(b"b"), errors.NOT_LEADER_OR_FOLLOWER)
+        self.sequence = 0
+        self.assertEqual(self.publish(b"a"), errors.UNKNOWN_PRODUCER_ID)
+
     def test_a_late_batch(self) -> None:
         """If this failed, a batch that was on its way when its transaction ended would open another,
         which nobody ends."""

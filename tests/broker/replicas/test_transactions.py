@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas.replica import Replica
-from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch
+from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch, SequenceReused
 from nebula.model import NotLeading, Position, TopicPartition
 from nebula.raft import messages as m
 from nebula.records import control
@@ -208,6 +208,16 @@ class LifeTests(SynchronousTestCase):
         node.run()
         self.assertEqual(stable(again), again.high_watermark)
 
+    def test_a_reused_sequence_after_a_restart(self) -> None:
+        """If this failed, a restarted node would acknowledge a batch as a retry of an aborted one."""
+        node = ManualHost()
+        replica = node.open(1)
+        write(replica, record(7, 0))
+        finish(replica, 7, committed=False)
+        node.run()
+        node = ManualHost(node.disk)
+        self.assertRaises(SequenceReused, write, node.open(1), record(7, 0))
+
     def test_a_log_that_lost_its_beginning(self) -> None:
         """If this failed, retention would leave a transaction open whose first records it has deleted,
         or show aborted ones."""
@@ -261,6 +271,13 @@ class FollowerTests(SynchronousTestCase):
         self.hear(1, self.end, record(1, 1, plain=True), commit=5)
         self.assertEqual((stable(self.replica), aborted(self.replica)), (2, [(7, 0)]))
         self.assertEqual(self.replica.producers.state.transactions.last_ends[7], (2, 3))
+
+    def test_a_follower_tells_reused_sequences_from_retries(self) -> None:
+        """If this failed, a new leader would acknowledge a batch as a retry of an aborted one, or reject a retry."""
+        self.hear(1, Position(0, 0), record(7, 0), end_batch(7, 0, TransactionEnd(False, 2), 5), record(7, 1), commit=3)
+        check = self.replica.producers.state.check
+        self.assertRaises(SequenceReused, check, read_header(record(7, 0)))
+        self.assertEqual(check(read_header(record(7, 1))).base_offset, 2)
 
     def test_an_end_that_is_cut_off(self) -> None:
         """If this failed, readers would see a transaction as committed whose end was lost,

@@ -258,7 +258,10 @@ class ProduceApi:
         """Check that a batch does not overtake one that its producer will send again. :raises CallRefused: it does."""
         connection, state = call.caller.connection, replica.producers.state
         behind = connection.refused.behind(call.tp, header)
-        if behind and not state.expects(header):  # the rejected batch may have been a duplicate
+        # If this batch is the next one, the rejected batch was a duplicate, or it reused an aborted batch's numbers.
+        # Only its retry can tell, and librdkafka would take this batch's success as an acknowledgement of both.
+        needs_retry = header.is_transactional and behind != errors.OUT_OF_ORDER_SEQUENCE_NUMBER
+        if behind and (needs_retry or not state.expects(header)):
             raise CallRefused(behind, "an earlier batch was rejected")
         if (
             state.skips(header)
