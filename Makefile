@@ -26,7 +26,7 @@ imports: $(VENV)/with-check  ## check which package may import which
 	$(BIN)/lint-imports
 
 tidy: $(VENV)/with-check  ## check the size limits, import cycles, and what texts refer to
-	$(BIN)/trial --temp-directory _trial_temp_tidy longtests.test_tidy
+	$(BIN)/trial --temp-directory _trial_temp_tidy tests.system.test_tidy
 
 native: $(VENV)/with-server  ## compile the C extension after changing its source
 	$(BIN)/python nebula/native/builder.py
@@ -38,13 +38,13 @@ longtests: $(VENV)/with-dev  ## install what the long suite needs, and run it
 	$(BIN)/python -m longtests
 
 lowest: $(VENV)/with-dev  ## run the quick suite, or TESTS, with the lowest allowed versions of the dependencies
-	$(BIN)/python -m longtests.platforms.lowest $(TESTS)
+	$(BIN)/python -m tests.platforms.lowest $(TESTS)
 
 wine: $(VENV)/with-dev  ## run the client and the CLI with Python for Windows, under Wine
-	$(BIN)/python -m longtests.platforms.wine
+	$(BIN)/python -m tests.platforms.wine
 
 release: $(VENV)/with-dev  ## build the packages of a release in dist, and test them
-	$(BIN)/python -m longtests.packaging.release
+	$(BIN)/python -m tests.system.packaging.release
 
 manual: $(VENV)/with-dev  ## build the manual in build/docs
 	$(BIN)/sphinx-build -W docs build/docs

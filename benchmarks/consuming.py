@@ -147,7 +147,7 @@ class Java(Reader):
     """kafka-verifiable-consumer of Apache Kafka."""
 
     def run(self) -> None:
-        from longtests.interop.java_tools import command
+        from tests.system.interop.java_tools import command
 
         with open(f"{self.cluster.directory}/consumer.properties", "w") as file:
             file.write("heartbeat.interval.ms=500\n")

@@ -142,7 +142,7 @@ class Java:
     """kafka-verifiable-producer of Apache Kafka; when its line is read counts as the acknowledgement."""
 
     def run(self, cluster: WatchedCluster, topic: str, acked: Acked) -> None:
-        from longtests.interop.java_tools import command
+        from tests.system.interop.java_tools import command
 
         with open(f"{cluster.directory}/producer.properties", "w") as file:
             # Without them this tool does not try again at all.

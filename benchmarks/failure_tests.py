@@ -4,7 +4,7 @@ bugs found, failures repeated, false alarms, and time.
     python benchmarks/failure_tests.py [--only buggy|corrected] [--replays 20] [--runs 200] [--seed 0]
         [--jobs 1] [-k EXPRESSION] [FOLDER]
 
-The folder `longtests/client/reported_bugs` has more applications, with bugs from public reports.
+The folder `tests/testing/faults/reported_bugs` has more applications, with bugs from public reports.
 
 Each bug must be found in 20 runs and be shrunk to at most two faults. The printed command then runs `--replays` times,
 and must fail at the same line in 19 of 20. Each corrected application must pass `--runs` runs with each client. The

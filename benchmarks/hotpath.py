@@ -25,8 +25,8 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.model import TopicPartition, Voter
 from nebula.raft import codec
 from nebula.records.record import build_batch
-from tests.simulator.broker import ManualBroker
-from tests.simulator.host import ManualHost
+from tests.support.simulator.broker import ManualBroker
+from tests.support.simulator.host import ManualHost
 
 TOPIC = "bench"
 TP = TopicPartition(TOPIC, 0)

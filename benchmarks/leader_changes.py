@@ -137,7 +137,7 @@ def kafka_python(bootstrap: str, topic: str, partitions: int, pause: float) -> N
 
 def java(bootstrap: str, topic: str, partitions: int, pause: float) -> list[str]:
     """The command instead."""
-    from longtests.interop.java_tools import POMS, jars
+    from tests.system.interop.java_tools import POMS, jars
 
     how = map(str, (bootstrap, topic, partitions, BURST, int(pause * 1000)))
     return ["java", "-Xmx128m", "-XX:+UseSerialGC", "-cp", f"{jars()}/*", str(POMS / "Publish.java"), *how]

@@ -46,8 +46,8 @@ from nebula.testing.watched import WatchedCluster
 from nebula.testing.wireclient import WireClient
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from longtests import s3_proxy
-from longtests.s3_server import S3Server
+from tests.support import s3_proxy
+from tests.support.s3_server import S3Server
 
 TIERED = {"remote.storage.enable": "true"}
 LOCAL_START, FIRST_PENDING = -4, -6

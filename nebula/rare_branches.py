@@ -1,7 +1,7 @@
 """Marks for branches that only an unusual order of faults reaches.
 
 Simulations pass whether or not they reach such a branch, so a change of their timing could leave it untested. The soak
-(`longtests/simulation/soak.py`) finds the marks in the source, and fails if it never reached one.
+(`tests/system/simulation/soak.py`) finds the marks in the source, and fails if it never reached one.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """The quick suite, laid out as nebula/ is.
-It needs what pip installs and nothing else; only `tests.interop` starts real nodes.
+It needs what pip installs and nothing else; only `tests.system.interop` starts real nodes.
 
     .venv/bin/trial -j3 tests
 

@@ -34,7 +34,7 @@ jobs:
         with:
           python-version: "3.11"
       - run: pip install uv
-      - run: python longtests/platforms/lowest.py
+      - run: python tests/platforms/lowest.py
 
   macos:
     runs-on: macos-latest

@@ -467,7 +467,7 @@ def jars() -> Path:
     (version,) = re.findall(r"kafka-tools</artifactId><version>([^<]+)", pom.read_text())
     folder = Path(os.environ.get("NEBULA_JARS") or Path(tempfile.gettempdir()) / f"nebula-kafka-{version}")
     if [jar.name for jar in folder.glob("kafka-tools-[0-9]*.jar")] != [f"kafka-tools-{version}.jar"]:
-        fetch = "PYTHONPATH=. python -c 'from longtests.interop.java_tools import jars; jars()'"
+        fetch = "PYTHONPATH=. python -c 'from tests.system.interop.java_tools import jars; jars()'"
         raise MissingProgram(
             f"{folder} lacks the jars of Kafka {version}, or has others too ({fetch} fetches them, with Maven)"
         )

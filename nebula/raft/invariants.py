@@ -1,7 +1,7 @@
 """Invariants of one replica's Raft state, and of its changes from one event to the next.
 
 The simulator checks them after every event; they are cheap enough for that. Invariants between replicas (one leader a
-term, leader completeness) are in `tests.simulator.invariants`.
+term, leader completeness) are in `tests.support.simulator.invariants`.
 """
 
 from __future__ import annotations

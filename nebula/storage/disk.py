@@ -1,5 +1,5 @@
 """The file system as storage needs it.
-`broker/disk/files.py` has the real one, `tests/simulator/disk.py` the simulated one."""
+`broker/disk/files.py` has the real one, `tests/support/simulator/disk.py` the simulated one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The intentional differences from Apache Kafka. `longtests.judge` treats any other difference as a bug.
+"""The intentional differences from Apache Kafka. `tests.system.judge` treats any other difference as a bug.
 
 ``python -m nebula.wire.differences docs/differences.md`` writes the table into that page.
 """

@@ -1,4 +1,4 @@
-"""Which records of a registry may follow those of another. `longtests.copies` tests the commands."""
+"""Which records of a registry may follow those of another. `tests.system.copies` tests the commands."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import back_up, put_back
-from tests.broker.test_schedules import SCHEDULES, folder, values
+from tests.broker.schedules.test_schedules import SCHEDULES, folder, values
 from tests.cli.running import nebula
 
 FIRST, SECOND, OWN = TopicPartition("jobs", 0), TopicPartition("jobs", 1), TopicPartition(SCHEDULES, 0)

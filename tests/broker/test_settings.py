@@ -11,8 +11,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.settings import NodeSettings, load_settings, parse_principals, setting_descriptions
 from nebula.cli.settings_reference import page
 from nebula.model import StartRefused
+from tests.support import ROOT
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "settings.md"
+PAGE = ROOT / "docs" / "settings.md"
 
 
 class SettingsTests(SynchronousTestCase):

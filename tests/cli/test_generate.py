@@ -1,5 +1,5 @@
 """Generated texts: every expression names a metric that a node shows.
-`longtests.cli.test_systemd` has systemd read the unit."""
+`tests.cli.test_systemd` has systemd read the unit."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ from nebula.storage import NebulaLog, SyncMarks
 from nebula.storage.layout import NodeLayout, name_file
 from nebula.testing import Broker
 from tests.cli.running import nebula
-from tests.simulator.host import ManualHost
+from tests.support.simulator.host import ManualHost
 
 RECORDS = 40
 

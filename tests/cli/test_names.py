@@ -21,9 +21,10 @@ from nebula.model import StartRefused
 from nebula.tap import Options
 from nebula.testing import Broker
 from tests.cli.running import nebula
-from tests.simulator.broker import ManualBroker
+from tests.support import ROOT
+from tests.support.simulator.broker import ManualBroker
 
-GLOSSARY = Path(__file__).resolve().parents[2] / "docs" / "glossary.md"
+GLOSSARY = ROOT / "docs" / "glossary.md"
 RENAMED: tuple[tuple[str, str, Any, Any, tuple[str, ...]], ...] = (
     ("partitions_most", "max_partitions", 7, 8, ("nebula.partitions.most", "nebula.max.partitions")),
     ("connections", "max_connections", 7, 8, ("max.connections",)),

@@ -1,5 +1,5 @@
 """Programs of earlier releases keep working.
-`longtests.upgrades.test_surface` compares with the releases themselves."""
+`tests.system.upgrades.test_surface` compares with the releases themselves."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 and can be published again.
 
 Classes, their schemas and their values are generated together.
-`longtests.client.test_serialization` does the same with pydantic's models.
+`tests.client.test_serialization_with_registry` does the same with pydantic's models.
 """
 
 from __future__ import annotations

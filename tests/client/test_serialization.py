@@ -1,5 +1,5 @@
 """Values through JSON, Avro and Protobuf and back, and the client's requests to a registry.
-`longtests.client` has a real one."""
+`tests.client` has a real one."""
 
 from __future__ import annotations
 

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.config_reference import page
 from nebula.cluster.configs import DEFINITIONS
+from tests.support import ROOT
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "configs.md"
+PAGE = ROOT / "docs" / "configs.md"
 
 
 class ReferenceTests(SynchronousTestCase):

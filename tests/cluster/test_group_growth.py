@@ -28,7 +28,7 @@ from nebula.model import TopicPartition
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.record import build_batch
 from tests.cluster.consumer_story import Coordinator
-from tests.work import Name, growth
+from tests.support.work import Name, growth
 
 Action = Callable[[], object]
 CONSTANT, LINEAR = 1.5, 15

@@ -16,7 +16,7 @@ from nebula.model import DecodeError
 from nebula.wire import errors
 from tests.cluster.group_story import Story
 from tests.cluster.outcomes import code, codes, refusal
-from tests.strategies import CHARACTERS
+from tests.support.strategies import CHARACTERS
 
 
 class LifeTests(Story):

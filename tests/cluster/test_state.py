@@ -20,7 +20,7 @@ from nebula.cluster.commands import (
 )
 from nebula.cluster.state import ClusterState
 from nebula.model import DecodeError
-from tests.strategies import CHARACTERS
+from tests.support.strategies import CHARACTERS
 
 
 def register(name: str, incarnation: str = "i1") -> RegisterNode:

@@ -13,7 +13,7 @@ from nebula.cluster.admission import Admission, RecordsRefused, TimestampRefused
 from nebula.model import InvalidBatch
 from nebula.records.batch import HORIZON, LOG_APPEND_TIME, Header, crc_ok, read_header
 from nebula.records.record import build_batch
-from tests.interop.shared import spoiled
+from tests.support.shared_clusters import spoiled
 
 NOW = 1_800_000_000_000
 HOUR = 3_600_000

@@ -14,7 +14,7 @@ from nebula.gossip.member import MAX_NUMBER, Claim, Scalar, check_member, encode
 from nebula.gossip.messages import QUESTION_SIZE, Datagram, DatagramKind, decode, encode
 from nebula.model import DecodeError
 from nebula.ports import HostPort
-from tests.strategies import CHARACTERS
+from tests.support.strategies import CHARACTERS
 
 STRANGER = ("203.0.113.9", 53)
 PEER = ("10.0.0.1", 2)

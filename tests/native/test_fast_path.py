@@ -1,5 +1,5 @@
 """The fast path accepts what its model in Python accepts, however the bytes are cut or corrupted.
-`tests.simulation` has whole nodes."""
+`tests.system.simulation` has whole nodes."""
 
 from __future__ import annotations
 

@@ -19,8 +19,8 @@ from nebula.broker.kafka.topic_automaton import ALPHABET, POSIX_CLASSES, UNICODE
 from nebula.cluster.groups import GroupError
 from nebula.errors import extras
 from nebula.records.partitioner import SEED, murmur2, murmur2_in_python
+from tests.support import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 NAMES = [a + b + c for a in "ab1." for b in ("", "a", "B", "-") for c in ("", "a", "ab", "bbb")]
 ONLY_IN_RE2 = (
     "[[:digit:]]", "[^[:upper:]1]", "[[:^lower:]-]", "[[:punct:][:space:]]", "[[:^print:]]", r"\Qa.\E",

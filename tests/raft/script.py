@@ -66,7 +66,7 @@ from nebula.records.entries import DATA, TERM_MARKER, StartRecord
 from nebula.records.record import build_batch
 from nebula.storage import NebulaLog
 from tests.raft.steady_call import SteadyCall, make_call, serve_call
-from tests.simulator.disk import SimulatedDisk
+from tests.support.simulator.disk import SimulatedDisk
 
 STEP = 0.02
 """Seconds between two ticks, as in `broker.node`."""

@@ -16,7 +16,7 @@ from nebula.records.batch import stamp
 from nebula.records.entries import Run, StartRecord
 from nebula.records.record import build_batch
 from nebula.storage import NebulaLog
-from tests.simulator.disk import SimulatedDisk
+from tests.support.simulator.disk import SimulatedDisk
 
 N1, N2, N3 = (Voter(name, name) for name in ("n1", "n2", "n3"))
 

@@ -1,1 +1,1 @@
-"""Tests."""
+"""Tests of `nebula.storage`."""

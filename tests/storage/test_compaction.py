@@ -16,9 +16,9 @@ from nebula.records.entries import DATA, Entry
 from nebula.records.record import build_batch, read_records
 from nebula.storage import CorruptLog, NebulaLog, rewriting
 from nebula.storage.rewriting import ENTRY_BYTES, RewritingSteps, make_map, rewrite
-from tests.interop.shared import spoiled
-from tests.simulator.disk import SimulatedFile
 from tests.storage.world import PATH, ByHand, PowerCut, StoppableDisk, content, create, mark, reopen, settle, voters
+from tests.support.shared_clusters import spoiled
+from tests.support.simulator.disk import SimulatedFile
 
 HIGH = 1 << 40
 NOW = 1000

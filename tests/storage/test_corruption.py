@@ -12,7 +12,6 @@ from nebula.records.entries import StartRecord
 from nebula.storage import CorruptLog, NebulaLog
 from nebula.storage.small_files import RETURNED, Quarantine
 from nebula.storage.survey import survey
-from tests.simulator.disk import PAGE, Inode
 from tests.storage.world import (
     PATH,
     VOTERS_HERE,
@@ -27,6 +26,7 @@ from tests.storage.world import (
     settle,
     tick,
 )
+from tests.support.simulator.disk import PAGE, Inode
 
 BIG = 1 << 20
 ALONE = StartRecord(START, (), VOTERS_HERE[:1], (), b"", b"")

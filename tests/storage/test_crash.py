@@ -39,7 +39,7 @@ class EveryOperationTests(SynchronousTestCase):
     """The machine stops at the k-th disk operation of a script, for every k."""
 
     seeds = range(2)
-    """`longtests.simulation.test_first_seeds` runs the next ones."""
+    """`tests.system.simulation.test_first_seeds` runs the next ones."""
 
     def run_script(self, script: Script, allowed: Callable[[list[Entry], NebulaLog], bool]) -> None:
         """`allowed` says whether the log after the crash is one that the synced entries permit."""

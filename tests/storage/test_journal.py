@@ -22,10 +22,10 @@ from nebula.storage.journal import JournalSettings, Ring
 from nebula.storage.journal_format import BLOCK_BYTES, ENTRY, HEADER_POSITIONS, RING_START, encode_frame
 from nebula.storage.journal_replay import JournalContents
 from nebula.storage.layout import LogLayout, NodeLayout
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ME, ManualHost
-from tests.simulator.threads import SyncsWhenTold
 from tests.storage.world import ByHand, PowerCut, StoppableDisk, content, data, joined, mark
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ME, ManualHost
+from tests.support.simulator.threads import SyncsWhenTold
 
 LAYOUT = NodeLayout("/d")
 LEADER = Voter("n2", "disk-2")

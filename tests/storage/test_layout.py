@@ -10,8 +10,8 @@ from nebula.model import MAX_TOPIC_NAME, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.storage.layout import MAX_NAME_BYTES, LogLayout, NodeLayout, is_cut
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ManualHost
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ManualHost
 
 TOPICS = st.text("ab0-_.", min_size=1, max_size=MAX_TOPIC_NAME).filter(lambda name: name not in (".", ".."))
 

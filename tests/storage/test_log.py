@@ -13,7 +13,7 @@ from nebula.records.batch import stamp, walk
 from nebula.records.entries import DATA, TERM_MARKER, Entry, StartRecord
 from nebula.records.record import build_batch
 from nebula.storage import BallotJournal, NebulaLog
-from tests.simulator.disk import SimulatedDisk
+from tests.support.simulator.disk import SimulatedDisk
 
 PATH = "/d/partitions/p"
 

@@ -16,8 +16,6 @@ from nebula.records.entries import DATA, TERM_MARKER, VOTERS, Entry
 from nebula.storage import NebulaLog, UnsafePath, partition_directory
 from nebula.storage.checkpoint import Checkpoint
 from nebula.storage.layout import LogLayout
-from tests.interop.shared import spoiled
-from tests.simulator.disk import SimulatedFile
 from tests.storage.world import (
     PATH,
     VOTERS_HERE,
@@ -34,6 +32,8 @@ from tests.storage.world import (
     start_at,
     voters,
 )
+from tests.support.shared_clusters import spoiled
+from tests.support.simulator.disk import SimulatedFile
 
 
 class ReadTests(SynchronousTestCase):

@@ -7,7 +7,6 @@ import errno
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import Position
-from tests.simulator.disk import SimulatedDisk
 from tests.storage.world import (
     ByHand,
     StoppableDisk,
@@ -20,6 +19,7 @@ from tests.storage.world import (
     reopen,
     settle,
 )
+from tests.support.simulator.disk import SimulatedDisk
 
 SYNCS = ("sync", "sync_dir", "replace")
 

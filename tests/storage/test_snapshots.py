@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.model import Position
 from nebula.storage.layout import LogLayout
 from nebula.storage.snapshots import FIRM_EVERY, Snapshots
-from tests.simulator.disk import SimulatedDisk
+from tests.support.simulator.disk import SimulatedDisk
 
 
 def everything(_place: Position) -> bool:

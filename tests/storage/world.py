@@ -13,8 +13,8 @@ from nebula.records.record import build_batch
 from nebula.storage import NebulaLog, SyncMarks
 from nebula.storage.background import Background, ErrorCallback, Work
 from nebula.storage.durability import SyncMark
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.partition.background import SimulatedJob
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.partition.background import SimulatedJob
 
 PATH = "/n1/partitions/t-0"
 VOTERS_HERE = (Voter("n1", "disk-n1"), Voter("n2", "disk-n2"))

@@ -1,5 +1,5 @@
 """The supervisor of workers, with processes and time in the test's hand.
-`longtests.process.test_workers` starts real ones."""
+`tests.supervisor.test_workers` starts real ones."""
 
 from __future__ import annotations
 

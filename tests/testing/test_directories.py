@@ -22,7 +22,7 @@ import atexit
 from nebula.testing.directories import new_directory, remove_directory
 atexit.register(remove_directory, new_directory())
 """
-"""A test run that ends its cluster when it ends itself, as `tests.interop.shared` does."""
+"""A test run that ends its cluster when it ends itself, as `tests.support.shared_clusters` does."""
 
 
 class DirectoryTests(SynchronousTestCase):

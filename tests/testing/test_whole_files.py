@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.simulator.cluster.files import SimulatedFiles
+from tests.support.simulator.cluster.files import SimulatedFiles
 
 NAMES = st.sampled_from(["a", "b", "d/a", "d/b", "e/a"])
 FLAGS = st.sampled_from(

@@ -1,6 +1,6 @@
 """The API versions of Apache Kafka 4.4: those that kafka-python lists for 4.3, and the additions.
 
-`longtests.interop.test_message_definitions` compares them with the definitions in Kafka's jar.
+`tests.system.interop.test_message_definitions` compares them with the definitions in Kafka's jar.
 """
 
 from __future__ import annotations

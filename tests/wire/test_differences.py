@@ -1,13 +1,12 @@
 """The table of differences from Kafka."""
 
-from pathlib import Path
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.wire.differences import DIFFERENCES, with_table
+from tests.support import ROOT
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "differences.md"
+PAGE = ROOT / "docs" / "differences.md"
 
 
 class TableTests(SynchronousTestCase):

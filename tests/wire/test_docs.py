@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.kafka.reference import with_calls
+from tests.support import ROOT
 from tests.wire.releases import KAFKA_4_4
 
-DOCS = Path(__file__).parents[2] / "docs" / "protocol.md"
+DOCS = ROOT / "docs" / "protocol.md"
 ROW = re.compile(r"^\| (\d+) \| (\w+) \| (\d+)-(\d+) \|", re.M)
 TELEMETRY = (71, 72)
 """API keys that Kafka advertises only if a plug-in receives client metrics."""

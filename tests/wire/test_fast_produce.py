@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.wire.fast_produce import BY_ID, HIGHEST, LOWEST, SingleBatch, SingleBatchReader
-from tests.strategies import CHARACTERS
+from tests.support.strategies import CHARACTERS
 
 NAMES = st.text(CHARACTERS, min_size=1, max_size=300).filter(lambda text: len(text.encode()) < 32767)
 VERSIONS = st.integers(LOWEST, HIGHEST)

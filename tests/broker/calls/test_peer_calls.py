@@ -15,7 +15,7 @@ from nebula.cluster.admission import RecordsRefused
 from nebula.errors.client import ClientError, TimedOut
 from nebula.levels import SIXTH
 from nebula.model import DecodeError, InvalidBatch, NotLeading, Voter
-from tests.simulator.calls import calls_through
+from tests.support.simulator.calls import calls_through
 
 
 @peer_call("voters", READ_ONLY, InvalidBatch, ClientError, timeout_s=2.0)

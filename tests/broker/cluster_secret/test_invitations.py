@@ -15,7 +15,7 @@ from nebula.broker.trust.token import LASTS_S, JoinToken, NoToken, authority_of,
 from nebula.cluster.access.tokens import MAX_JOIN_TOKENS
 from nebula.cluster.state import ClusterState
 from nebula.levels import FIFTH, FOURTH
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 
 class TokensTests(SynchronousTestCase):

@@ -13,7 +13,7 @@ from nebula.broker.cluster_secret.rotation import LEAVES_S, Rotation, RotationOr
 from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.trust.secret import Secret, generate_next_secret, read_secrets, write_secrets
 from nebula.model import NebulaError
-from tests.simulator.calls import calls_through
+from tests.support.simulator.calls import calls_through
 
 OLD = Secret(b"0123456789abcdef" * 4)
 

@@ -28,9 +28,9 @@ from nebula.cluster.state import ClusterState
 from nebula.model import TopicPartition
 from nebula.storage import BallotJournal
 from tests.broker.control.test_controller import Alone
-from tests.simulator.disk import SimulatedDisk
 from tests.storage.world import PowerCut, StoppableDisk
-from tests.work import growth
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.work import growth
 
 
 class Beside(SynchronousTestCase):

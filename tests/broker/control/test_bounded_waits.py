@@ -9,7 +9,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.view import DECISION_S, MAX_WAITS, NOTICE_S, BoundedWaits, PeerCheck
-from tests.simulator.calls import calls_through
+from tests.support.simulator.calls import calls_through
 
 
 class BoundedWaitsTests(SynchronousTestCase):

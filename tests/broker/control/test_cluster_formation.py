@@ -13,7 +13,7 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.replicas.environment import Hello
 from nebula.levels import FIRST, NEWEST, SECOND, Level
 from nebula.model import Voter
-from tests.simulator.disk import SimulatedDisk
+from tests.support.simulator.disk import SimulatedDisk
 
 THREE = frozenset({"n1", "n2", "n3"})
 

@@ -36,11 +36,11 @@ from nebula.records.batch import read_header
 from nebula.records.entries import StartRecord
 from nebula.records.record import build_batch
 from nebula.storage import CorruptLog
-from tests.simulator.calls import calls_through
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ME, ManualHost
 from tests.storage.world import PowerCut, StoppableDisk
-from tests.work import growth, lines_run
+from tests.support.simulator.calls import calls_through
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ME, ManualHost
+from tests.support.work import growth, lines_run
 
 
 class Alone(ManualHost):

@@ -19,7 +19,7 @@ from nebula.cluster import state
 from nebula.cluster.commands import DeleteTopic, RegisterNode, encode
 from nebula.cluster.groups.records import TOPIC
 from nebula.wire import errors
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 
 class RefusedTests(SynchronousTestCase):

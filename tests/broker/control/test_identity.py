@@ -12,7 +12,7 @@ from nebula.broker.control.identity import Identity, preferred_id
 from nebula.broker.disk.space import Space
 from nebula.levels import NEWEST, THIRD
 from nebula.model import StartRefused
-from tests.simulator.disk import SimulatedDisk
+from tests.support.simulator.disk import SimulatedDisk
 
 
 class DirectoryTests(SynchronousTestCase):

@@ -12,7 +12,7 @@ from nebula.broker.control.lone_replicas import LoneReplicas, lost_partner, vote
 from nebula.cluster.commands import Command, CreateTopic, Reassign, RegisterNode, encode
 from nebula.cluster.state import ClusterState
 from nebula.model import START, NebulaError, Position, Voter
-from tests.simulator.calls import calls_through
+from tests.support.simulator.calls import calls_through
 
 ME, OTHER = Voter("n1", "disk-1"), Voter("n2", "disk-1")
 

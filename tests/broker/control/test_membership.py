@@ -10,8 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.membership import BUSY_PAUSE_S, LED_WITHIN_S, MAX_REOPENS_AT_ONCE, UNLED, ClusterMembership
 from nebula.cluster.commands import CreateTopic
-from tests.simulator.broker import ManualBroker
-from tests.simulator.disk import SimulatedDisk
+from tests.support.simulator.broker import ManualBroker
+from tests.support.simulator.disk import SimulatedDisk
 
 
 class StartTests(SynchronousTestCase):

@@ -9,8 +9,8 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.controller import PROPAGATION_TIMEOUT_S, Propagation
-from tests.simulator.calls import calls_through
-from tests.simulator.cluster.scene import Scene
+from tests.support.simulator.calls import calls_through
+from tests.support.simulator.cluster.scene import Scene
 
 
 class ClusterTests(SynchronousTestCase):

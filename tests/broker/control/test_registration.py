@@ -13,7 +13,7 @@ from nebula.cluster.commands import FinalizeLevel
 from nebula.levels import NEWEST, SECOND, THIRD
 from nebula.ports import Ports
 from nebula.testing.embedded import EmbeddedCluster
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 
 class UpgradeTests(SynchronousTestCase):

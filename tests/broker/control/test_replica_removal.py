@@ -13,8 +13,8 @@ from nebula.cluster.commands import CreateTopic, DeleteTopic, FinishReassign, Re
 from nebula.model import NebulaError
 from nebula.storage import CorruptLog
 from tests.broker.control.test_controller import Alone
-from tests.simulator.calls import calls_through
-from tests.simulator.disk import SimulatedDisk
+from tests.support.simulator.calls import calls_through
+from tests.support.simulator.disk import SimulatedDisk
 
 
 class ReplicaRemovalTests(SynchronousTestCase):

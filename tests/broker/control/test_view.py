@@ -17,8 +17,8 @@ from nebula.cluster.commands import CreateTopic, DeleteTopic, RegisterNode, enco
 from nebula.cluster.state import ClusterState
 from nebula.model import NodeName, TopicPartition, Voter
 from tests.broker.control.test_cluster_formation import hello
-from tests.simulator.calls import calls_through
-from tests.simulator.host import ME, ManualHost
+from tests.support.simulator.calls import calls_through
+from tests.support.simulator.host import ME, ManualHost
 
 
 class Links:

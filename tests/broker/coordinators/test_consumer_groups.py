@@ -14,7 +14,7 @@ from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.records import TOPIC
 from nebula.model import TopicPartition
 from nebula.wire import errors
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 
 class Asked(ManualBroker):

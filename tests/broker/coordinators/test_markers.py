@@ -13,7 +13,7 @@ from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions import ProducerEpoch, TransactionStatus
 from nebula.cluster.transactions.records import TOPIC as STATES
 from nebula.wire import errors
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 
 class SharedOut(ManualBroker):

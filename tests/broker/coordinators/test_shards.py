@@ -28,8 +28,8 @@ from nebula.storage import NebulaLog
 from nebula.wire import errors
 from tests.broker.replicas.test_replica import failing
 from tests.cluster.outcomes import asked, code
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ManualHost
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ManualHost
 
 SWEEP_S = GroupSettings().sweep_s
 WEEK_MS = GroupSettings().retention_ms

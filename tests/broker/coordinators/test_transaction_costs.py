@@ -34,9 +34,9 @@ from nebula.testing.history.transactions import RecordedTransactions
 from nebula.wire import errors
 from tests.broker.kafka.test_transactions import NAME, TransactionTestCase
 from tests.native.test_functions import compiled_extension
-from tests.simulator.cluster import reactor
-from tests.simulator.cluster.scene import Scene
-from tests.simulator.cluster.transactors import ADD, END, PRODUCE, TOPIC, Transactor
+from tests.support.simulator.cluster import reactor
+from tests.support.simulator.cluster.scene import Scene
+from tests.support.simulator.cluster.transactors import ADD, END, PRODUCE, TOPIC, Transactor
 
 WIDE = 12
 """Partitions of the topic that the transactions write to."""

@@ -16,10 +16,10 @@ from nebula.broker.node import NebulaNode
 from nebula.broker.settings import NodeSettings
 from nebula.model import StartRefused
 from tests.broker.disk.test_commit import CalledReactor
-from tests.simulator.clock import SimulatedClock
-from tests.simulator.cluster.files import SimulatedFiles
-from tests.simulator.cluster.machine import Machine
-from tests.simulator.cluster.network import SimulatedNetwork
+from tests.support.simulator.clock import SimulatedClock
+from tests.support.simulator.cluster.files import SimulatedFiles
+from tests.support.simulator.cluster.machine import Machine
+from tests.support.simulator.cluster.network import SimulatedNetwork
 
 
 class FailingFiles:

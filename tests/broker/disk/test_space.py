@@ -16,8 +16,8 @@ from nebula.records import control
 from nebula.records.batch import read_header, stamp
 from nebula.records.entries import Run
 from nebula.records.record import build_batch
-from tests.simulator.disk import SimulatedDisk, SimulatedFile
-from tests.simulator.host import ManualHost
+from tests.support.simulator.disk import SimulatedDisk, SimulatedFile
+from tests.support.simulator.host import ManualHost
 
 BALLAST, ROOM = 4096, 4096
 N2 = Voter("n2", "i")

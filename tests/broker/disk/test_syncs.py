@@ -20,9 +20,9 @@ from nebula.broker.disk.files import RealDisk
 from nebula.broker.disk.slow_syncs import SlowSyncs
 from nebula.broker.disk.system import SYNCFS_FROM_FILES
 from tests.broker.disk.test_commit import CalledReactor
-from tests.simulator.clock import SimulatedClock
-from tests.simulator.cluster.machine import Machine
-from tests.simulator.cluster.network import SimulatedNetwork
+from tests.support.simulator.clock import SimulatedClock
+from tests.support.simulator.cluster.machine import Machine
+from tests.support.simulator.cluster.network import SimulatedNetwork
 
 
 class ManyFilesTests(SynchronousTestCase):

@@ -1,1 +1,1 @@
-"""Tests."""
+"""Tests of `nebula.broker.http`."""

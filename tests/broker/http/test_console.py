@@ -1,5 +1,5 @@
 """The console's files: what a node sends of them, and what they may not do.
-`longtests/console` looks at the pages in a browser."""
+`tests/broker/http/console/pages` looks at the pages in a browser."""
 
 from __future__ import annotations
 

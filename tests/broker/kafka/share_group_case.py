@@ -11,7 +11,7 @@ from nebula.cluster.groups.records import TOPIC as GROUPS
 from nebula.cluster.shares.records import TOPIC as STATES
 from nebula.records.batch import walk
 from nebula.records.record import build_batch, read_records
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 
 class ShareGroupTestCase(SynchronousTestCase):

@@ -10,7 +10,7 @@ from nebula.broker.kafka.apis.acls import ALLOW
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Pattern, Requester, Resource, Rule
 from nebula.wire import errors
 from tests.broker.kafka.test_authorization import GuardedNode
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 ADMIN = "User:admin"
 GOOD: dict[str, Any] = {

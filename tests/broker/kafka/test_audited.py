@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.api_table import CALLS, CatchUp
 from nebula.broker.kafka.audited_changes import Unaudited
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 
 class ChangeTests(SynchronousTestCase):

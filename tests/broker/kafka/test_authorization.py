@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -21,9 +20,10 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.wire import LOWEST, errors
 from nebula.wire.schema import Field
-from tests.simulator.broker import ManualBroker, ManualClient
+from tests.support import ROOT
+from tests.support.simulator.broker import ManualBroker, ManualClient
 
-PAGE = Path(__file__).parents[3] / "docs/required-acls.md"
+PAGE = ROOT / "docs/required-acls.md"
 ALICE = "User:alice"
 READ, WRITE, CREATE, DELETE, DESCRIBE = (
     Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE, Operation.DESCRIBE,

@@ -20,7 +20,7 @@ from nebula.levels import FOURTH, SECOND, THIRD
 from nebula.wire import errors
 from nebula.wire.scram import salt_password
 from tests.broker.kafka.auth.client import LoginClient
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 
 class TableTests(SynchronousTestCase):

@@ -18,7 +18,7 @@ from nebula.broker.kafka.apis.configs import (
 )
 from nebula.broker.upkeep.compaction import CompactionRounds
 from nebula.wire import errors
-from tests.simulator.broker import ManualBroker, TurnClock
+from tests.support.simulator.broker import ManualBroker, TurnClock
 
 
 def described(node: ManualBroker, *names: str) -> dict[str, dict[str, Any]]:

@@ -16,8 +16,8 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.levels import SECOND
 from nebula.model import TopicPartition
 from nebula.wire import errors
-from tests.simulator.broker import ManualBroker
-from tests.work import growth
+from tests.support.simulator.broker import ManualBroker
+from tests.support.work import growth
 
 SUBSCRIPTION = encode_subscription(TopicSubscription(["t"], []), "range")
 WHOLE = {

@@ -20,7 +20,7 @@ from nebula.broker.replicas.replica_state import Batches
 from nebula.model import DiskFull, NotLeading, Position, TopicPartition
 from nebula.storage import CorruptLog
 from nebula.wire import errors
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 BATCH = b"\0" * 70
 

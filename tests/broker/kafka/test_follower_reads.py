@@ -20,7 +20,7 @@ from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import VOTERS, Leader
 from tests.broker.replicas.test_hotpath import batch as one_record
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 HERE, THERE = "zone a", "zone b"
 

@@ -13,7 +13,7 @@ from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.wire import errors
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 
 class GroupOffsetsTests(SynchronousTestCase):

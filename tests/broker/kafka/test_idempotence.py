@@ -20,7 +20,7 @@ from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import Leader
 from tests.broker.replicas.test_pauses import N2, N3, Three
-from tests.simulator.threads import SyncsWhenTold
+from tests.support.simulator.threads import SyncsWhenTold
 
 
 def batch(sequence: int, producer: int = 7, value: bytes = b"v") -> bytearray:

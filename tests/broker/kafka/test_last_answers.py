@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.broker.kafka.connection_limits import DONE_S, KEEP_SERVING_S, PAUSE_S, TAKEN_S, close_connections
 from nebula.broker.kafka.server import ClientProtocol, NodeServer
-from tests.simulator.broker import TurnClock
+from tests.support.simulator.broker import TurnClock
 
 HEARTBEAT = {"group_id": "g", "generation_id": 1, "member_id": "m"}
 JOIN = {"group_id": "g", "session_timeout_ms": 6000, "member_id": "", "protocol_type": "consumer", "protocols": []}

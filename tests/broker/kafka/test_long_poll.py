@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.long_poll import MAX_WAIT_MS, LongPoll
 from nebula.broker.process.turns import REQUESTS_PER_TURN, Turns
-from tests.simulator.broker import TurnClock
+from tests.support.simulator.broker import TurnClock
 
 
 class Counter:

@@ -14,7 +14,7 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import TOPIC, Leader, batch
-from tests.interop.shared import spoiled
+from tests.support.shared_clusters import spoiled
 
 
 class Base(SynchronousTestCase):

@@ -15,7 +15,7 @@ from nebula.model import Buffer, NotLeading
 from nebula.records.batch import RefusedBatch
 from nebula.records.control import term_marker
 from tests.broker.replicas.test_hotpath import TOPIC, Leader, batch
-from tests.interop.shared import spoiled
+from tests.support.shared_clusters import spoiled
 
 
 class PeersPublishTests(SynchronousTestCase):

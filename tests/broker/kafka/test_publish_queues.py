@@ -13,7 +13,7 @@ from nebula.raft.messages import AppendReply, Vote
 from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import VOTERS, Leader, batch
-from tests.simulator.broker import ManualClient
+from tests.support.simulator.broker import ManualClient
 
 ROOM = 10_000
 """Bytes of the pipeline in these tests."""

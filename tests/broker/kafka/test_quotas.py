@@ -12,7 +12,7 @@ from nebula.cluster.access.quotas import CONNECTIONS, FETCHED, MUTATIONS, PRODUC
 from nebula.cluster.commands import decode, encode
 from nebula.records.record import build_batch
 from nebula.wire import errors
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 EVERYBODY = (("user", None),)
 

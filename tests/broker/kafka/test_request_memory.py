@@ -13,7 +13,7 @@ from nebula.broker.kafka import connection_limits
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.server import ClientProtocol, NodeServer
 from nebula.records.record import build_batch
-from tests.simulator.broker import TurnClock
+from tests.support.simulator.broker import TurnClock
 
 SIZE = 100_000
 """Bytes of a large request, nearly."""

@@ -13,7 +13,7 @@ from nebula.records.compaction import WIDEST, filler_batch
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.test_authorization import GuardedNode, allow
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 BATCH = build_batch([(b"k", b"v", (), 1_700_000_000_000)] * 3)
 

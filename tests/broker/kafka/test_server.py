@@ -22,7 +22,7 @@ from nebula.broker.kafka import server as clients
 from nebula.broker.kafka.server import NodeServer
 from nebula.broker.network.transport import KEEPALIVE, listen_tcp
 from nebula.broker.process.limited_warnings import LINES, LimitedWarnings
-from tests.simulator.broker import TurnClock
+from tests.support.simulator.broker import TurnClock
 
 ASKED = 20
 VERSIONS = b"\0\0\0\x0a\0\x12\0\x63\0\0\0\1\xff\xff"

@@ -15,7 +15,7 @@ from nebula.records.compaction import filler_batch
 from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 
 class CallsTests(ShareGroupTestCase):

@@ -13,8 +13,8 @@ from nebula.broker.kafka.api_table import CALLS
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import RowsResponse
 from nebula.broker.process.turns import Pace, Turns
-from tests.simulator.broker import ManualBroker, TurnClock
-from tests.work import lines_run
+from tests.support.simulator.broker import ManualBroker, TurnClock
+from tests.support.work import lines_run
 
 
 class SliceTests(SynchronousTestCase):

@@ -14,7 +14,7 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.levels import SECOND
 from nebula.wire import errors
 from tests.broker.kafka.test_authorization import ALICE, GuardedNode
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 BRIEF: dict[str, Any] = {
     "endpoint_information_epoch": -1, "rebalance_timeout_ms": -1, "shutdown_application": False,

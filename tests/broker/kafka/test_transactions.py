@@ -17,7 +17,7 @@ from nebula.raft import Overloaded
 from nebula.records.batch import TRANSACTIONAL, walk
 from nebula.records.record import build_batch, read_records
 from nebula.wire import errors
-from tests.simulator.broker import ManualBroker, TurnClock
+from tests.support.simulator.broker import ManualBroker, TurnClock
 
 NAME, GROUP = "x", "g"
 

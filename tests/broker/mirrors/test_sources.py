@@ -14,9 +14,9 @@ from nebula.broker.trust.secret import admin_password, read_secrets
 from nebula.model import StartRefused
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
-from tests.authorities import pem, sign
 from tests.broker.mirrors.pair import short_intervals
 from tests.cli.running import nebula
+from tests.support.authorities import pem, sign
 
 SECRET = "hunter2"
 BROKERS = '[old]\nbrokers = "old1:9092"\n'

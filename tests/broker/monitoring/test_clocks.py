@@ -12,9 +12,9 @@ from nebula.broker.monitoring.clocks import EVERY_S, ClusterClock
 from nebula.levels import FIRST, FOURTH, THIRD
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
-from tests.simulator.calls import calls_through
-from tests.simulator.cluster.machine import EPOCH_S
-from tests.simulator.cluster.scene import Scene
+from tests.support.simulator.calls import calls_through
+from tests.support.simulator.cluster.machine import EPOCH_S
+from tests.support.simulator.cluster.scene import Scene
 
 DAY = 86400
 

@@ -13,7 +13,7 @@ from nebula.broker.calls.errors import PeerGone
 from nebula.broker.monitoring.health import GRACE_S, LOST_DISK, SHOWN, Health, led_high_watermarks
 from nebula.model import Position, TopicPartition, Voter
 from nebula.records.record import build_batch
-from tests.simulator.calls import calls_through
+from tests.support.simulator.calls import calls_through
 
 VOTERS = (Voter("n1", "disk-1"), Voter("n2", "disk-2"))
 

@@ -1,4 +1,4 @@
-"""What a node judges to be trouble, and what it does not. `longtests.cli.test_alerts` has each kind at real nodes."""
+"""What a node judges to be trouble, and what it does not. `tests.cli.test_alerts` has each kind at real nodes."""
 
 from __future__ import annotations
 

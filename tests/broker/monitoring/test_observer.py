@@ -11,7 +11,7 @@ from nebula.cluster.groups import Cause, Rebalance
 from nebula.model import TopicPartition, Voter
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
-from tests.simulator.host import ManualHost
+from tests.support.simulator.host import ManualHost
 
 
 class ObserverTests(SynchronousTestCase):

@@ -13,7 +13,7 @@ from nebula.broker.monitoring.node_report import FRESH_S
 from nebula.broker.monitoring.partition_health import Totals
 from nebula.broker.monitoring.report_rounds import ReportRounds
 from nebula.broker.process.turns import Turns
-from tests.simulator.calls import calls_through
+from tests.support.simulator.calls import calls_through
 
 
 class OneNode:

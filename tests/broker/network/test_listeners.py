@@ -20,7 +20,7 @@ from nebula.broker.network.listeners import Listeners, parse_address, parse_tls_
 from nebula.broker.network.transport import GatherTransport
 from nebula.broker.settings import NodeSettings, load_settings
 from nebula.model import StartRefused
-from tests.authorities import pem, sign
+from tests.support.authorities import pem, sign
 
 
 def listeners(**given: Any) -> Listeners:

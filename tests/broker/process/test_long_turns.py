@@ -12,8 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.process.stalls import RECENT_S, StallProfiler, doing
 from nebula.errors.words import format_count
 from nebula.testing.storm.nodes import from_logs
-from tests.simulator.cluster.scene import Scene
-from tests.simulator.invariants import SimulationFailed
+from tests.support.simulator.cluster.scene import Scene
+from tests.support.simulator.invariants import SimulationFailed
 
 
 def compute(seconds: float) -> None:

@@ -21,9 +21,9 @@ from nebula.raft.messages import PreVote
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.storage import CorruptLog
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ManualHost
-from tests.work import growth
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ManualHost
+from tests.support.work import growth
 
 VOTERS = tuple(Voter(f"n{i}", "i") for i in (1, 2, 3))
 TICK, TIMEOUT, HEARTBEAT = 0.02, 1.0, 0.1

@@ -13,9 +13,9 @@ from nebula.broker.replicas.replica_files import FREE_AFTER_S, REMOVALS_PER_TURN
 from nebula.model import NotLeading, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ManualHost
 from tests.storage.world import ByHand
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ManualHost
 
 MANY = 2 * REMOVALS_PER_TURN + 10
 

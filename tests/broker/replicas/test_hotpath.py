@@ -17,7 +17,7 @@ from nebula.raft import codec
 from nebula.raft.messages import Append, AppendReply, PreVote, PreVoteReply, Vote, VoteReply
 from nebula.records.record import build_batch
 from nebula.wire import errors
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 TOPIC = "t"
 VOTERS = (Voter("n1", "1"), Voter("n2", "2"), Voter("n3", "3"))

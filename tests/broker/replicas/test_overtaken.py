@@ -14,7 +14,7 @@ from nebula.records.batch import read_header, stamp
 from nebula.records.entries import Run
 from nebula.records.record import build_batch
 from tests.broker.replicas.test_pauses import N2, N3, Three
-from tests.simulator.threads import SyncsWhenTold
+from tests.support.simulator.threads import SyncsWhenTold
 
 
 def data(term: int, offset: int) -> bytearray:

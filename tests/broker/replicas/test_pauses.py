@@ -12,8 +12,8 @@ from nebula.model import NotLeading, Position, Voter
 from nebula.raft import messages as m
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
-from tests.simulator.host import ManualHost
-from tests.simulator.threads import SyncsWhenTold
+from tests.support.simulator.host import ManualHost
+from tests.support.simulator.threads import SyncsWhenTold
 
 N1, N2, N3 = (Voter(name, "i") for name in ("n1", "n2", "n3"))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.simulator.host import ManualHost
+from tests.support.simulator.host import ManualHost
 
 HEARTBEAT = 0.1
 

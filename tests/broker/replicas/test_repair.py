@@ -16,8 +16,8 @@ from nebula.storage import CorruptLog
 from nebula.storage.snapshots import Snapshots
 from tests.broker.replicas.test_replica import batch
 from tests.broker.upkeep.test_cleaner import Steps
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ME, ManualHost
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ME, ManualHost
 
 LEADER, OTHER = Voter("n2", "i"), Voter("n3", "i")
 PATH = "/d/partitions/00000001-t-0"

@@ -23,10 +23,10 @@ from nebula.records.entries import Run
 from nebula.records.record import build_batch
 from nebula.storage import CorruptLog, NebulaLog, SyncMarks
 from nebula.storage.segment import walk
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ME, ManualHost
-from tests.simulator.threads import SyncsAtOnce, SyncsWhenTold
 from tests.storage.world import PowerCut, StoppableDisk
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ME, ManualHost
+from tests.support.simulator.threads import SyncsAtOnce, SyncsWhenTold
 
 
 class Logging(SyncsAtOnce):

@@ -16,9 +16,9 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.upkeep.test_cleaner import Setting
-from tests.simulator.broker import ManualBroker
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ManualHost
+from tests.support.simulator.broker import ManualBroker
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ManualHost
 
 DAY = 86_400.0
 

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.samples import ReplicaSamples
 from nebula.model import Voter
-from tests.simulator.host import ManualHost
+from tests.support.simulator.host import ManualHost
 
 
 class ReplicaSamplesTests(SynchronousTestCase):

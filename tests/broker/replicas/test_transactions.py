@@ -18,8 +18,8 @@ from nebula.records.entries import Run
 from nebula.records.record import build_batch, read_records
 from tests.broker.replicas.test_pauses import N2, Three
 from tests.broker.upkeep.test_cleaner import Setting
-from tests.simulator.broker import ManualBroker
-from tests.simulator.host import ManualHost
+from tests.support.simulator.broker import ManualBroker
+from tests.support.simulator.host import ManualHost
 
 READ_COMMITTED = 1
 

@@ -13,8 +13,8 @@ from nebula.broker.replicas import drain
 from nebula.cluster.topics import Topic
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ManualHost
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ManualHost
 
 
 class WriteCachingTests(SynchronousTestCase):

@@ -16,9 +16,9 @@ from nebula.broker.trust.client_trust import ClientTrust, client_authorities
 from nebula.broker.trust.node_trust import RENEWED_AFTER
 from nebula.broker.trust.secret import Secret
 from nebula.model import NebulaError, StartRefused
-from tests.authorities import Signed, pem, sign
 from tests.broker.trust.handshake import handshake
-from tests.simulator.calls import calls_through
+from tests.support.authorities import Signed, pem, sign
+from tests.support.simulator.calls import calls_through
 
 OLD, NEW = Secret(b"old"), Secret(b"new")
 

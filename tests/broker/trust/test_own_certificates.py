@@ -15,8 +15,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.network.listeners import parse_tls_endpoint
 from nebula.broker.trust.certificate_files import UnusableFile
 from nebula.broker.trust.own_certificates import OwnCertificates
-from tests.authorities import pem, sign
 from tests.broker.trust.handshake import handshake
+from tests.support.authorities import pem, sign
 
 ROOT = sign(["root"])
 BETWEEN = sign(["between"], ROOT)

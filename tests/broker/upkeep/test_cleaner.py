@@ -20,9 +20,9 @@ from nebula.records.record import build_batch, read_records
 from nebula.storage import NebulaLog
 from nebula.storage.log import SLICE_SEGMENTS
 from tests.broker.replicas.test_replica import batch
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ManualHost
-from tests.simulator.threads import JobsAtOnce
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ManualHost
+from tests.support.simulator.threads import JobsAtOnce
 
 
 class Steps:

@@ -11,9 +11,9 @@ from nebula.storage import NebulaLog
 from nebula.storage.scrub import STEP_BYTES, scrub
 from tests.broker.replicas.test_replica import batch
 from tests.broker.upkeep.test_cleaner import Steps
-from tests.simulator.disk import SimulatedDisk
-from tests.simulator.host import ManualHost
 from tests.storage.world import PATH, StoppableDisk, create, data, mark, settle
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.host import ManualHost
 
 
 class ScrubberTests(SynchronousTestCase):

@@ -13,7 +13,7 @@ from nebula.records.record import build_batch
 from nebula.storage.log import SLICE_SEGMENTS
 from tests.broker.replicas.test_transactions import finish, record
 from tests.broker.upkeep.test_cleaner import Setting
-from tests.simulator.host import ManualHost
+from tests.support.simulator.host import ManualHost
 
 POLICY = CompactionConfig(True, 0.0, 0, 0)
 PLACE = TopicPartition("t", 0)

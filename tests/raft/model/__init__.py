@@ -15,7 +15,7 @@ script, which is first played on the real storage.
 
 Of steady groups this model runs the `steady` call. Their timers, restarts, reassignments and lost disks are explored by
 the model in `timed`. Neither covers the fast path or write caching. The mutants that they must find have a `Model` or
-`TimedModel` catcher in `tests.mutants`. `longtests/simulation/test_model.py` checks that every mutant of markers and
+`TimedModel` catcher in `tests.support.mutants`. `tests/raft/test_model.py` checks that every mutant of markers and
 steady groups has one.
 
     scenarios.py    the groups, their bounds, and the goals that must be reachable

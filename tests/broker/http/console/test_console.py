@@ -47,8 +47,8 @@ from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.record import build_batch
 from nebula.storage.background import ImmediateBackground
 from tests.broker.http.responses import misfits, unlike
-from tests.simulator.broker import ManualBroker
-from tests.simulator.threads import JobsAtOnce
+from tests.support.simulator.broker import ManualBroker
+from tests.support.simulator.threads import JobsAtOnce
 
 
 class ConsoleCase(SynchronousTestCase):

@@ -15,7 +15,7 @@ from nebula.broker.http.console.event_archive import ArchivedPeriod, EventArchiv
 from nebula.broker.http.console.merged_events import recent_changes
 from nebula.broker.monitoring.observer import EventLog
 from nebula.storage.background import ImmediateBackground
-from tests.simulator.threads import JobsAtOnce
+from tests.support.simulator.threads import JobsAtOnce
 
 
 class MemoryTests(SynchronousTestCase):

@@ -24,8 +24,8 @@ from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.records import Committed
 from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
 from tests.broker.http.console.test_console import ConsoleCase
-from tests.simulator.calls import calls_through
-from tests.work import Name, growth, lines_run
+from tests.support.simulator.calls import calls_through
+from tests.support.work import Name, growth, lines_run
 
 LINEAR, CONSTANT = 13, 3
 

@@ -9,7 +9,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.broker.http.responses import unlike
-from tests.simulator.cluster.tiers import TIERED, TieredScene
+from tests.support.simulator.cluster.tiers import TIERED, TieredScene
 
 
 def get(scene: TieredScene, path: str) -> Any:

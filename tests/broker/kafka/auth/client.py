@@ -12,7 +12,7 @@ from twisted.internet.testing import StringTransport
 
 from nebula import wire
 from nebula.broker.process.limited_warnings import LimitedWarnings
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 HANDSHAKE, AUTHENTICATE, VERSIONS, METADATA = 17, 36, 18, 3
 ALL_TOPICS = {"topics": None, "allow_auto_topic_creation": False}

@@ -13,7 +13,7 @@ from nebula.client.core.settings import Settings
 from nebula.errors.client import InvalidRequest
 from nebula.wire.scram import is_ambiguous, is_refused, sasl_prepare
 from tests.broker.kafka.auth.client import LoginClient
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 KNOWN = ("correct horse", "Grüße", "パスワード", "a=b,c=2C", "пароль")
 NEWER = ("correct😀horse", "₹500only", "STRAẞE", "שלום1", "2026שלום", "😀=,n=x")

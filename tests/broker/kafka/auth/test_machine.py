@@ -24,7 +24,7 @@ from tests.broker.kafka.auth.client import (
     LoginClient,
     request,
 )
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 HOUR_MS = 3_600_000
 

@@ -32,8 +32,8 @@ from nebula.model import StartRefused
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.auth.client import ALL_TOPICS, AUTHENTICATE, METADATA, LoginClient, request
-from tests.simulator.broker import ManualBroker
-from tests.simulator.threads import JobsAtOnce
+from tests.support.simulator.broker import ManualBroker
+from tests.support.simulator.threads import JobsAtOnce
 
 KEY = rsa.generate_private_key(65537, 2048)
 CLAIMS = {"sub": "alice", "iss": "https://id.example", "aud": "nebula"}

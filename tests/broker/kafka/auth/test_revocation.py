@@ -30,7 +30,7 @@ from tests.broker.http.test_server import FakeNode, Socket
 from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient
 from tests.broker.kafka.auth.test_mechanisms import CLAIMS, certificate
 from tests.broker.kafka.auth.test_tokens import SECRET, SIGN
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 NEXT_SECRET = Secret(b"fedcba9876543210fedcba9876543210")
 KEY, NEXT_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))

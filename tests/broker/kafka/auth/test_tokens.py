@@ -18,7 +18,7 @@ from nebula.cluster.access.users import DropCredential
 from nebula.cluster.state import ClusterState
 from nebula.wire import errors
 from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient
-from tests.simulator.broker import ManualBroker
+from tests.support.simulator.broker import ManualBroker
 
 CREATE, RENEW, EXPIRE, DESCRIBE = 38, 39, 40, 41
 SECRET = Secret(b"0123456789abcdef0123456789abcdef")

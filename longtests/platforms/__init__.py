@@ -1,1 +1,0 @@
-"""Other operating systems and other versions of the dependencies."""

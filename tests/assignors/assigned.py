@@ -1,0 +1,100 @@
+"""What Java's assignors make of a table of groups, as they answered once (kafka-clients 4.4.0).
+
+``python -m tests.assignors.assigned`` asks them again and renews the table;
+it needs a JDK and the jars of the interop tests.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from nebula.assignors import ASSIGNORS, TopicSubscription
+from nebula.model import TopicPartition
+
+TABLE = Path(__file__).with_name("assigned.jsonl")
+GROUPS = 15
+
+
+class Case(NamedTuple):
+    """A group, and Java's answer."""
+
+    assignor: str
+    topics: dict[str, int]
+    members: dict[str, TopicSubscription]
+    java: dict[str, list[TopicPartition]]
+
+
+def table() -> Iterator[Case]:
+    """Every case that was asked."""
+    for line in TABLE.read_text().splitlines():
+        row = json.loads(line)
+        members = {
+            name: TopicSubscription(m["topics"], list(map(_place, m["owned"])), m["generation"], m["instance"])
+            for name, m in row["members"].items()
+        }
+        java = {name: sorted(map(_place, places)) for name, places in row["java"].items()}
+        yield Case(row["assignor"], row["topics"], members, java)
+
+
+def _place(name: str) -> TopicPartition:
+    topic, _, number = name.rpartition("-")
+    return TopicPartition(topic, int(number))
+
+
+def _groups() -> Iterator[tuple[str, dict[str, int], dict[str, TopicSubscription]]]:
+    """All assignors on fresh groups; the cooperative one also after a member has come or gone."""
+    chance = random.Random(20)
+    for number in range(GROUPS):
+        members = {}
+        for n in range(chance.randrange(1, 6)):
+            wanted = (
+                ["t0", "t1", "t2"] if number % 2 else sorted(chance.sample(["t0", "t1", "t2"], chance.randrange(1, 4)))
+            )
+            members[f"m{n}"] = TopicSubscription(wanted, [], -1, f"static{9 - n}" if chance.random() < 0.3 else None)
+        topics = {topic: chance.randrange(1, 9) for each in members.values() for topic in each.topics}
+        for assignor in ("range", "roundrobin"):
+            yield assignor, topics, members
+        plain = {name: each._replace(instance=None) for name, each in members.items()}
+        yield "cooperative-sticky", topics, plain
+        before = ASSIGNORS["sticky"](topics, plain)
+        now = {name: each._replace(owned=before[name], generation=3) for name, each in plain.items()}
+        now["new"] = TopicSubscription(sorted(topics), [])
+        yield "cooperative-sticky", topics, now
+        left = {name: now[name] for name in sorted(plain)[1:]}
+        read = {topic: topics[topic] for each in left.values() for topic in each.topics}
+        if left:
+            yield "cooperative-sticky", read, left
+
+
+def _asked() -> Iterator[dict[str, Any]]:
+    for assignor, topics, members in _groups():
+        rows = {
+            name: {
+                "topics": list(each.topics),
+                "instance": each.instance,
+                "generation": each.generation,
+                "owned": [f"{place.topic}-{place.partition}" for place in each.owned],
+            }
+            for name, each in members.items()
+        }
+        yield {"assignor": assignor, "topics": topics, "members": rows}
+
+
+def main() -> None:
+    """Ask Java."""
+    from tests.system.interop.java_tools import POMS, jars
+
+    rows = list(_asked())
+    argv = ["java", "-cp", f"{jars()}/*", str(POMS / "Assign.java")]
+    done = subprocess.run(argv, input="\n".join(map(json.dumps, rows)), stdout=subprocess.PIPE, text=True, check=True)
+    answers = [{**row, "java": json.loads(line)} for row, line in zip(rows, done.stdout.splitlines(), strict=True)]
+    TABLE.write_text("".join(json.dumps(row) + "\n" for row in answers))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,158 @@
+"""Nodes that come and go: a wiped disk, a fourth and a fifth node, a planned stop."""
+
+from __future__ import annotations
+
+import signal
+
+from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.wireclient import WireClient
+from tests.support.process_world import Load, ThreeNodes, membership, voter_of
+
+
+class MemberTests(ThreeNodes):
+    """Three nodes to begin with."""
+
+    def test_a_wiped_node_is_promoted_by_itself(self) -> None:
+        """Broken: a replaced disk stays a learner for ever, or votes with an empty log; the next loss is then fatal."""
+        cluster = self.cluster
+        self.create("kept", 1)
+        load = self.load("kept")
+        load.send(300)
+        load.finish()
+        leader = cluster.leader_of("kept", 0)
+        victim, other = (name for name in cluster.names if name != leader)
+        old = voter_of(cluster, victim)
+        cluster.kill(victim)
+        cluster.wipe(victim)
+        cluster.restart(victim)
+        new = voter_of(cluster, victim)
+        self.assertNotEqual(old, new)
+        for suffix in ("-kept-0", "-controller"):
+            wanted = {voter_of(cluster, name) for name in cluster.names}
+            eventually(
+                f"{new} votes in {suffix}",
+                lambda: membership(cluster, leader, suffix) == (wanted, set()),
+            )
+        self.replicas_agree("kept", 0, 300)
+        cluster.kill(other)  # from here on nothing is acknowledged without the node that was wiped
+        load.send(100)
+        load.finish()
+        self.create("new-one", 1)
+        cluster.restart(other)
+        self.same_records("kept", load)
+
+    def same_records(self, topic: str, load: Load) -> None:
+        """As `check`, where membership changes have taken offsets too:
+        everything sent, once, in order, where it was said."""
+        with WireClient(self.cluster.client_address(self.cluster.leader_of(topic, 0))) as client:
+            rows: list[tuple[int, bytes]] = []
+            while len(rows) < len(load.sent[0]):
+                found = client.fetch(topic, 0, rows[-1][0] + 1 if rows else 0, 5000)["values"]
+                self.assertTrue(found)
+                rows.extend(found)
+        self.assertEqual([value for _offset, value in rows], load.sent[0])
+        self.assertEqual(dict(rows), load.acked[0])
+
+    def test_a_fourth_and_a_fifth_node_join(self) -> None:
+        """Broken: a cluster cannot grow, a newcomer forms one of its own, or group 0 gets an even number of voters."""
+        cluster = self.cluster
+        self.create("grown", 3)
+        load = self.load("grown", 3)
+        load.send(100)
+        load.finish()
+        for name, voters in (("n4", 3), ("n5", 5)):
+            self.join(name)
+            with WireClient(cluster.client_address(name)) as client:
+                topics = client.metadata(None)["topics"]
+            self.assertIn("grown", [topic["name"] for topic in topics])
+            self.create(f"with-{name}", 5)
+            self.assertTrue({leader for leader, _epoch in self.leaders(name, f"with-{name}").values()})
+            leader = cluster.controller()
+            wanted = voters if voters > 3 else 0  # nothing was changed, so nothing is in the log
+            eventually(
+                f"{voters} voters of group 0",
+                lambda: len(membership(cluster, leader, "-controller")[0]) in (wanted, voters),
+            )
+        load.send(100)
+        load.finish()
+        self.check("grown", load)
+        self.assertIn("n5", {name for name, _epoch in self.leaders("n1", "with-n5").values()})
+
+    def test_nodes_that_others_were_not_told_of(self) -> None:
+        """If this failed, a node could not join by the address of one other, or come back on another address."""
+        cluster = self.cluster
+        self.create("found", 3)
+        load = self.load("found", 3)
+        cluster.flags["n4"] = ["--peers", f"n1:127.0.0.1:{cluster.port('n1')}"]
+        self.join("n4")
+        ports = {name: cluster.port(name) for name in cluster.names}
+        self.patch(cluster, "port", ports.__getitem__)
+        for name in ("n4", "n2"):
+            load.send(50)
+            load.finish()
+            cluster.kill(name)
+            ports[name] += 5  # still within what this cluster has claimed
+            cluster.restart(name)
+        cluster.kill("n3")  # from here on nothing is decided without the one that has moved
+        self.create("later", 1)
+        load.send(50)
+        load.finish()
+        cluster.restart("n3")
+
+    def join(self, name: str) -> None:
+        """A node that was not there at the cluster's birth."""
+        cluster: ProcessCluster = self.cluster
+        cluster.names.append(name)
+        cluster.restart(name)
+
+    def test_a_planned_stop_hands_over_first(self) -> None:
+        """Broken: a planned restart is as bad as a crash: an election, and a suspicion that has to run out."""
+        cluster = self.cluster
+        self.create("planned", 3)
+        load = self.load("planned", 3)
+        load.send(100)
+        load.finish()
+        for _turn in range(3):
+            victim = cluster.controller()
+            witness = next(name for name in cluster.names if name != victim)
+            # The witness may have come back just now, and hears of the leaders one by one.
+            before = eventually("all leaders", lambda: self.all_leaders(witness, "planned", 3))
+            load.send(50)
+            self.assertIn(cluster.kill(victim, signal.SIGTERM), (0, -signal.SIGTERM))
+            # Its process is gone: the first word of the others already names successors, each of the very next term.
+            now = self.leaders(witness, "planned")
+            self.assertEqual(set(now), set(before))
+            for index, (name, epoch) in before.items():
+                self.assertEqual(now[index][1], epoch + 1 if name == victim else epoch, (index, before, now))
+                self.assertNotEqual(now[index][0], victim)
+            load.send(50)
+            load.finish()
+            eventually("word of its leave", lambda: f"{victim} left" in cluster.log(witness))
+            # A restart in an earlier turn may have caused a brief suspicion, which an "alive" has ended.
+            since_alive = cluster.log(witness).rpartition(f"{victim} alive")[2]
+            self.assertNotIn(f"{victim} suspect", since_alive)
+            cluster.restart(victim)
+        self.check("planned", load)
+
+    def all_leaders(self, name: str, topic: str, partitions: int) -> dict[int, tuple[str, int]] | None:
+        """What `leaders` answers, once every partition has one."""
+        found = self.leaders(name, topic)
+        return found if len(found) == partitions else None
+
+    def test_leaders_go_back(self) -> None:
+        """Broken: after a night of restarts one node leads everything, and the others wait for it."""
+        cluster = self.cluster
+        self.create("spread", 6)
+
+        def at_home() -> bool:
+            with cluster.any_client() as client:
+                rows = client.metadata(["spread"])["topics"][0]["partitions"]
+            return len(rows) == 6 and all(row["leader_id"] == row["replica_nodes"][0] for row in rows)
+
+        eventually("each partition is led by its first replica", at_home, 60)
+        self.assertEqual({name for name, _epoch in self.leaders("n1", "spread").values()}, set(cluster.names))
+        cluster.kill("n2")
+        eventually("successors", lambda: "n2" not in {name for name, _ in self.leaders("n1", "spread").values()})
+        self.assertEqual(len(self.leaders("n1", "spread")), 6)
+        cluster.restart("n2")
+        eventually("n2 leads again what it led", at_home, 60)

@@ -1,0 +1,264 @@
+"""Records, schemas, queues, offsets, configs and transactions in a browser, with a real broker."""
+
+from __future__ import annotations
+
+import atexit
+from datetime import timedelta
+from functools import cache
+
+from nebula.errors.client import ProducerFenced, TransactionAborted
+from nebula.testing.processes import eventually
+from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
+from tests.broker.http.console.test_workflows_api import ConsoleBroker
+
+AVRO = '{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}%s]}'
+CURRENCY = ', {"name": "currency", "type": "string", "default": "EUR"}'
+
+
+@cache
+def broker() -> ConsoleBroker:
+    started = ConsoleBroker(1)
+    atexit.register(started.start().stop)
+    return started
+
+
+class WorkflowTests(BrowserTestCase):
+    """Set NEBULA_SCREENSHOTS to a directory to keep a picture of each view in both themes and sizes."""
+
+    def setUp(self) -> None:
+        self.client = broker().client()
+        self.looked = Looked(broker().registry_url)
+        self.page = self.looked.page
+        self.dialog = self.page.locator("dialog")
+        self.addCleanup(self.page.close)
+
+    def see(self, text: str) -> None:
+        self.page.locator("main, dialog").get_by_text(text).first.wait_for()
+
+    def press(self, name: str) -> None:
+        self.page.get_by_role("button", name=name, exact=True).last.click()
+        if name.endswith("…"):  # its dialog is loaded on demand, and may have a button with the name of one on the page
+            self.page.locator("dialog[open]").wait_for()
+
+    def register(self, subject: str, schema: str) -> bytes:
+        """Returns the prefix of records that have this schema."""
+        return b"\0" + broker().request(f"/subjects/{subject}/versions", {"schema": schema})["id"].to_bytes(4)
+
+    def test_schedules(self) -> None:
+        """Broken: an operator cannot see which scheduled records are pending or late, why, or what they contain."""
+        self.client.create_topic("reminders", 1)
+        self.addCleanup(self.client.delete_topic, "__schedules.reminders")
+        self.client.publish("reminders", "ada", "Please pay", at=timedelta(days=14), schedule_id="invoice-7")
+        self.client.publish(
+            "reminders", "bob", "Trial ends", partition=1, at=timedelta(minutes=-3), schedule_id="trial-9"
+        )
+        self.looked.go("#/schedules")
+        self.see("reminders has 1 scheduled record past due")
+        self.see("failing")
+        self.looked.check_view("schedules")
+        self.page.get_by_role("link", name="reminders", exact=True).click()
+        self.see("late by up to")
+        self.looked.go("#/topics/reminders/schedules")
+        self.see("Configs")
+        self.see("Records are waiting: the schedule at offset 1: reminders has no partition 1")
+        self.looked.check_view("schedules-topic")
+        self.page.get_by_role("link", name="invoice-7").click()
+        self.page.locator(".opened").get_by_text("Please pay").wait_for()
+        self.looked.go("#/raft")
+        self.see("__schedules.reminders-0")
+        names = self.page.locator("td .name").all_inner_texts()
+        self.assertEqual(names[-2:], ["controller", "__schedules.reminders-0"])
+        drawn = "async (map) => (await import('./console/map.js')).shownTopics(map).map(([name]) => name)"
+        leaders = broker().request("/api/map")
+        self.assertNotIn("__schedules.reminders", self.page.evaluate(drawn, leaders))
+        leaders["topics"]["__schedules.reminders"] = {"leaders": "!", "states": "!"}
+        self.assertEqual(self.page.evaluate(drawn, leaders)[0], "__schedules.reminders")
+
+    def test_numbers(self) -> None:
+        """Broken: an opened record shows other digits or another order than it has,
+        or a number cannot be searched for."""
+        text = '{"id": 1234567890123456789, "price": 10.10, "7": 1e400, "id2": 1, "id2": "a\\"}"}'
+        self.client.create_topic("ids", 1)
+        self.client.publish_many("ids", [(None, text), (None, '{"id": 1234567890123456788, "price": 10.2}')])
+        self.looked.go("#/topics/ids?open=0%2F0")
+        lines = ["id: 1234567890123456789", "price: 10.10", "7: 1e400", "id2: 1", 'id2: "a\\"}"']
+        self.assertEqual(self.page.locator(".tree").inner_text().splitlines(), lines)
+        self.press("text")
+        self.assertEqual("".join(self.page.locator(".opened pre").inner_text().split()), "".join(text.split()))
+        for number in ("1234567890123456789", "10.10"):
+            self.looked.go("#/topics/ids?open=0%2F0")
+            self.see("2 found")
+            self.press("tree")
+            self.press(number)
+            self.see("1 found")
+
+    def test_publish_again(self) -> None:
+        """Broken: a record that is published again without an edit differs from the original in a byte or
+        in its partition."""
+        self.client.create_topic("again", 3)
+        avro = self.register("again-value", AVRO % "") + b"\x54"
+        records = [
+            (b"k", avro, (("a=b", b"line\nbreak"), ("none", None))),
+            (b"\x00\xff", b"\x08\x96\x01\xff", (("h", b"\xff\x00"),)),
+            (b"", b"crlf\r\n", ()),
+            (b"two\nlines", None, ()),
+            (None, "\ufeffgrößer".encode(), ()),
+        ]
+        for key, value, headers in records:
+            offset = self.client.publish("again", key, value, headers=headers, partition=2)["offset"]
+            self.looked.go(f"#/topics/again?partition=2&offset={offset}&open=2%2F{offset}")
+            self.press("Publish again…")
+            if value == avro:
+                self.looked.check_view("publish")
+            self.press("Publish")
+            self.see(f"Published to again-2 at offset {offset + 1}")
+            self.page.keyboard.press("Escape")
+            self.dialog.wait_for(state="detached")
+        stored = [(each.key, each.value, tuple(each.headers)) for each in self.client.consume("again", until_end=True)]
+        self.assertEqual(stored, [record for record in records for _ in range(2)])
+        self.client.publish("again", None, "x" * 70_000, partition=0)
+        self.looked.go("#/topics/again?open=0%2F0")
+        self.see("cannot publish it again")
+
+    def test_schemas(self) -> None:
+        """Broken: a decoded record does not lead to its schema, or the difference between two versions is wrong."""
+        self.client.create_topic("payments", 1)
+        self.client.publish("payments", "k1", self.register("payments-value", AVRO % "") + b"\x54")
+        self.register("payments-value", AVRO % CURRENCY)
+        self.looked.go("#/schemas?q=pay")
+        self.see("Avro, version 2")
+        self.looked.check_view("subjects")
+        self.looked.go("#/topics/payments?open=0%2F0")
+        self.press("hex")
+        self.assertRegex(self.page.locator(".opened pre").inner_text(), r"00 00 00 00 0\d 54")
+        self.looked.check_view("record")
+        self.page.locator(".opened").get_by_role("link", name="Schema").click()
+        self.page.get_by_role("link", name="payments-value, version 1").click()
+        self.page.get_by_role("heading", name="Version 1").wait_for()
+        self.looked.check_view("schema")
+        self.page.get_by_label("Compare with").select_option("2")
+        self.see("5 lines added, 0 removed")
+        self.assertIn('"currency"', " ".join(self.page.locator(".diff ins").all_inner_texts()))
+        self.looked.check_view("diff")
+        diff = "async () => (await import('./console/schemas.js')).diff([...'abcde'], [...'xacdyf']).flat().join('')"
+        self.assertEqual(self.page.evaluate(diff), "+x a-b c d-e+y+f")
+        self.looked.go("#/schemas/missing")
+        self.see("Subject 'missing' not found")
+
+    def test_queue(self) -> None:
+        """Broken: a queue with delayed jobs looks stuck, or its dead letters cannot be sent back."""
+        broker().stuck_queue("mails").close()
+        self.looked.go("#/groups/mails")
+        self.see("the next is due in 60 min")
+        self.see("holds 1 dead letter")
+        self.assertEqual(self.page.locator(".fact dd:not(.more)").all_inner_texts(), ["0", "0", "1", "1"])
+        self.assertEqual(self.page.locator("main .note.warn").count(), 0)
+        self.looked.check_view("queue")
+        self.press("Send back…")
+        self.see("1 record would be sent back to mails")
+        self.looked.check_view("resend")
+        self.press("Send back")
+        self.see("1 record went back to mails")
+        self.press("Done")
+        self.page.locator(".fact", has_text="Ready").get_by_text("1", exact=True).wait_for()
+        self.page.get_by_role("link", name="Configs").click()
+        self.press("share.delivery.count.limit")
+        self.dialog.get_by_label("Value").fill("9")
+        self.see("share.delivery.count.limit=9")
+        self.press("Change")
+        self.page.get_by_role("row", name="share.delivery.count.limit 9 override").wait_for()
+
+    def test_a_queue_without_workers(self) -> None:
+        """Broken: a queue whose jobs wait for a worker is labelled "Empty", and has no problem."""
+        self.client.create_topic("texts", 1)
+        self.client.publish("texts", None, "first")
+        with self.client.consume("texts", group="texts", protocol="share", timeout=60) as jobs:
+            next(jobs)
+            jobs.commit()
+        self.client.publish_many("texts", [(None, "waiting")] * 28)
+        problem = "28 jobs are waiting, and no worker is running."
+        self.looked.go("#/groups?q=texts")
+        row = self.page.get_by_role("row", name=problem)
+        self.assertRegex(row.inner_text(), r"queue \(share\)\s+no workers")
+        self.page.set_viewport_size({"width": 390, "height": 844})
+        row.locator(".narrow").get_by_text(problem).wait_for()
+        row.get_by_role("link", name="texts").first.click()
+        self.page.locator(".note.warn").get_by_text(problem).wait_for()
+
+    def test_the_error_of_a_dead_letter(self) -> None:
+        """Broken: the error is squeezed into a narrow column or missing on a phone, or a traceback loses its lines."""
+        error = "RuntimeError: the payment provider has refused the charge, because the card has expired"
+        traceback = f'Traceback (most recent call last):\n  File "billing.py", line 4, in charge\n{error}'
+        headers = [("dead.topic", "charges"), ("dead.error", error), ("dead.traceback", traceback)]
+        self.client.publish("charges-dead", "k1", "{}", headers=headers, partition=0)
+        self.looked.go("#/topics/charges-dead?open=0%2F0")
+        self.assertEqual(self.page.locator(".failure pre").inner_text(), traceback)
+        self.looked.check_view("dead-letter")
+        for width in (1366, 390):
+            self.page.set_viewport_size({"width": width, "height": 800})
+            self.assertGreater(self.page.locator("td.error").bounding_box()["width"], 0.4 * width)
+            self.assertLess(self.page.locator(".headers tr").first.bounding_box()["height"], 40)
+
+    def test_reset_one_partition(self) -> None:
+        """Broken: nobody can skip one bad record from the console, or doing so moves other partitions."""
+        self.client.create_topic("orders", 2)
+        for partition in (0, 1, 1):
+            self.client.publish("orders", None, "order", partition=partition)
+        self.client.reset_group("billing", "orders", "earliest")
+        self.looked.go("#/groups/billing")
+        self.press("Set the offset of orders-1")
+        self.press("Skip one record")
+        self.see("billing would skip 1 record of orders")
+        self.looked.check_view("reset")
+        self.press("Reset")
+        self.dialog.wait_for(state="detached")
+        self.assertEqual([row["committed"] for row in broker().request("/api/groups/billing")["partitions"]], [0, 1])
+
+    def test_configs(self) -> None:
+        """Broken: retention is hard to find among the configs, or lowering it deletes records without a warning."""
+        self.client.publish("logs", None, "line")
+        self.looked.go("#/topics/logs/settings")
+        self.assertEqual(self.page.locator("td .name").first.inner_text(), "retention.ms")
+        self.looked.check_view("configs")
+        self.page.get_by_label("Filter configs").fill("retention.ms")
+        self.page.get_by_role("button", name="cleanup.policy").wait_for(state="detached")
+        self.press("retention.ms")
+        self.dialog.get_by_label("Value").fill("1h")
+        self.see("This deletes records older than 1 hour")
+        self.assertEqual(self.dialog.locator("tbody td").all_inner_texts(), ["retention.ms", "604800000", "3600000"])
+        self.looked.check_view("retention")
+
+    def test_transaction(self) -> None:
+        """Broken: a transaction that has blocked consumers for minutes looks healthy, or a phone cannot abort it."""
+        self.client.create_topic("bills", 1)
+        producer = broker().client(transactional_id="bills-1", transaction_timeout=900)
+        six_minutes_later = """() => {
+            const parse = JSON.parse;
+            JSON.parse = (text) => parse(text, (key, value) => (key === "open_s" ? value + 360 : value));
+        }"""
+        self.page.evaluate(six_minutes_later)
+        with self.assertRaises((ProducerFenced, TransactionAborted)), producer.transaction():
+            producer.publish("bills", None, "bill")
+            self.looked.go("#/groups?view=transactions")
+            self.page.get_by_role("row", name="Blocking").locator(".sign.bad").wait_for()
+            self.looked.check_view("transactions")
+            self.page.set_viewport_size({"width": 390, "height": 844})
+            self.press("Abort bills-1")
+            self.press("Abort")
+            self.see("No transaction is open")
+        self.assertEqual(self.client.open_transactions(), [])
+
+    def test_focus_and_phone(self) -> None:
+        """Broken: keyboard users start each page at its top, or the filters push the records off a phone's screen."""
+        self.client.publish("news", None, "hello")
+        self.see("Nodes")
+        self.page.keyboard.press("Tab")
+        self.assertEqual(self.page.evaluate("document.activeElement.textContent"), "Skip to content")
+        self.looked.go("#/topics?q=news")
+        self.page.get_by_role("link", name="news").press("Enter")
+        self.see("hello")
+        eventually("the focus", lambda: self.page.evaluate("document.activeElement.tagName") == "MAIN")
+        self.page.set_viewport_size({"width": 390, "height": 844})
+        self.assertLess(self.page.locator("table.records").bounding_box()["y"], 844 / 2)
+        self.press("Filters")
+        self.page.get_by_label("Key contains").wait_for()

@@ -1,0 +1,25 @@
+"""Mirrors in simulated worlds, in which the source loses its tail,
+compacts and rewinds groups while the mirror's nodes fail."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.simulator.kinds import WORLDS
+
+SEEDS = (3, 4, 6, 10, 11, 12, 13, 14)
+
+
+class MirrorTests(SynchronousTestCase):
+    def test_seeds_hold(self) -> None:
+        """Some order of losses at the source and faults in the mirror would end in a wrong promotion,
+        or in none without a reason."""
+        seen = Counter()
+        for seed in SEEDS:
+            world = WORLDS["mirrors"](seed)
+            world.run()
+            seen += world.seen
+        expected = ("promoted", "lost tails", "trims", "compactions", "verifications")
+        self.assertEqual([what for what in expected if not seen[what]], [])

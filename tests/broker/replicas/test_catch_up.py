@@ -1,0 +1,68 @@
+"""The pace at which followers that are behind get committed records."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.replicas import catch_up
+from nebula.broker.replicas.catch_up import MAX_QUEUED_BYTES, MAX_SLICES, PAUSE_S, SLICE_BYTES, CatchUpPacer
+from tests.support.simulator.cluster.scene import Scene
+
+
+class PacerTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.clock, self.queued = Clock(), Counter()
+        self.pacer = CatchUpPacer(self.clock, self.queued.__getitem__)
+
+    def read_slices(self) -> int:
+        count = 0
+        while self.pacer.allows("n2"):
+            self.pacer.spend(SLICE_BYTES)
+            count += 1
+        return count
+
+    def test_a_long_pause_earns_more(self) -> None:
+        """If this failed, a follower of a saturated leader would never catch up,
+        or one turn would read without a limit."""
+        counts = [self.read_slices()]
+        for pauses in (1, 3.5, 1000):
+            self.clock.advance(pauses * PAUSE_S)
+            counts.append(self.read_slices())
+        self.assertEqual(counts, [1, 1, 3, MAX_SLICES])
+
+    def test_a_slow_follower_delays_only_itself(self) -> None:
+        """If this failed, records would be read only to be dropped from a full queue,
+        or a hung node would block the others."""
+        self.queued["n2"], resumed = MAX_QUEUED_BYTES, []
+        self.assertEqual((self.pacer.allows("n2"), self.pacer.allows("n3")), (False, True))
+        self.pacer.retry_if_refused(lambda: resumed.append("n2"))
+        self.clock.advance(PAUSE_S)
+        self.assertEqual(resumed, [])
+        self.queued.clear()
+        self.clock.advance(PAUSE_S)
+        self.assertEqual((resumed, self.clock.getDelayedCalls()), (["n2"], []))
+
+
+class ClusterTests(SynchronousTestCase):
+    def test_a_returning_node_gets_one_slice_at_a_time(self) -> None:
+        """If this failed, a leader would read all partitions' windows in one turn,
+        or leave a refused partition behind."""
+        self.patch(catch_up, "SLICE_BYTES", 1)
+        reads, spend = Counter(), CatchUpPacer.spend
+
+        def counted(pacer: CatchUpPacer, nbytes: int) -> None:
+            reads[pacer, scene.clock.now] += 1
+            spend(pacer, nbytes)
+
+        with Scene() as scene:
+            topic = scene.create("t", 24)
+            scene.members["n3"].away_s = 3.0, 3.0
+            scene.members["n3"].kill()
+            for partition in range(topic.partitions):
+                scene.publish(topic, 2, partition)
+            self.patch(CatchUpPacer, "spend", counted)
+        self.assertGreaterEqual(len(reads), topic.partitions)
+        self.assertEqual(max(reads.values()), 1)

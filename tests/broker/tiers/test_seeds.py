@@ -1,0 +1,27 @@
+"""Tiered storage in simulated worlds, in which the nodes and the store fail at once."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.simulator.cluster.bucket import FAULTS
+from tests.support.simulator.kinds import WORLDS
+
+SEEDS = 4
+MORE_SEEDS = {"tiers": (16,)}
+"""Seeds with a fault of the store that the others lack."""
+
+
+class TierTests(SynchronousTestCase):
+    def test_seeds_hold(self) -> None:
+        """Some order of outages, lost responses, late uploads, corrupt objects and crashes would break a tier rule."""
+        seen = Counter()
+        for number, kind in enumerate(("tiers", "transactions in tiers", "queues in tiers")):
+            for seed in (*range(number, 3 * SEEDS, 3), *MORE_SEEDS.get(kind, ())):
+                world = WORLDS[kind](seed)
+                world.run()
+                seen += world.seen + world.bucket.faults + world.bucket.requests
+        expected = ("local deletions", "deletions", "overlaps", "aborted transactions", "get", *FAULTS[:-1])
+        self.assertEqual([what for what in expected if not seen[what]], [])

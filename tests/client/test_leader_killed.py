@@ -1,0 +1,69 @@
+"""Nebula's own clients while the leader of what they publish and read is killed."""
+
+from __future__ import annotations
+
+import threading
+
+from twisted.internet import defer, threads
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.testing.processes import ProcessCluster
+from tests.client.test_nebula_client import client
+from tests.client.test_real_reactor import DeferredCase
+
+
+class BlockingTests(SynchronousTestCase):
+    """The blocking client."""
+
+    def test_publish(self) -> None:
+        """If this failed, a kill -9 of the leader would lose, double or reorder what one thread publishes."""
+        with ProcessCluster(3) as cluster, client(cluster) as nebula:
+            offsets: list[int] = []
+            enough, killed = threading.Event(), threading.Event()
+
+            def publish() -> None:
+                while not (killed.is_set() and len(offsets) >= 600):
+                    offsets.append(nebula.publish("stars", "one key", str(len(offsets)))["offset"])
+                    if len(offsets) == 300:
+                        enough.set()
+
+            thread = threading.Thread(target=publish)
+            thread.start()
+            self.assertTrue(enough.wait(60))
+            partition = nebula.publish("stars", "one key", "marker")["partition"]
+            cluster.kill(cluster.leader_of("stars", partition))
+            killed.set()
+            thread.join(60)
+            self.assertGreaterEqual(len(offsets), 600)
+            self.assertEqual(offsets, sorted(set(offsets)))
+            self.assertLessEqual(offsets[-1], len(offsets))  # the marker is the only other record
+
+    def test_read(self) -> None:
+        """If this failed, a consumer would stop, double or leave out records when the leader dies."""
+        with ProcessCluster(3) as cluster, client(cluster) as nebula:
+            nebula.publish_many("stars", [(None, str(n)) for n in range(3000)], partition=0)
+            reader = nebula.consume("stars", 0, timeout=60)
+            offsets = [next(reader).offset for _ in range(10)]
+            cluster.kill(cluster.leader_of("stars", 0))
+            nebula.publish_many("stars", [(None, str(n)) for n in range(3000, 3100)], partition=0)
+            offsets += [next(reader).offset for _ in range(3090)]
+            self.assertEqual(offsets, list(range(3100)))
+
+
+class DeferredTests(DeferredCase):
+    """The client for Twisted."""
+
+    async def test_publish_and_read(self) -> None:
+        """If this failed, a kill -9 of the leader would lose, double or reorder what was published."""
+        with ProcessCluster(3) as cluster:
+            client = self.client(cluster)
+            await client.publish("stars", None, "first", partition=0)
+            running = [client.publish("stars", None, str(n), partition=0) for n in range(500)]
+            leader = await threads.deferToThread(cluster.leader_of, "stars", 0)
+            await threads.deferToThread(cluster.kill, leader)
+            running += [client.publish("stars", None, str(n), partition=0) for n in range(500, 1000)]
+            places = await defer.gatherResults(running)
+            self.assertEqual([place["offset"] for place in places], list(range(1, 1001)))
+            reader = await client.consume("stars", 0, 1, until_end=True)
+            self.assertEqual([record.value async for record in reader], [str(n).encode() for n in range(1000)])
+            await client.close()

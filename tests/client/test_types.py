@@ -1,0 +1,118 @@
+"""The manual's programs and the example service pass pyright and mypy, and both checkers still find mistakes."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pyright
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support import tools
+from tests.system.manual.manual import ROOT, blocks
+
+FORMS = """
+from dataclasses import dataclass
+from typing import assert_type
+
+from twisted.internet.defer import Deferred
+
+from nebula.client import Message, NebulaClient, Published, Records, Serializer, aio, deferred
+from nebula.errors import ClientError, NoSuchTopic, PollTooRare
+
+
+@dataclass
+class Order:
+    cents: int
+
+
+def blocking(client: NebulaClient, record: Message) -> None:
+    assert_type(client.consume("t"), Records)
+    assert_type(client.serializer("t-value"), Serializer)
+    assert_type(record.json(Order), Order)
+    client.publish("t", 5, "v")  # wrong
+    NebulaClient(timout=5)  # wrong
+
+
+async def awaited(client: aio.Client) -> None:
+    async with client.consume("t", group="g") as records:
+        assert_type(await records.poll(1), list[Message])
+    await client.consume("t")  # wrong
+    client.consume("t", grup="g")  # wrong
+
+
+def twisted(client: deferred.Client, records: deferred.Subscription) -> None:
+    assert_type(client.publish_later("t", "k", "v"), Deferred[Published])
+    assert_type(records.seek("t", 0, 0), None)
+
+
+errors: list[ClientError] = [NoSuchTopic("t"), PollTooRare()]
+NoSuchTopic().no_such_attribute  # wrong
+"""
+"""Each client's forms. Exactly the lines marked as wrong must be reported."""
+UNTYPED_TASKS = "\n# pyright: reportFunctionMemberAccess=false\n"
+"""Celery has no annotations, so pyright takes a task for a plain function."""
+
+
+class TypeTests(SynchronousTestCase):
+    """Both checkers, as a user runs them outside the checkout."""
+
+    def setUp(self) -> None:
+        self.folder = Path(self.mktemp()).absolute()
+        shutil.copytree(ROOT / "examples" / "service", self.folder)
+        (self.folder / "forms.py").write_text(FORMS)
+        programs = {
+            f"{page.stem.replace('-', '_')}_{number}.py": block.text
+            for page in (ROOT / "README.md", *(ROOT / "docs").glob("*.md"))
+            for number, block in enumerate(blocks(page.read_text()))
+            if block.kind == "python" and "nebula" in block.text
+        }
+        self.assertGreater(len(programs), 12)
+        for name, text in programs.items():
+            (self.folder / name).write_text(text + UNTYPED_TASKS * ("@app.task" in text))
+        self.wrong = {
+            ("forms.py", number) for number, line in enumerate(FORMS.splitlines(), 1) if line.endswith("# wrong")
+        }
+
+    def check(self, reports: list[tuple[str, int, str]]) -> None:
+        self.assertEqual([each for each in reports if each[:2] not in self.wrong], [])
+        self.assertEqual({each[:2] for each in reports}, self.wrong)
+
+    def test_pyright(self) -> None:
+        """If this failed, Pylance would underline a correct program of the manual, or miss a wrong call."""
+        (self.folder / "pyrightconfig.json").write_text(json.dumps({"extraPaths": [str(ROOT)]}))
+        # The package's own launcher would look for updates, and may download Node.js.
+        program = Path(pyright.__file__).with_name("dist") / "index.js"
+        command = ["node", str(program), "--outputjson", "--pythonpath", sys.executable, "-p", str(self.folder)]
+        found = json.loads(tools.run(command, seconds=600, expect=None)[0])["generalDiagnostics"]
+        errors = (each for each in found if each["severity"] == "error")
+        self.check([(Path(each["file"]).name, each["range"]["start"]["line"] + 1, each["message"]) for each in errors])
+
+    def test_mypy(self) -> None:
+        """If this failed, mypy would reject a correct program of the manual, or miss a wrong call."""
+        flags = [
+            "--config-file=",
+            "--check-untyped-defs",
+            "--follow-imports=silent",
+            "--disable-error-code=import-untyped",
+        ]
+        environ = {**os.environ, "MYPYPATH": str(ROOT)}
+        done = subprocess.run(
+            [sys.executable, "-m", "mypy", *flags, "."],
+            cwd=self.folder,
+            env=environ,
+            capture_output=True,
+            text=True,
+            timeout=600,
+        )
+        self.check(
+            [
+                (name, int(line), text)
+                for name, line, text in re.findall(r"^(\S+):(\d+): error: (.*)", done.stdout, re.M)
+            ]
+        )

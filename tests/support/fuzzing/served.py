@@ -1,0 +1,68 @@
+"""Whole requests to a node that serves everybody: what is well formed may still make no sense to the function
+that answers it."""
+
+from __future__ import annotations
+
+import struct
+
+from twisted.internet.error import ConnectionDone
+from twisted.internet.testing import StringTransport
+from twisted.logger import ILogObserver, LogEvent, globalLogPublisher
+from twisted.python.failure import Failure
+from zope.interface import implementer
+
+from tests.support.fuzzing.inputs import Parser
+from tests.support.fuzzing.wire import REQUESTS
+from tests.support.simulator.broker import ManualBroker
+
+EACH = 5000
+"""Requests to one node. The next gets an empty one, since requests leave topics and groups behind."""
+
+
+@implementer(ILogObserver)
+class Surprises:
+    """What is written to the log that nobody expected."""
+
+    def __init__(self) -> None:
+        self._failures: list[Failure] = []
+        globalLogPublisher.addObserver(self)
+
+    def __call__(self, event: LogEvent) -> None:
+        """The node's log."""
+        if "log_failure" in event:
+            self._failures.append(event["log_failure"])
+
+    def begin(self) -> None:
+        """Forget what others have written."""
+        self._failures.clear()
+
+    def judge(self) -> None:
+        """:raises Exception: the first that was written since `begin`."""
+        if self._failures:
+            self._failures[0].raiseException()
+
+
+class Served:
+    """A node."""
+
+    def __init__(self) -> None:
+        self._left = 0
+        self._surprises = Surprises()
+
+    def serve(self, data: bytes) -> None:
+        """Send one request. :raises Exception: its answer failed."""
+        self._surprises.begin()
+        if not self._left:
+            self._node, self._left = ManualBroker(data_dir="/"), EACH
+            self._node.create("t", 2)
+        self._left -= 1
+        connection = self._node.server.buildProtocol(None)
+        connection.makeConnection(StringTransport())
+        connection.dataReceived(struct.pack(">i", len(data)) + data)
+        self._node.run()
+        connection.connectionLost(Failure(ConnectionDone()))
+        self._node.run()
+        self._surprises.judge()
+
+
+SERVED = {"served": Parser(Served().serve, REQUESTS)}

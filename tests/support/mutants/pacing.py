@@ -1,0 +1,33 @@
+"""Mutants of the rules that keep background work from delaying acknowledgements."""
+
+from __future__ import annotations
+
+from nebula.broker.kafka.apis.fetch import FetchAttempts
+from nebula.broker.replicas.catch_up import CatchUpPacer
+from nebula.raft.leader import Leader
+from nebula.storage.log import LogStart
+from nebula.storage.sealed import Sealed
+from tests.support.mutants.catchers import Test
+from tests.support.mutants.mutation import Mutant
+
+# fmt: off
+PACING = (
+    Mutant("pacing: a follower that is behind gets all windows at once",
+           Leader._feed, "not paced_by.allows(voter)", "False",
+           (Test("broker.replicas.test_catch_up.ClusterTests"),)),
+    Mutant("pacing: records are read for a connection that is full",
+           CatchUpPacer.allows, " and self._queued_bytes(follower) < MAX_QUEUED_BYTES", "",
+           (Test("broker.replicas.test_catch_up.PacerTests"),)),
+    Mutant("pacing: a fetch does not wait for the page cache",
+           FetchAttempts._attempt, "yield loading or ", "yield ",
+           (Test("broker.kafka.test_read_ahead.ReadAheadTests"),)),
+    Mutant("pacing: a large fetch is read in one turn",
+           FetchAttempts._attempt, " + size * SLICE_US // SLICE_BYTES", "",
+           (Test("broker.kafka.test_fetch.LargeFetchTests"),)),
+    Mutant("pacing: the reactor deletes segments",
+           LogStart.begin, "retire_soon", "retire",
+           (Test("storage.test_log_start.MovingTests"),)),
+    Mutant("pacing: a withdrawn deletion leaves its files",
+           Sealed.remove_soon, "done, remove)", "done, lambda: None)",
+           (Test("storage.test_log_start.MovingTests"),)),
+)

@@ -1,0 +1,83 @@
+"""The table of mutants is in order. `tests.system.test_mutants` shows that each one is caught."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from pathlib import Path
+from unittest.mock import patch
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.mutants.catchers import InvalidCatch, Model, Seeds, Test, TimedModel
+from tests.support.mutants.mutation import edited
+from tests.support.mutants.table import MUTANTS
+from tests.support.simulator.kinds import WORLDS
+from tests.support.tools import need
+
+
+class TableTests(SynchronousTestCase):
+    """Code moves on, and a mutant has to go along."""
+
+    def test_each_breaks_a_line(self) -> None:
+        """If this failed, a mutant would break nothing, because the code that it was to change is
+        written otherwise now."""
+        for mutant in MUTANTS:
+            with mutant.alive():
+                pass
+        self.assertGreaterEqual(len(MUTANTS), 50)
+        self.assertEqual([name for name, count in Counter(each.name for each in MUTANTS).items() if count > 1], [])
+
+    def test_those_that_scenarios_name(self) -> None:
+        """If this failed, the list of scenarios would say that a rule is tested by a mutant that there is not."""
+        page = Path(__file__).parents[1] / "scenarios.md"
+        rows = [line for line in page.read_text().splitlines() if "mutant" in line and line.startswith("|")]
+        named = {name for line in rows for name in re.findall(r'"([^"]+)"', line[line.index("mutant") :])}
+        self.assertGreater(len(named), 5)
+        self.assertEqual(named - {mutant.name for mutant in MUTANTS}, set())
+
+    def test_a_broken_rule_is_noticed(self) -> None:
+        """If this failed, tests and simulated worlds would hold whatever the product does."""
+        for word in ("two votes in a term", "records count as durable when"):
+            (mutant,) = (each for each in MUTANTS if word in each.name)
+            self.assertNotEqual(mutant.caught_by[0].catch(mutant.alive), "", mutant.name)
+
+
+class CatcherTests(SynchronousTestCase):
+    """Only a case that exists, runs, and passes without the mutant catches it."""
+
+    Example = None
+
+    def catcher(self, body):
+        """A catcher whose only test has this body."""
+        self.patch(CatcherTests, "Example", type("Example", (SynchronousTestCase,), {"test_example": body}))
+        return Test(f"{__name__.removeprefix('tests.')}.CatcherTests.Example")
+
+    def test_unknown_names_are_refused(self):
+        """If this failed, a test that was moved or renamed would count as catching its mutants."""
+        names = "no.such_test", "raft.test_paper.NoSuchTests", "raft.test_paper.ElectionTests.test_none", "raft.script"
+        for catcher in (*map(Test, names), Seeds("no such world"), Model("none"), TimedModel("none")):
+            self.assertRaisesRegex(InvalidCatch, "does not exist", catcher.catch)
+
+    def test_a_case_that_always_fails_is_refused(self):
+        """If this failed, a broken test or world would catch every mutant."""
+        self.enterContext(patch.dict(WORLDS, broken=lambda seed: 1 / 0))
+        for catcher in (self.catcher(lambda test: test.fail("always")), Seeds("broken")):
+            self.assertRaisesRegex(InvalidCatch, "fails without the mutant", catcher.catch)
+
+    def test_a_skipped_test_is_refused(self):
+        """If this failed, a test would count although its program is not installed."""
+        self.enterContext(patch.dict(os.environ, PATH=""))
+        self.assertRaisesRegex(InvalidCatch, "did not run", self.catcher(lambda test: need("kcat")).catch)
+
+    def test_only_a_wrong_result_is_a_catch(self):
+        """If this failed, a harmless mutant, or one that uses a renamed attribute, would count as caught."""
+        catcher = self.catcher(lambda test: test.assertEqual(majority(3), 2))
+        self.assertIn("1 != 2", catcher.catch(lambda: edited(majority, "+ 1", "+ 0")))
+        self.assertEqual(catcher.catch(lambda: edited(majority, "+ 1", "+ 2 - 1")), "")
+        self.assertRaisesRegex(InvalidCatch, "outdated", catcher.catch, lambda: edited(majority, "+ 1", "+ voters.old"))
+
+
+def majority(voters):
+    return voters // 2 + 1

@@ -1,0 +1,259 @@
+"""Worlds in which calls between nodes arrive late or twice. Together they make every call that changes state."""
+
+from __future__ import annotations
+
+import random
+from itertools import count
+from unittest import mock
+
+from nebula.broker.control.identity import Identity
+from nebula.broker.http.console.calls import transfer_leaderships
+from nebula.broker.replicas.environment import CONTROLLER
+from nebula.client.core.apis import ALTER_SHARE_OFFSETS
+from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
+from nebula.errors.client import ClientError
+from nebula.levels import FIFTH, FOURTH
+from nebula.model import TopicPartition
+from nebula.schemas.api import RegistryRequest
+from nebula.schemas.store import GLOBAL, SCHEMAS_TOPIC
+from nebula.storage import CorruptLog
+from tests.support.simulator.cluster.cluster import SimulatedCluster
+from tests.support.simulator.cluster.late_calls import LateCalls
+from tests.support.simulator.cluster.member import NEVER, Member
+from tests.support.simulator.cluster.mirrors import MirrorScene, MirrorWorld
+from tests.support.simulator.cluster.operator import Operator
+from tests.support.simulator.cluster.overwriters import CALLER, Overwriters
+from tests.support.simulator.cluster.settled import unsettled
+from tests.support.simulator.cluster.tiers import TieredWorld
+from tests.support.simulator.cluster.users import User
+from tests.support.simulator.cluster.world import WholeWorld
+
+JOBS, JOB_COUNT = "jobs", 3
+
+
+class QueueStarter(User):
+    """Starts one share group after another, and reuses the names of deleted ones.
+    Each must get every job once, and stay done."""
+
+    def __init__(self, cluster: SimulatedCluster) -> None:
+        super().__init__(cluster, "starter", session_timeout=6.0, heartbeat_interval=0.5)
+        self._finished: set[str] = set()
+        """The groups whose acknowledgements of all jobs were confirmed."""
+
+    async def prepare(self) -> None:
+        await self.client.create_topic(JOBS, 1, 3)
+        await self.client.publish_many(JOBS, [(None, "job")] * JOB_COUNT)
+
+    async def work(self) -> None:
+        names = (f"group{number}" for number in count())
+        name = next(names)
+        while self.cluster.clock.now < self.cluster.end:
+            try:
+                await self.consume(name)
+                if self.rng.random() < 0.4:
+                    self._finished.remove(name)
+                    await self.client.delete_group(name, timeout=3.0)
+                    continue
+            except ClientError as error:
+                self.cluster.note(f"{self.name} gives up {name}: {type(error).__name__}")
+            name = next(names)
+
+    async def consume(self, name: str, seconds: float = 3.0) -> None:
+        """Acknowledge all jobs as the only member of a group. :raises ClientError: that is not confirmed in time."""
+        records = await self.client.consume(JOBS, group=name, protocol="share", timeout=seconds)
+        async with records:
+            offsets, until = set(), self.cluster.clock.now + seconds
+            while len(offsets) < JOB_COUNT:
+                if self.cluster.clock.now > until:
+                    raise ClientError("the jobs do not arrive")
+                offsets.update(record.offset for record in await records.poll(timeout=0.5))
+                await records.commit()
+        self._finished.add(name)
+
+    async def inspect(self) -> None:
+        for name in sorted(self._finished):
+            lags = [row.lag for row in await self.client.group_lag(name)]
+            if lags != [0]:
+                self.cluster.fail(f"reset: {name} has acknowledged all jobs, but its lag is {lags}")
+
+
+class WithLateCalls:
+    """A mixin for worlds. Single links fail, nodes pause, and calls are late or repeated.
+
+    Half of the seeds have the other faults too, and a third have several workers.
+    """
+
+    def __init__(self, seed: int, *arguments, **kinds) -> None:
+        dice = random.Random(f"{seed} late call worlds")
+        self.machines = dice.choice([0, 0, 3])
+        super().__init__(seed, *arguments, **kinds)
+        self.late = LateCalls(self, lambda: self.faults.on)
+        others = dice.choice([(), self.faults.kinds])
+        self.faults.kinds = [self.late.cut_link, self.late.hold_calls, self.faults.freeze, *others]
+
+    def run(self) -> str:
+        with self.late.running():
+            return super().run()
+
+
+class LateCallWorld(WithLateCalls, WholeWorld):
+    """Transactions and queues on three to five nodes."""
+
+    def __init__(self, seed: int, seconds: float = 6.0) -> None:
+        super().__init__(seed, seconds, transacting=True, queueing=True)
+
+    def _begin_transactors(self, operator: Operator) -> None:
+        super()._begin_transactors(operator)
+        self.starter = QueueStarter(self)
+        self.starter.begin(self.starter.prepare())
+        self.wait("there are jobs", lambda: not self.starter.works)
+
+    def _begin_users(self) -> None:
+        super()._begin_users()
+        self.starter.begin(self.starter.work())
+
+    def judge(self) -> None:
+        super().judge()
+        self.starter.begin(self.starter.inspect())
+        self.wait("the groups are inspected", lambda: not self.starter.works, every=10)
+
+
+class LateWriteWorld(WithLateCalls, WholeWorld):
+    """The writes that nodes make themselves: for the controller, schedules, the HTTP API,
+    the registry and the console."""
+
+    def __init__(self, seed: int, seconds: float = 8.0) -> None:
+        super().__init__(seed, seconds)
+        self.faults.kinds += [self.late.hold_calls, self.ask_for_handover]
+
+    def _begin_users(self) -> None:
+        operator, self.writers = Operator(self, "operator"), Overwriters(self)
+        operator.begin(operator.prepare())
+        self.writers.begin(self.writers.prepare())
+        self.wait("there are topics", lambda: not self._busy())
+        self.end = self.clock.now + self._seconds
+        self.writers.begin(self.writers.work())
+        operator.begin(self.writers.schedule())
+        follower = User(self, "follower", rack=self.racks[-1])
+        follower.begin(self.writers.follow(follower))
+
+    def ask_for_handover(self, victim: Member) -> bool:
+        """As the console does before it removes a node."""
+        other = self.rng.choice([name for name in self.members if name != victim.name])
+        calls = victim.node.calls
+        victim.machine.process.later(0.0, lambda: calls.ask(other, transfer_leaderships).addErrback(str))
+        return True
+
+    def judge(self) -> None:
+        super().judge()
+        self.writers.begin(self.writers.inspect())
+        self.wait("the keys are inspected", lambda: not self.writers.works, every=10)
+
+
+class LateMirrorWorld(WithLateCalls, MirrorWorld):
+    async def _prepare(self) -> None:
+        """The source also has a queue, whose position each round sends to its coordinator."""
+        await super()._prepare()
+        client, rows = (
+            self.old.client,
+            [{"topic_name": "events", "partitions": [{"partition_index": 0, "start_offset": 0}]}],
+        )
+        body = {"group_id": "mailers", "topics": rows}
+        await client._ask(
+            lambda until: client._core.groups._ask("mailers", ALTER_SHARE_OFFSETS, body, None, until), None
+        )
+
+
+class LateTieredWorld(WithLateCalls, TieredWorld):
+    pass
+
+
+class LateUpgradeScene(MirrorScene):
+    """Every call is repeated while a cluster of level 4 takes back a removed node, is raised to 5,
+    and promotes a mirror."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(size=4, seed=seed)
+        self.late = LateCalls(self, lambda: True)
+        self.late.repeat_chance, self.late.delay_chance = 1.0, 0.0
+
+    def run(self) -> str:
+        adopt = Identity.adopt
+
+        def adopt_at_fourth(identity, cluster, voters, _level=0):
+            adopt(identity, cluster, voters, FOURTH)
+
+        with self.late.running(), mock.patch.object(Identity, "adopt", adopt_at_fourth), self:
+            self._remove_node()
+            self._transact()
+            self._break_dormant_replica()
+            self._finalize_fifth()
+            self._promote_mirror()
+            self.run_for(10.0)
+        return self.trace.hexdigest()
+
+    def _transact(self) -> None:
+        self.do(self.admin.create_topic("ledger", 4, 3))
+        client = User(self, "bank", transactional_id="bank").client
+
+        async def commit():
+            async with client.transaction():
+                for partition in range(4):
+                    await client.publish("ledger", None, "v", partition=partition)
+
+        self.do(commit())
+
+    def _break_dormant_replica(self) -> None:
+        topic = self.create("idle")
+        self.publish(topic, 3)
+        self.run_for(2.0)
+        leader = self.leader_of(topic)
+        replica = self.replica(leader.name, topic)
+        leader.machine.process.later(0.0, lambda: replica.read_failed(CorruptLog("by this scene")))
+        self.run_for(4.0)
+
+    def _finalize_fifth(self) -> None:
+        member = self.members["n1"]
+        request = RegistryRequest("PUT", ["config"], {}, '{"compatibility": "FULL"}')
+        member.machine.process.later(
+            0.0, lambda: self.operator.begin(member.node.rest.registry.answer(request, CALLER))
+        )
+        self.wait("the registry has a setting", lambda: member.node.broker.schemas.offset and not self.operator.works)
+        leader = self.leader(SCHEMAS_TOPIC).raft.me.node
+        asked = next(info for name, info in member.node.view.state.nodes.items() if name != leader)
+        self.do(self.admin.order(asked.node_id, "finalize", str(FIFTH)))
+        self.wait("the setting is global", lambda: ("CONFIG", GLOBAL) in member.node.broker.schemas.store.settings)
+
+    def _promote_mirror(self) -> None:
+        events, groups = TopicPartition("events", 0), ("a", "b", "c")
+        self.do(self.old.client.create_topic("events", 1, 1), self.old.client.publish_many("events", [(None, "v")] * 5))
+        self.do(self.new.order("create"))
+        for offset in (4, 2):
+            self.do(*(self.old.commit(group, events, offset) for group in groups))
+            for _ in range(12):
+                self._move_coordinator_from_controller()
+                self.run_for(0.5)
+        status = self.get(self.new.promote(30.0))
+        self.run_for(5.0)
+        offsets = self.do(*(self.new.client.group_offsets(group) for group in groups))
+        if status["state"] != "promoted" or offsets != [{events: 2}] * len(groups):
+            self.fail(f"the mirror is {status['state']} with the offsets {offsets}: {status['obstacles']}")
+
+    def _move_coordinator_from_controller(self) -> None:
+        """The controller's leader copies the offsets, and makes no call if it is their coordinator itself."""
+        self.wait("the offsets topic has a leader", lambda: self.leader(OFFSETS_TOPIC))
+        replica, (controller, _term) = self.leader(OFFSETS_TOPIC), self.members["n1"].node.view.leader(CONTROLLER)
+        if replica.raft.me.node == controller:
+            heir = next(voter for voter in replica.members.voters if voter.node != controller)
+            self.members[controller].machine.process.later(0.0, lambda: replica.members.transfer(heir))
+
+    def _remove_node(self) -> None:
+        """A node returns after its removal."""
+        member = self.members["n4"]
+        member.away_s = NEVER
+        member.kill()
+        self.run_for(5.0)
+        self.do(self.admin.remove_node(4))
+        self.run_for(2.0)
+        member.start()
+        self.wait("the node is registered again", lambda: not unsettled(self), every=10)

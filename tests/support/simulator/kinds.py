@@ -1,0 +1,97 @@
+"""The kinds of simulated worlds, by name. Each makes a world from a seed, and `run` plays it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from tests.support.simulator.cluster.damage import DamagedDisks
+from tests.support.simulator.cluster.handovers import HandoverComparison
+from tests.support.simulator.cluster.jobs import CeleryWorker, EarlyCeleryWorker, JobWorld, LoopWorker, RunWorker
+from tests.support.simulator.cluster.late_call_worlds import (
+    LateCallWorld,
+    LateMirrorWorld,
+    LateTieredWorld,
+    LateUpgradeScene,
+    LateWriteWorld,
+)
+from tests.support.simulator.cluster.mirrors import MirrorWorld
+from tests.support.simulator.cluster.partial import PartialFailureWorld
+from tests.support.simulator.cluster.restoring import RestoringWorld
+from tests.support.simulator.cluster.tiers import TieredWorld
+from tests.support.simulator.cluster.world import BusyWorld, WholeWorld
+from tests.support.simulator.partition.compaction import CompactedWorld
+from tests.support.simulator.partition.damage import DamagedWorld
+from tests.support.simulator.partition.groups import GroupWorld
+from tests.support.simulator.partition.links import steady
+from tests.support.simulator.partition.observed import ObservedWorld
+from tests.support.simulator.partition.plots import FigureEight, ForgottenVote
+from tests.support.simulator.partition.transacting import CompactedTransactionWorld, TransactionWorld
+from tests.support.simulator.partition.world import World
+
+ONE_GROUP: dict[str, Callable[[int], World]] = {
+    "plain": lambda seed: World(seed, seconds=8.0),
+    "turmoil": lambda seed: World(seed, seconds=4.0, turmoil=True),
+    "producers": lambda seed: World(seed, seconds=6.0, producing=True),
+    "producers in turmoil": lambda seed: World(seed, seconds=4.0, producing=True, turmoil=True),
+    "deletions": lambda seed: World(seed, seconds=8.0, cleaning=True),
+    "clients": lambda seed: ObservedWorld(seed, seconds=6.0),
+    "clients in turmoil": lambda seed: ObservedWorld(seed, seconds=4.0, turmoil=True),
+    "clients and deletions": lambda seed: ObservedWorld(seed, seconds=6.0, cleaning=True),
+    "clients and rot": lambda seed: ObservedWorld(seed, seconds=6.0, rot=True),
+    "rot": lambda seed: World(seed, seconds=6.0, rot=True),
+    "damaged files": DamagedWorld,
+    "full disks": lambda seed: World(seed, seconds=6.0, full=True),
+    "failing disks": lambda seed: World(seed, seconds=4.0, failing=True),
+    "write caching": lambda seed: World(seed, seconds=6.0, caching=True),
+    "compaction": CompactedWorld,
+    "compaction and rot": lambda seed: CompactedWorld(seed, rot=True),
+    "transactions": lambda seed: TransactionWorld(seed, seconds=6.0),
+    "transactions in turmoil": lambda seed: TransactionWorld(seed, seconds=4.0, turmoil=True),
+    "transactions and deletions": lambda seed: TransactionWorld(seed, seconds=6.0, cleaning=True),
+    "compacted transactions": CompactedTransactionWorld,
+    "compacted transactions and rot": lambda seed: CompactedTransactionWorld(seed, rot=True),
+    "groups": lambda seed: GroupWorld(seed, seconds=8.0),
+    "groups in turmoil": lambda seed: GroupWorld(seed, seconds=8.0, turmoil=True),
+}
+"""Worlds with a single Raft group.
+Each is played with a group that is always awake, and as "steady KIND" with one that becomes steady."""
+
+
+def _steady(make: Callable[[int], World]) -> Callable[[int], World]:
+    return lambda seed: steady(make(seed))
+
+
+STEADY = {f"steady {kind}": _steady(make) for kind, make in ONE_GROUP.items()}
+LATE_CALLS: dict[str, Callable[[int], Any]] = {
+    "late calls": LateCallWorld,
+    "late writes of nodes": LateWriteWorld,
+    "late calls of mirrors": LateMirrorWorld,
+    "late calls of tiers": LateTieredWorld,
+    "late calls before an upgrade": LateUpgradeScene,
+}
+WORLDS: dict[str, Callable[[int], Any]] = {
+    "whole nodes": lambda seed: WholeWorld(seed, 4.0),
+    "transactions of whole nodes": lambda seed: WholeWorld(seed, 4.0, transacting=True),
+    "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
+    **LATE_CALLS,
+    "jobs of run": lambda seed: JobWorld(seed, RunWorker),
+    "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),
+    "jobs of Celery": lambda seed: JobWorld(seed, CeleryWorker),
+    "jobs of Celery with early acknowledgement": lambda seed: JobWorld(seed, EarlyCeleryWorker, size=1 + seed % 2 * 2),
+    "busy nodes": BusyWorld,
+    "busy nodes with slow disks": lambda seed: BusyWorld(seed, sync_s=0.004),
+    "busy nodes with overlapped syncs": lambda seed: BusyWorld(seed, latency_s=0.001),
+    "partial failures": PartialFailureWorld,
+    "handovers": HandoverComparison,
+    "damaged disks of whole nodes": DamagedDisks,
+    "moves during a restore": RestoringWorld,
+    "mirrors": MirrorWorld,
+    "tiers": TieredWorld,
+    "transactions in tiers": lambda seed: TieredWorld(seed, transacting=True),
+    "queues in tiers": lambda seed: TieredWorld(seed, queueing=True),
+    **ONE_GROUP,
+    **STEADY,
+    "a forgotten vote": ForgottenVote,
+    "figure eight": FigureEight,
+}

@@ -1,0 +1,1 @@
+"""Tests of whole systems: several packages at once, outside programs, earlier releases and the manual."""

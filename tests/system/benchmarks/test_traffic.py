@@ -1,0 +1,76 @@
+"""Keyed records on many partitions with a consumer group:
+the benchmark of record, and the work that real nodes do for it."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.testing.processes import ProcessCluster
+from tests.native.test_real_nodes import counters, create_topic
+from tests.support.tools import need, run
+from tests.system.benchmarks.test_compare import BENCHMARKS
+
+METRICS = {
+    "fetches": 'nebula_request_seconds_count{api="fetch"}',
+    "fast fetches": "nebula_fast_path_fetches_total",
+    "produces": 'nebula_request_seconds_count{api="produce"}',
+    "fast produces": "nebula_lane_publishes_total",
+    "frames": "nebula_journal_frames_total",
+}
+
+
+class TrafficTests(SynchronousTestCase):
+    """Three nodes."""
+
+    def test_the_benchmark_gives_figures(self) -> None:
+        """If this failed, nobody could repeat the figures of the manual, or franz-go would miss records."""
+        need("go")
+        results = Path(self.mktemp()).resolve()
+        options = [
+            "--systems",
+            "nebula,limit",
+            "--loads",
+            "20:200:2,txn-12,changelog",
+            "--rounds",
+            "1",
+            "--warm-up",
+            "1",
+            "--seconds",
+            "1",
+        ]
+        with_caches = ["env", "-u", "XDG_CACHE_HOME", "-u", "XDG_CONFIG_HOME"]
+        script = str(BENCHMARKS / "traffic.py")
+        run([*with_caches, sys.executable, script, *options, "--json", str(results)], seconds=600)
+        rows = json.loads(results.read_text())
+        self.assertEqual([row["system"] for row in rows], ["nebula", "limit", "nebula", "nebula"])
+        self.assertTrue(all(0 < row["ack_p50_ms"] <= row["ack_p99_ms"] for row in rows), rows)
+
+    def test_work_per_record(self) -> None:
+        """If this failed, librdkafka's requests for many partitions would be handled in Python,
+        or bypass the journal."""
+        with ProcessCluster(3, settings={"GROUP_INITIAL_DELAY": "1"}) as cluster:
+            create_topic(cluster, "t", 100)
+            plan = {"brokers": cluster.bootstrap, "topic": "t", "rate": 1000, "size": 1024, "producers": 2}
+            plan |= {"groups": 1, "members": 2, "warm_up_s": 5, "seconds": 4}
+            command = [sys.executable, BENCHMARKS / "peers" / "traffic" / "librdkafka.py"]
+            with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as generator:
+                self.addCleanup(generator.kill)
+                json.dump(plan, generator.stdin)
+                generator.stdin.close()
+                samples = []
+                for word in ("begin\n", "end\n"):
+                    self.assertEqual(generator.stdout.readline(), word)
+                    samples.append(counters(cluster))
+                report = json.load(generator.stdout)
+        work = {name: samples[1][metric] - samples[0][metric] for name, metric in METRICS.items()}
+        records = report["sent"]
+        self.assertEqual((len(report["ack_us"]), len(report["end_to_end_us"]) >= records), (records, True))
+        self.assertGreater(min(work.values()), 0, work)
+        self.assertLess(work["fetches"] - work["fast fetches"], 0.01 * records, work)
+        self.assertLess(work["produces"] - work["fast produces"], 0.05 * records, work)
+        self.assertLess(work["frames"], 3 * work["produces"] + 100, work)

@@ -1,0 +1,87 @@
+"""The five examples, run as a user runs them, against real nodes."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.testing.processes import ProcessCluster
+from tests.support import ROOT
+
+EXAMPLES = ROOT / "examples"
+NAMES = ("publish", "consume", "leader", "bench_publish", "failover_test")
+
+
+def run(name: str, *arguments: str, given: str = "", code: int = 0, brokers: str = "127.0.0.1:1") -> tuple[str, str]:
+    """What it printed, and what it complained about."""
+    argv = [sys.executable, str(EXAMPLES / f"{name}.py"), *arguments]
+    environ = {**os.environ, "NEBULA_BROKERS": brokers}
+    done = subprocess.run(argv, input=given, capture_output=True, text=True, timeout=240, env=environ)
+    if done.returncode != code:
+        raise AssertionError(
+            f"{name} {arguments}: exit {done.returncode}\n{done.stdout[-2000:]}\n{done.stderr[-2000:]}"
+        )
+    return done.stdout, done.stderr
+
+
+class HelpTests(SynchronousTestCase):
+    """Without a cluster."""
+
+    def test_help(self) -> None:
+        """If this failed, an example would not say how it is used, or not with the same flags as the others."""
+        for name in NAMES:
+            said, _ = run(name, "--help")
+            for flag in ("--brokers", "--topic", "--timeout", f"examples/{name}.py"):
+                self.assertIn(flag, said)
+
+    def test_nobody_there(self) -> None:
+        """If this failed, a wrong address would end in a traceback."""
+        for name in ("publish", "consume", "leader", "bench_publish"):
+            _, complaint = run(name, *(["x"] if name == "publish" else []), code=1)
+            self.assertIn("NEB-3002 ConnectionRefused", complaint)
+            self.assertNotIn("Traceback", complaint)
+
+
+class ExampleTests(SynchronousTestCase):
+    """With one."""
+
+    def test_against_real_nodes(self) -> None:
+        """If this failed, an example would not do what its first lines say."""
+        with ProcessCluster(3, settings={"GROUP_INITIAL_DELAY": "0"}) as cluster:
+            at = cluster.bootstrap
+            said, _ = run("publish", "Hello, NebulaCore!", "--key", "key1", brokers=at)
+            self.assertRegex(said, r"^alerts partition \d offset 0\n$")
+            said, _ = run("publish", "--topic", "numbers", given="1\n2\n3\n", brokers=at)
+            self.assertEqual(len(said.splitlines()), 3)
+            said, _ = run("consume", "--end", brokers=at)
+            self.assertRegex(said, r"^\d\t0\tkey1\tHello, NebulaCore!\n$")
+            for idle, expected in (("60", 3), ("5", 0)):  # the group remembers
+                said, _ = run("consume", "-t", "numbers", "--group", "g", "-n", "3", "--idle", idle, brokers=at)
+                self.assertEqual(len(said.splitlines()), expected)
+            said, _ = run("leader", brokers=at)
+            self.assertEqual(len(said.splitlines()), 4)
+            self.bench(at)
+
+    def bench(self, at: str) -> None:
+        with tempfile.TemporaryDirectory() as folder:
+            file = os.path.join(folder, "publish.hgrm")
+            arguments = ("--records", "500", "--warm-up", "50", "--rate", "500", "--json", "--histogram", file)
+            figures = json.loads(run("bench_publish", *arguments, brokers=at)[0])
+            self.assertEqual(figures["records"], 500)
+            self.assertLessEqual(figures["p50_ms"], figures["p99.99_ms"])
+            self.assertIn("Percentile", Path(file).read_text())
+        said, _ = run("bench_publish", "--records", "2000", "--warm-up", "100", "--compression", "lz4", brokers=at)
+        self.assertIn("records_per_s", said)
+
+    def test_failover(self) -> None:
+        """If this failed, a kill -9 of the leader would lose or double an acknowledged record,
+        or the check be wrong."""
+        said, _ = run("failover_test", "--kills", "1")
+        self.assertIn("kill 1: n", said)
+        self.assertIn(" 0 violations", said)

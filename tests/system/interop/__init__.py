@@ -1,0 +1,1 @@
+"""Kafka's clients and tools against real nodes."""

@@ -1,0 +1,47 @@
+"""Publishing: what is taken, what is refused, and idempotent producers."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+
+from tests.system.interop.cases.base import Case, bad, batch, produce
+
+ACCEPTED: dict[str, str] = {
+    "codec": "mistakes",
+    "no records": "mistakes",
+}
+
+
+def cases() -> Iterator[Case]:
+    for version in (3, 7, 9, 11):
+        yield f"produce v{version}", 0, version, produce(batch(b"x"))
+    yield "crc", 0, 9, produce(bad(70, b"\xff", seal=False))
+    yield "magic", 0, 9, produce(bad(16, b"\x01"))
+    yield "base offset", 0, 9, produce(bad(0, struct.pack(">q", 5)))
+    yield "control", 0, 9, produce(bad(21, struct.pack(">h", 0x20)))
+    yield "count", 0, 9, produce(bad(57, struct.pack(">i", 3)))
+    yield "codec", 0, 9, produce(bad(21, struct.pack(">h", 7)))
+    yield "two batches", 0, 9, produce(batch(b"x") + batch(b"x"))
+    yield "no records", 0, 9, produce(None)
+    yield "empty records", 0, 9, produce(b"")
+    yield "too large", 0, 9, produce(batch(b"x" * 1_100_000))
+    yield "unknown partition", 0, 9, produce(batch(b"x"), partition=7)
+    yield "unknown topic", 0, 9, produce(batch(b"x"), name="nobody9")
+    yield "illegal topic", 0, 9, produce(batch(b"x"), name="a/b")
+    yield "acks 2", 0, 9, produce(batch(b"x"), acks=2)
+    for known, epoch in ((-1, -1), (0, 0), (5, 3), (5, -1), (-1, 0), (5, 32767)):
+        body = {"transactional_id": None, "transaction_timeout_ms": 1000, "producer_id": known, "producer_epoch": epoch}
+        yield f"init producer id {known} {epoch}", 22, 4, body
+    for name, sequence, epoch in (
+        ("first", 0, 0),
+        ("second", 1, 0),
+        ("duplicate", 1, 0),
+        ("older duplicate", 0, 0),
+        ("gap", 5, 0),
+        ("new epoch not at 0", 3, 1),
+        ("new epoch", 0, 1),
+        ("old epoch", 2, 0),
+    ):
+        records = batch(b"x", producer_id=77, producer_epoch=epoch, base_sequence=sequence)
+        yield f"sequence: {name}", 0, 9, produce(records)

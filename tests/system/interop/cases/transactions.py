@@ -1,0 +1,183 @@
+"""Producers with transactional ids, in both dialects:
+what ends a transaction, who is fenced, and what readers see meanwhile."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from nebula.records.batch import TRANSACTIONAL
+from tests.system.interop.cases.base import Answers, Body, Case, batch, offsets, produce, topic
+
+ACCEPTED: dict[str, str] = {}
+TOPIC, GROUP = "transacted", "transacted"
+PLACES = [{"name": TOPIC, "partitions": [0]}]
+
+
+def begun(name: str, **more: Any) -> Body:
+    body = {"transactional_id": name, "transaction_timeout_ms": 60_000, "producer_id": -1, "producer_epoch": -1}
+    return {**body, **more}
+
+
+def by(name: str, later: int = 0, prefix: str = "", **more: Any) -> Callable[[Answers], Body]:
+    """A request of the producer that took the id `name` over; `later`: by how much its epoch has changed since."""
+
+    def body(answers: Answers) -> Body:
+        known = answers[f"{name} begins"]
+        who = {
+            "transactional_id": name,
+            "producer_id": known["producer_id"],
+            "producer_epoch": known["producer_epoch"] + later,
+        }
+        return {prefix + key: value for key, value in {**who, **more}.items()}
+
+    return body
+
+
+def written(name: str, sequence: int, later: int = 0, attributes: int = TRANSACTIONAL) -> Callable[[Answers], Body]:
+    """A publish of that producer."""
+
+    def body(answers: Answers) -> Body:
+        who = by(name, later)(answers)
+        records = batch(
+            b"x",
+            producer_id=who["producer_id"],
+            producer_epoch=who["producer_epoch"],
+            base_sequence=sequence,
+            attributes=attributes,
+        )
+        return {**produce(records, TOPIC), "transactional_id": name if attributes else None}
+
+    return body
+
+
+def committed(name: str, **more: Any) -> Callable[[Answers], Body]:
+    part = {"partition_index": 0, "committed_offset": 3, "committed_leader_epoch": -1, "committed_metadata": ""}
+    topics = [{"name": TOPIC, "partitions": [part]}]
+    return by(name, group_id=GROUP, generation_id=-1, member_id="", group_instance_id=None, topics=topics, **more)
+
+
+def read() -> Iterator[tuple[int, int, Body]]:
+    """What readers of committed records and of stable offsets are told."""
+    yield 2, 5, {**offsets(-1, TOPIC), "isolation_level": 1}
+    for stable in (True, False):
+        topics = [{"name": TOPIC, "partition_indexes": [0]}]
+        yield 9, 7, {"group_id": GROUP, "topics": topics, "require_stable": stable}
+
+
+def cases() -> Iterator[Case]:
+    yield "a topic for transactions", 19, 5, topic(TOPIC)
+    yield from _refusals()
+    yield from _older()
+    yield from _newer()
+    yield from _by_topic_id()
+
+
+def _refusals() -> Iterator[Case]:
+    for version in (3, 5):
+        yield f"an empty transactional id v{version}", 22, version, begun("")
+        yield f"a long timeout v{version}", 22, version, begun("refused", transaction_timeout_ms=900_001)
+        yield f"no timeout v{version}", 22, version, begun("refused", transaction_timeout_ms=0)
+    who = {"transactional_id": "nobody", "producer_id": 5, "producer_epoch": 0}
+    for version in (1, 3, 5):
+        yield f"end of an unknown id v{version}", 26, version, {**who, "committed": True}
+    yield "partitions of an unknown id", 24, 3, {f"v3_and_below_{k}": v for k, v in {**who, "topics": PLACES}.items()}
+    yield "offsets of an unknown id", 25, 3, {**who, "group_id": GROUP}
+    yield "describe an unknown id", 65, 0, {"transactional_ids": ["nobody"]}
+
+
+def _older() -> Iterator[Case]:
+    """As librdkafka speaks."""
+    me = "older"
+    yield f"{me} begins", 22, 4, begun(me)
+    yield "commit nothing", 26, 3, by(me, committed=True)
+    yield "abort nothing", 26, 3, by(me, committed=False)
+    for version in (9, 11):
+        yield f"a partition that was not added v{version}", 0, version, written(me, 0)
+    strange = [*PLACES, {"name": "never-made", "partitions": [0]}]
+    yield "add an unknown topic", 24, 3, by(me, prefix="v3_and_below_", topics=strange)
+    for version in (0, 3):
+        yield f"add v{version}", 24, version, by(me, prefix="v3_and_below_", topics=PLACES)
+        yield f"add with an old epoch v{version}", 24, version, by(me, -1, "v3_and_below_", topics=PLACES)
+    yield "publish in it", 0, 11, written(me, 0)
+    yield "publish in it again", 0, 11, written(me, 0)
+    yield "publish outside of it", 0, 11, written(me, 1, attributes=0)
+    yield "add offsets", 25, 3, by(me, group_id=GROUP)
+    yield "commit offsets in it", 28, 3, committed(me)
+    for number, (api, version, body) in enumerate(read()):
+        yield f"while it is open {number}", api, version, body
+    yield "commit", 26, 3, by(me, committed=True)
+    yield "commit again", 26, 3, by(me, committed=True)
+    yield "abort what is committed", 26, 3, by(me, committed=False)
+    for number, (api, version, body) in enumerate(read()):
+        yield f"when it is committed {number}", api, version, body
+    yield "open another", 24, 3, by(me, prefix="v3_and_below_", topics=PLACES)
+    yield "take the id over", 22, 4, begun(me)
+    for version in (1, 3):
+        yield f"end after that v{version}", 26, version, by(me, committed=True)
+    yield "publish after that", 0, 11, written(me, 1)
+    for version in (3, 4):
+        yield f"go on after that v{version}", 22, version, lambda answers: begun(**_named(by(me)(answers)))
+
+
+def _named(who: Body) -> Body:
+    return {"name": who["transactional_id"], "producer_id": who["producer_id"], "producer_epoch": who["producer_epoch"]}
+
+
+def _newer() -> Iterator[Case]:
+    """As Java speaks where `transaction.version` is 2."""
+    me = "newer"
+    yield f"{me} begins", 22, 5, begun(me)
+    yield "v5: commit nothing", 26, 5, by(me, committed=True)
+    yield "v5: abort nothing", 26, 5, by(me, committed=False)
+    yield "v5: publish", 0, 12, written(me, 0, 1)
+    yield "v5: commit offsets", 28, 5, committed(me, later=1)
+    yield "v5: commit", 26, 5, by(me, 1, committed=True)
+    yield "v5: commit again", 26, 5, by(me, 1, committed=True)
+    yield "v5: abort what is committed", 26, 5, by(me, 1, committed=False)
+    yield "v5: two epochs ago", 26, 5, by(me, 0, committed=True)
+    yield "v5: publish with the old epoch", 0, 12, written(me, 1, 1)
+    yield "v5: publish not from 0", 0, 12, written(me, 1, 2)
+    yield "v5: publish from 0", 0, 12, written(me, 0, 2)
+    yield "v5: abort", 26, 5, by(me, 2, committed=False)
+    yield "v5: go on after an error", 22, 5, lambda answers: begun(**_named(by(me, 3)(answers)))
+    yield "v5: go on again", 22, 5, lambda answers: begun(**_named(by(me, 3)(answers)))
+
+
+def _by_topic_id() -> Iterator[Case]:
+    """TxnOffsetCommit 6 (KIP-1319), and version 5 for the error codes that differ."""
+    me, group = "by id", "transacted by id"
+    part = {"partition_index": 0, "committed_offset": 4, "committed_leader_epoch": -1, "committed_metadata": ""}
+
+    def commit(member: str = "", later: int = 0, *, known: bool = True, **more: Any) -> Callable[[Answers], Body]:
+        def body(answers: Answers) -> Body:
+            topic_id = answers["v6: the topic's id"]["topics"][0]["topic_id"]
+            topics = [{"name": "never-made", "topic_id": b"\1" * 16, "partitions": [part]}]
+            if known:
+                topics.append(
+                    {"name": TOPIC, "topic_id": topic_id, "partitions": [part, {**part, "partition_index": 9}]}
+                )
+            epoch = answers["v6: a member joins"]["member_epoch"] + later if member else -1
+            who = {"group_id": group, "generation_id": epoch, "member_id": member, "group_instance_id": None}
+            return by(me, **{**who, **more}, topics=topics)(answers)
+
+        return body
+
+    joining = {
+        "group_id": group, "member_id": "m", "member_epoch": 0, "instance_id": None, "rack_id": None,
+        "rebalance_timeout_ms": 60_000,
+        "subscribed_topic_names": ["never-made"], "subscribed_topic_regex": None, "server_assignor": None,
+        "topic_partitions": [],
+    }  # fmt: skip
+    yield "v6: the topic's id", 3, 12, {"topics": [{"name": TOPIC}], "allow_auto_topic_creation": False}
+    yield "v6: a member joins", 68, 1, joining
+    yield f"{me} begins", 22, 5, begun(me)
+    yield "v6: only an unknown id", 28, 6, commit(known=False)
+    for version in (5, 6):
+        yield f"v{version}: offsets without a member", 28, version, commit()
+        yield f"v{version}: offsets of a member", 28, version, commit("m")
+        yield f"v{version}: offsets with a later member epoch", 28, version, commit("m", 1)
+        yield f"v{version}: offsets with an earlier member epoch", 28, version, commit("m", -1)
+        yield f"v{version}: offsets of an unknown member", 28, version, commit("x")
+        yield f"v{version}: offsets of an unknown group", 28, version, commit("m", group_id="never joined")
+    yield "v6: commit", 26, 5, by(me, committed=True)

@@ -1,0 +1,216 @@
+"""Rights, as clients and administrators' tools meet them, on one node that wants logins."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+from confluent_kafka import Consumer, KafkaError, Producer
+from confluent_kafka.admin import (
+    AclBinding,
+    AclBindingFilter,
+    AclOperation,
+    AclPermissionType,
+    AdminClient,
+    NewTopic,
+    ResourcePatternType,
+    ResourceType,
+    ScramCredentialInfo,
+    ScramMechanism,
+    UserScramCredentialUpsertion,
+)
+from kafka.admin import (
+    ACL,
+    ACLFilter,
+    ACLOperation,
+    ACLPermissionType,
+    ACLResourcePatternType,
+    KafkaAdminClient,
+    ResourcePattern,
+    ResourcePatternFilter,
+)
+from kafka.admin import ResourceType as KafkaResourceType
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.testing.processes import eventually
+from tests.cli.running import nebula
+from tests.support import ROOT
+from tests.support.shared_clusters import fresh
+from tests.system.interop.test_python_logins import PASSWORD, the_node
+
+PAGE = ROOT / "docs/permissions.md"
+
+
+def config(user: str = "admin", **more: Any) -> dict[str, Any]:
+    return {
+        "bootstrap.servers": the_node().bootstrap,
+        "security.protocol": "SASL_PLAINTEXT",
+        "sasl.mechanism": "SCRAM-SHA-256",
+        "sasl.username": user,
+        "sasl.password": PASSWORD,
+        "log_level": 0,
+        **more,
+    }
+
+
+def done(futures: dict[Any, Any]) -> list[Any]:
+    return [future.result(20) for future in futures.values()]
+
+
+def credential(user: str) -> UserScramCredentialUpsertion:
+    """What makes a user."""
+    info = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_256, 4096)
+    return UserScramCredentialUpsertion(user, info, PASSWORD.encode())
+
+
+class ConfluentTests(SynchronousTestCase):
+    """librdkafka."""
+
+    def test_alice_reads_and_writes_what_she_may(self) -> None:
+        """Broken: somebody who was given the rights to a topic cannot use it, or can use others."""
+        admin, name = AdminClient(config()), fresh("orders")
+        done(admin.alter_user_scram_credentials([credential("alice")]))
+        done(admin.create_topics([NewTopic(name, 1, 1), NewTopic(f"{name}-secret", 1, 1)]))
+        said: list[KafkaError | None] = []
+
+        def publish(topic: str) -> KafkaError | None:
+            producer = Producer(config("alice"))  # one that was refused does not ask again for a while
+            producer.produce(topic, b"x", on_delivery=lambda error, _message: said.append(error))
+            producer.flush(20)
+            return said.pop()
+
+        refused = publish(name)
+        assert refused is not None
+        self.assertEqual(refused.code(), KafkaError.TOPIC_AUTHORIZATION_FAILED)
+        rules = [
+            AclBinding(kind, thing, ResourcePatternType.LITERAL, "User:alice", "*", operation, AclPermissionType.ALLOW)
+            for kind, thing, operation in (
+                (ResourceType.TOPIC, name, AclOperation.WRITE),
+                (ResourceType.TOPIC, name, AclOperation.READ),
+                (ResourceType.GROUP, name, AclOperation.READ),
+            )
+        ]
+        done(admin.create_acls(rules))
+        self.assertEqual(publish(name), None)
+        consumer = Consumer(config("alice", **{"group.id": name, "auto.offset.reset": "earliest"}))
+        self.addCleanup(consumer.close)
+        consumer.subscribe([name])
+        message = eventually("a record", lambda: consumer.poll(1))
+        self.assertEqual(message.value(), b"x")
+        self.assertEqual(set(AdminClient(config("alice")).list_topics(timeout=10).topics), {name})
+        anywhere: Any = None
+        mine = AclBindingFilter(
+            ResourceType.ANY,
+            anywhere,
+            ResourcePatternType.ANY,
+            "User:alice",
+            anywhere,
+            AclOperation.ANY,
+            AclPermissionType.ANY,
+        )
+        self.assertEqual(set(admin.describe_acls(mine).result(20)), set(rules))
+        (removed,) = done(admin.delete_acls([mine]))
+        self.assertEqual(set(removed), set(rules))
+
+
+class KafkaPythonTests(SynchronousTestCase):
+    """kafka-python's administrator."""
+
+    def test_acls(self) -> None:
+        """Broken: scripts that use kafka-python cannot manage ACLs."""
+        client = KafkaAdminClient(
+            bootstrap_servers=the_node().bootstrap,
+            security_protocol="SASL_PLAINTEXT",
+            sasl_mechanism="SCRAM-SHA-256",
+            sasl_plain_username="admin",
+            sasl_plain_password=PASSWORD,
+        )
+        self.addCleanup(client.close)
+        name = fresh("bills")
+        pattern = ResourcePattern(KafkaResourceType.TOPIC, name, ACLResourcePatternType.PREFIXED)
+        rule = ACL("User:bob", "*", ACLOperation.READ, ACLPermissionType.ALLOW, pattern)
+        client.create_acls([rule])
+        anywhere = ResourcePatternFilter(KafkaResourceType.TOPIC, f"{name}-2026", ACLResourcePatternType.MATCH)
+        wanted = ACLFilter("User:bob", None, ACLOperation.ANY, ACLPermissionType.ANY, anywhere)
+        self.assertEqual(client.describe_acls(wanted)[0], [rule])
+        client.delete_acls([wanted])
+        self.assertEqual(client.describe_acls(wanted)[0], [])
+
+
+class ManualTests(SynchronousTestCase):
+    """The page about permissions, typed as it stands."""
+
+    def setUp(self) -> None:
+        password = Path(self.mktemp())
+        password.write_text(PASSWORD)
+        login = {"NEBULA_BROKERS": the_node().bootstrap, "NEBULA_USER": "admin", "NEBULA_PASSWORD_FILE": str(password)}
+        environ = mock.patch.dict("os.environ", login)
+        environ.start()
+        self.addCleanup(environ.stop)
+
+    def test_the_usual_cases(self) -> None:
+        """Broken: somebody who gives rights as the manual says gives too few, or too many."""
+        lines = [line for line in PAGE.read_text().splitlines() if line.startswith("nebula acl ")]
+        for line in lines:
+            ran = nebula(*shlex.split(line)[1:])
+            self.assertEqual(ran.code, 0, (line, ran))
+        for asked, answer in (
+            ("shop write topic shop.orders", "by the ACL: shop may perform any operation on topic shop.…\n"),
+            ("shop read group shop.billing", "yes"),
+            ("shop read topic orders", "no ACL allows it"),
+            ("report read topic orders", "yes"),
+            ("report write topic orders", "no: report may not write topic orders\n"),
+            ("sensor write topic measurements", "yes"),
+            ("sensor read topic measurements", "no"),
+            ("root alter cluster", "yes"),
+            ("admin alter cluster", "admin is a super user"),
+            ("connect write topic connect-offsets", "yes"),
+            ("bob read topic news", "by the ACL: everybody may read topic news\n"),
+            ("mallory read topic news", "by the ACL: mallory may do nothing with topic news\n"),
+            ("alice read topic orders", "no"),
+        ):
+            ran = nebula("acl", "check", *asked.split())
+            self.assertIn(answer, ran.out, asked)
+            self.assertEqual(ran.code, 0 if ran.out.startswith("yes") else 10, asked)
+        self.assertGreater(len(lines), 15)
+
+    def test_one_of_two_that_are_alike(self) -> None:
+        """Broken: somebody who takes back a rule that denies takes away the one that allows, too."""
+        add, name = ["acl", "add", "user:dora", "read", "topic"], fresh("twins")
+        for more in ([], ["--deny"], ["--prefix"]):
+            self.assertEqual(nebula(*add, name, *more).code, 0)
+        line = ["acl", "remove", "dora", "read", "topic", name]
+        self.assertEqual(nebula(*line, "--deny").code, 2)
+        self.assertIn("removed 1 ACL", nebula(*line, "--exact", "--deny", "--yes").err)
+        self.assertIn("yes", nebula("acl", "check", "dora", "read", "topic", name).out)
+        self.assertIn("removed 2 ACLs", nebula(*line, "--yes").err)
+
+    def test_what_cannot_be(self) -> None:
+        """Broken: a slip of the keyboard is a traceback, or a rule that nobody meant."""
+        for line, said in (
+            ("add alice reed topic orders", "Choose from all, read"),
+            ("add alice read orders", "for example: topic orders"),
+            ("add alice read topic", "The topic name is missing"),
+            ("add alice read topic orders --host db.example", "IP address"),
+        ):
+            ran = nebula("acl", *line.split())
+            self.assertIn(said, ran.err, line)
+            self.assertNotEqual(ran.code, 0)
+
+    def test_a_program_without_rights(self) -> None:
+        """Broken: somebody who lacks a right does not hear which one, and whom to ask for what."""
+        name = fresh("bills")
+        nebula("topic", "create", name)
+        admin = AdminClient(config())
+        done(admin.alter_user_scram_credentials([credential("carol")]))
+        with mock.patch.dict("os.environ", {"NEBULA_USER": "carol"}):
+            for command, deed in (("produce", "write"), ("consume", "read")):
+                ran = nebula("topic", command, name, *(["-e"] if command == "consume" else []), text="x\n")
+                hint = (
+                    f"carol is not authorized to {deed} topic {name}. To allow it, run: "
+                    f"nebula acl add carol {deed} topic {name}"
+                )
+                self.assertIn(hint, ran.err)
+                self.assertEqual(nebula("acl", "add", "carol", deed, "topic", name).code, 1)

@@ -1,0 +1,169 @@
+"""What a member does between rebalances, with librdkafka and kafka-python:
+pause, seek, commit, look up times, count its lag."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+from kafka import KafkaConsumer
+from kafka import TopicPartition as Place
+from kafka.structs import OffsetAndMetadata
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.testing.processes import eventually
+from tests.support.shared_clusters import fresh, hear_of_partitions, shared
+
+
+class Base(SynchronousTestCase):
+    """A topic of one partition with ten records, each a second apart."""
+
+    def setUp(self) -> None:
+        self.cluster = shared(__name__, settings={"GROUP_INITIAL_DELAY": "0"})
+        self.topic, self.group = fresh("t"), fresh("g")
+        admin = AdminClient({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0})
+        admin.create_topics([NewTopic(self.topic, 1, 3)])[self.topic].result(20)
+        self.then = int(time.time() * 1000) - 100_000
+        producer = Producer({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0})
+        for number in range(10):
+            producer.produce(self.topic, b"%d" % number, partition=0, timestamp=self.then + number * 1000)
+        self.assertEqual(producer.flush(20), 0)
+
+
+class ConfluentTests(Base):
+    """librdkafka."""
+
+    def consumer(self, **more: Any) -> Consumer:
+        consumer = Consumer(
+            {
+                "bootstrap.servers": self.cluster.bootstrap,
+                "group.id": self.group,
+                "auto.offset.reset": "earliest",
+                "enable.auto.commit": False,
+                "session.timeout.ms": 6000,
+                "log_level": 0,
+                **more,
+            }
+        )
+        self.addCleanup(consumer.close)
+        consumer.subscribe([self.topic])
+        return consumer
+
+    def take(self, consumer: Consumer, number: int) -> list[bytes]:
+        found: list[bytes] = []
+
+        def enough() -> bool:
+            found.extend(m.value() or b"" for m in consumer.consume(number - len(found), 0.1) if m.error() is None)
+            return len(found) >= number
+
+        eventually(f"{number} records", enough)
+        return found
+
+    def test_pause_and_resume(self) -> None:
+        """Broken: a paused member loses its partition, or its place in it."""
+        consumer, place = self.consumer(), [TopicPartition(self.topic, 0)]
+        self.assertEqual(self.take(consumer, 3), [b"0", b"1", b"2"])
+        consumer.pause(place)
+        self.assertEqual(consumer.consume(1, 0.5), [])
+        consumer.resume(place)
+        self.assertEqual(self.take(consumer, 2), [b"3", b"4"])
+
+    def test_seek(self) -> None:
+        """Broken: a member cannot read again what it has read."""
+        consumer = self.consumer()
+        self.take(consumer, 10)
+        consumer.seek(TopicPartition(self.topic, 0, 7))
+        self.assertEqual(self.take(consumer, 3), [b"7", b"8", b"9"])
+
+    def test_commit_without_waiting(self) -> None:
+        """Broken: asynchronous commits are lost, or their callback never comes."""
+        told: list[Any] = []
+        consumer = self.consumer(on_commit=lambda error, places: told.append((error, places[0].offset)))
+        self.take(consumer, 4)
+        # Named, for librdkafka looks only later how far it is, and what serves the callback reads on meanwhile.
+        consumer.commit(offsets=[TopicPartition(self.topic, 0, 4)], asynchronous=True)
+        eventually("the commit's callback", lambda: (consumer.consume(1, 0.05), told)[1])
+        self.assertEqual(told, [(None, 4)])
+        self.assertEqual(consumer.committed([TopicPartition(self.topic, 0)], timeout=10)[0].offset, 4)
+
+    def test_offsets_for_times(self) -> None:
+        """Broken: "from yesterday on" begins somewhere else."""
+        consumer = self.consumer()
+        for at, offset in ((self.then, 0), (self.then + 4500, 5), (self.then + 9000, 9), (self.then + 9001, -1)):
+            found = consumer.offsets_for_times([TopicPartition(self.topic, 0, at)], timeout=10)
+            self.assertEqual((found[0].offset, found[0].error), (offset, None), at)
+
+    def test_lag(self) -> None:
+        """Broken: monitoring shows a lag that is none."""
+        consumer = self.consumer()
+        self.take(consumer, 4)
+        consumer.commit(asynchronous=False)
+        low, high = consumer.get_watermark_offsets(TopicPartition(self.topic, 0), timeout=10)
+        committed = consumer.committed([TopicPartition(self.topic, 0)], timeout=10)[0].offset
+        self.assertEqual((low, high, high - committed), (0, 10, 6))
+
+
+class KafkaPythonTests(Base):
+    """kafka-python."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.place = Place(self.topic, 0)
+        self.consumer = KafkaConsumer(
+            self.topic,
+            bootstrap_servers=self.cluster.bootstrap.split(","),
+            group_id=self.group,
+            auto_offset_reset="earliest",
+            enable_auto_commit=False,
+            session_timeout_ms=6000,
+            max_poll_records=2,
+        )
+        self.addCleanup(self.consumer.close)
+        hear_of_partitions(self.consumer, self.topic)
+
+    def take(self, number: int) -> list[bytes]:
+        found: list[bytes] = []
+
+        def enough() -> bool:
+            found.extend(m.value for rows in self.consumer.poll(200).values() for m in rows)
+            return len(found) >= number
+
+        eventually(f"{number} records", enough)
+        return found
+
+    def test_pause_seek_and_resume(self) -> None:
+        """Broken: as with librdkafka.
+
+        With a second partition that has nothing to read, the client itself may forget to go on (3.0.12;
+        see docs/clients.md).
+        """
+        self.assertEqual(self.take(4), [b"0", b"1", b"2", b"3"])
+        self.consumer.pause(self.place)
+        self.assertEqual(self.consumer.poll(300), {})
+        self.consumer.seek(self.place, 8)
+        self.consumer.resume(self.place)
+        self.assertEqual(self.take(2), [b"8", b"9"])
+
+    def test_commits(self) -> None:
+        """Broken: as with librdkafka."""
+        self.take(4)
+        told: list[Any] = []
+        self.consumer.commit_async(callback=lambda offsets, outcome: told.append((offsets[self.place].offset, outcome)))
+        eventually("the commit's callback", lambda: (self.consumer.poll(50), told)[1])
+        self.assertGreaterEqual(told[0][0], 4)
+        self.assertNotIsInstance(told[0][1], Exception)
+        self.consumer.commit({self.place: OffsetAndMetadata(5, "note", -1)})
+        self.assertEqual(self.consumer.committed(self.place, metadata=True).metadata, "note")
+
+    def test_times_and_lag(self) -> None:
+        """Broken: as with librdkafka."""
+        found = self.consumer.offsets_for_times({self.place: self.then + 4500})
+        self.assertEqual((found[self.place].offset, found[self.place].timestamp), (5, self.then + 5000))
+        self.take(4)
+        ends = self.consumer.end_offsets([self.place])[self.place]
+        self.assertEqual((ends, self.consumer.beginning_offsets([self.place])[self.place]), (10, 0))
+
+
+del Base

@@ -1,0 +1,52 @@
+"""The same stories of consumer groups, told to Nebula and to Apache Kafka:
+the answers are the same, but for what is listed."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.ports import HostPort
+from nebula.testing.processes import ProcessCluster
+from nebula.testing.wireclient import WireClient
+from tests.system.interop.cases.base import topic
+from tests.system.interop.group_stories import OTHER, STORIES, TOPIC, Teller
+from tests.system.interop.kafka_broker import broker
+
+ACCEPTED: dict[str, str] = {}
+"""Story and request → why Nebula answers something else. `docs/groups.md` names those of groups."""
+
+
+class StoryTests(SynchronousTestCase):
+    """One broker of each kind."""
+
+    def setUp(self) -> None:
+        self.judge = broker()
+        self.nebula = ProcessCluster(1, settings={"GROUP_INITIAL_DELAY": "0", "OFFSETS_PARTITIONS": "4"})
+        self.addCleanup(self.nebula.close)
+        self.nebula.start()
+        for address in (self.judge.address, self.nebula.client_address("n1")):
+            with WireClient(address, 10) as client:
+                for name in (TOPIC, OTHER):
+                    client.call(19, 5, topic(name, num_partitions=3))
+
+    def told(self, address: HostPort, name: str) -> list[tuple[str, Any]]:
+        with WireClient(address, 10) as client:
+            client.call(10, 3, {"key": name, "key_type": 0})
+        teller = Teller(address, name)
+        self.addCleanup(teller.close)
+        STORIES[name](teller)
+        return teller.told
+
+    def test_same_stories(self) -> None:
+        """Broken: a client that works with Kafka meets something else here, in the middle of its life."""
+        found = {}
+        for name in STORIES:
+            kafka, ours = self.told(self.judge.address, name), self.told(self.nebula.client_address("n1"), name)
+            for (what, right), (_, answer) in zip(kafka, ours, strict=True):
+                if right != answer:
+                    found[f"{name}: {what}"] = f"\n  Kafka:  {right}\n  Nebula: {answer}"
+        unexpected = "".join(f"\n{name}{text}" for name, text in found.items() if name not in ACCEPTED)
+        self.assertFalse(unexpected, unexpected)
+        self.assertEqual(set(ACCEPTED) - set(found), set(), "these are the same by now: take them off the list")

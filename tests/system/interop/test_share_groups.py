@@ -1,0 +1,209 @@
+"""Share groups with Kafka's own consumers: a queue whose workers, and one of whose nodes, die."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import tempfile
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import IO, Any, Self
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.testing.processes import ProcessCluster, eventually
+from nebula.testing.wireclient import WireClient
+from nebula.wire import errors
+from tests.client.test_nebula_client import client
+from tests.system.interop.cases.base import topic
+from tests.system.interop.cases.share_groups import WHOLE, session, twenty
+from tests.system.interop.java_tools import POMS, QUICK, classpath, jars
+from tests.system.interop.kafka_broker import KafkaBroker
+from tests.system.interop.test_differential import DIFFERS, plain
+
+PARTITIONS = 4
+
+
+class Workers:
+    """Members of a share group, all in one JVM. They accept every record."""
+
+    def __init__(self, cluster: ProcessCluster, count: int, *settings: str) -> None:
+        program = ["java", *QUICK, "-cp", classpath(Path(jars())), str(POMS / "Share.java")]
+        argv = [*program, cluster.bootstrap, "g", "work", str(count), *settings]
+        self._output: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
+        self._process = subprocess.Popen(argv, stdout=self._output, stderr=subprocess.STDOUT, start_new_session=True)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_failure: object) -> None:
+        self.kill()
+        self._output.close()
+
+    def kill(self) -> None:
+        self._process.kill()
+        self._process.wait()
+
+    @property
+    def said(self) -> str:
+        """All they have said so far."""
+        file = self._output.fileno()  # the workers write on where the file stands, so it is not moved
+        return os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
+
+    @property
+    def taken(self) -> list[str]:
+        """The values of the records that they have got, in order."""
+        return re.findall(r"^took (\S+)$", self.said, re.MULTILINE)
+
+    @property
+    def handled(self) -> list[str]:
+        """The values of the records that they have accepted, in order."""
+        return re.findall(r"^record (\S+) ", self.said, re.MULTILINE)
+
+
+def from_start(cluster: ProcessCluster) -> None:
+    """Let the group begin with what is there already."""
+    edit = {"name": "share.auto.offset.reset", "config_operation": 0, "value": "earliest"}
+    resource = {"resource_type": 32, "resource_name": "g", "configs": [edit]}
+    with cluster.any_client() as wire:
+        answer = wire.call(44, 1, {"resources": [resource], "validate_only": False})
+    assert not answer["responses"][0]["error_code"], answer
+
+
+def lags(cluster: ProcessCluster) -> list[int]:
+    """How many records of each partition are not settled."""
+    with cluster.any_client() as wire:
+        group = {"group_id": "g", "topics": [{"topic_name": "work", "partitions": [*range(PARTITIONS)]}]}
+        found: Any = wire.call(10, 4, {"key_type": 0, "coordinator_keys": ["g"]})["coordinators"][0]
+    if found["error_code"]:
+        return []
+    name = cluster.node_of(found["node_id"])
+    with cluster.client(name) as wire:
+        (row,) = wire.call(90, 1, {"groups": [group]})["groups"]
+    assert row["error_code"] in (0, errors.NOT_COORDINATOR, errors.COORDINATOR_LOAD_IN_PROGRESS), row
+    return [part["lag"] for topic in row["topics"] for part in topic["partitions"]]
+
+
+class QueueTests(SynchronousTestCase):
+    """Apache Kafka's KafkaShareConsumer on three nodes."""
+
+    def test_workers_die(self) -> None:
+        """Broken: records are lost, or held for ever, when half of 20 workers are killed in the middle of their
+        work, and a node."""
+        with ProcessCluster(3) as cluster, client(cluster) as nebula:
+            nebula.create_topic("work", partitions=PARTITIONS)
+            from_start(cluster)
+            wanted: list[str] = []
+
+            def publish(count: int) -> None:
+                new = [str(number) for number in range(len(wanted), len(wanted) + count)]
+                nebula.publish_many("work", [(None, value) for value in new])
+                wanted.extend(new)
+
+            ten = (cluster, 10, "max.poll.records=10")
+            with Workers(*ten, "work.ms=600000") as first, Workers(*ten) as second:
+
+                def busy() -> bool:
+                    publish(20)
+                    return bool(first.taken and second.handled)
+
+                eventually("both halves of the workers have got records", busy, 240)
+                first.kill()
+                self.assertEqual(first.handled, [], "they die before they are done")
+                cluster.kill(cluster.leader_of("work", 0))
+                publish(500)
+                missing = {*wanted}
+
+                def done() -> bool:
+                    missing.difference_update(second.handled)
+                    return not missing
+
+                eventually("the others handle each record", done, 240)
+                eventually("each record is settled", lambda: lags(cluster) == [0] * PARTITIONS, 240)
+                self.assertNotRegex(second.said, "(?m)^ended ")
+
+
+class OwnClientTests(SynchronousTestCase):
+    """Nebula's client on three nodes."""
+
+    def test_workers_share_one_batch(self) -> None:
+        """If this failed, one worker would do thirty jobs while two stand idle."""
+        with ProcessCluster(3) as cluster, client(cluster) as nebula, ThreadPoolExecutor(3) as pool:
+            nebula.create_topic("work", partitions=3)
+            workers = [nebula.consume("work", group="g", protocol="share") for _ in range(3)]
+            together, done = threading.Barrier(3), list[str]()
+
+            def work(jobs: Any) -> None:
+                for number, job in enumerate(jobs):
+                    if not number:
+                        together.wait(120)  # until each has a job
+                    done.append(job.text())
+
+            running = [pool.submit(work, jobs) for jobs in workers]
+            try:
+                nebula.publish_many("work", [("key", str(number)) for number in range(30)])
+                eventually("all jobs are done", lambda: len(done) >= 30, 120)
+            finally:
+                for jobs in workers:
+                    jobs.close()
+            self.assertEqual(([each.result() for each in running], sorted(map(int, done))), ([None] * 3, [*range(30)]))
+
+    def test_a_delay_outlives_worker_and_leader(self) -> None:
+        """If this failed, a job that was given back for later would come at once after a fail-over, or never.
+        Java's worker gets it."""
+        with ProcessCluster(3) as cluster, client(cluster) as nebula:
+            nebula.create_topic("work", partitions=1)
+            nebula.publish("work", None, "later")
+            with nebula.consume("work", group="g", protocol="share", timeout=120) as jobs:
+                job, due = next(jobs), time.monotonic() + 12
+                jobs.release(job, delay=12)
+            cluster.kill(cluster.leader_of("work", 0))
+            nebula.publish("work", None, "now")
+            with Workers(cluster, 1) as java:
+                eventually("the job comes again", lambda: "later" in java.taken, 240)
+                self.assertGreater(time.monotonic(), due)
+                self.assertEqual(sorted(java.taken), ["later", "now"])
+
+
+class AnswersTests(SynchronousTestCase):
+    """The same requests to Nebula and to Apache Kafka, all on one connection."""
+
+    def test_same_answers(self) -> None:
+        """Broken: members meet something else here than with Kafka."""
+        judge = KafkaBroker()
+        self.addCleanup(judge.close)
+        with ProcessCluster(1, settings={"OFFSETS_PARTITIONS": "4"}) as cluster:
+            theirs, ours = self._answers(judge.address), self._answers(cluster.client_address("n1"))
+        wrong = [
+            f"\n{name}\n  Kafka:  {theirs[name]}\n  Nebula: {ours[name]}"
+            for name in theirs
+            if theirs[name] != ours[name]
+        ]
+        self.assertEqual(wrong, [], "".join(wrong))
+
+    def _answers(self, address: tuple[str, int]) -> dict[str, Any]:
+        with WireClient(address, 30) as wire:
+            topic_id = wire.call(19, 7, topic("queued"))["topics"][0]["topic_id"]
+            configs = [{"name": "share.auto.offset.reset", "config_operation": 0, "value": "earliest"}]
+            resource = {"resource_type": 32, "resource_name": "queue", "configs": configs}
+            wire.call(44, 1, {"resources": [resource], "validate_only": False})
+            eventually("it takes records", lambda: not _code(wire.call(0, 9, twenty("queued"))), 240)
+            beat = {**WHOLE, "subscribed_topic_names": ["queued"]}
+
+            def reads() -> Any:
+                wire.call(10, 3, {"key": "queue", "key_type": 0})
+                told = wire.call(76, 1, beat)
+                return told["assignment"] and told["assignment"]["topic_partitions"]
+
+            eventually("the member hears where to read", reads, 240)
+            left_out = {*DIFFERS, "node_endpoints"}
+            return {
+                name: plain(wire.call(api, version, body), left_out) for name, api, version, body in session(topic_id)
+            }
+
+
+def _code(answer: Any) -> int:
+    return answer["responses"][0]["partition_responses"][0]["error_code"]

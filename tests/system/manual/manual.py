@@ -1,0 +1,267 @@
+"""What the manual says to type, typed: the blocks of its pages, and a terminal that plays them.
+
+A block's language says what is done with it:
+
+- ``console``: each line after ``$ `` is a command.
+  What stands below it must be what it prints, but for numbers, blanks and ``...``, which stands for anything.
+- ``sh``: pasted as a whole. `nebula dev` and `twistd -n nebula` each have a terminal of their own, and run on.
+- ``python``: a program, or a test case for trial. ``toml``: a configuration for a node.
+- ``text``: a picture; nothing to type.
+  What is only indented is ``sh`` if it begins with one of our programs, else ``text``.
+- anything else, and what begins with a tool of another language: not played here.
+
+A benchmark is not run, but its flags are looked up in its help.
+Of storms only the help is asked for, and `make` is not run.
+
+So that pages can be played beside other nodes, their ports (5001 to 8009) are moved to free ones, which `nebula dev`
+and `nebula demo` are told; pip finds the packages of this Python instead of an index. The line that runs the quick
+suite is typed by CI itself (`.ci/run`), and an installation that an earlier page has shown is there already. The rest
+is typed as it stands.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import sysconfig
+import textwrap
+from pathlib import Path
+from typing import NamedTuple
+
+from nebula.testing.processes import START_S, eventually, free_base
+from nebula.testing.wireclient import WireClient
+from tests.cli.running import SCRIPT, hear_interrupts
+from tests.support import ROOT
+
+PLAYED = {"console", "sh", "python", "toml"}
+CODE = re.compile(r"^```(?P<kind>[^\n]*)\n(?P<text>.*?)^```$|(?<=\n\n)(?P<indented>(?: {4}[^\n]*\n)+)", re.M | re.S)
+OURS = re.compile(r"python3? |nebula |twistd |trial ")
+FOREIGN = re.compile(r"(npm|node|go|mvn|cargo|apt-get|docker|kubectl) ")
+UNWELL = re.compile(r"nebula: |BAD |.* DAMAGED |.*One more failure|.* cannot elect a leader|The disk of ")
+"""Expected lines of a command that ends with an exit code of its own."""
+SERVER = re.compile(r"nebula dev\b|twistd -n nebula\b")
+NODES = re.compile(r"--nodes (\d)")
+BENCHMARK = re.compile(r"python (benchmarks/\w+\.py)([^#\n]*)")
+STORM = re.compile(r"\b(nebula storm|python -m nebula\.testing\.storm)\b[^#\n]*")
+MAKE = re.compile(r"^make [^#\n]*", re.M)
+SUITE = re.compile(r"^.*\.venv/bin/trial -j3 tests$", re.M)
+SECONDS = 170
+SETUP = ("README.md", "LICENSE", "pyproject.toml", "setup.cfg")
+"""Files that pip reads."""
+PIP = {"PIP_NO_INDEX": "1", "PIP_NO_DEPS": "1", "PIP_NO_BUILD_ISOLATION": "0", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
+"""0 is pip's way to say yes to "no build isolation"."""
+
+
+class Block(NamedTuple):
+    """Something to type."""
+
+    kind: str
+    text: str
+
+
+def blocks(text: str) -> list[Block]:
+    """Those of one page that can be played, in order."""
+    found = []
+    for code in CODE.finditer(text):
+        if code["indented"] is not None:
+            body = textwrap.dedent(code["indented"])
+            found.append(Block("sh" if OURS.match(body) else "text", body))
+        else:
+            found.append(Block(code["kind"].strip(), code["text"]))
+    return [block for block in found if block.kind in PLAYED and not FOREIGN.match(block.text)]
+
+
+def commands(block: Block) -> list[tuple[str, list[str]]]:
+    """The lines to type of a ``console`` block, each with what it should print."""
+    rows: list[tuple[str, list[str]]] = []
+    for line in block.text.splitlines():
+        if line.startswith("$ "):
+            rows.append((line[2:], []))
+        elif line.strip():
+            rows[-1][1].append(line)
+    return rows
+
+
+def missing(expected: list[str], said: str) -> str:
+    """The first expected line that was not said, in its order; empty if all were."""
+    lines = [_plain(line) for line in said.splitlines()]
+    for line in expected:
+        if line.strip() == "...":
+            continue
+        pattern = re.compile(".*".join(re.escape(part) for part in _plain(line).split("...")))
+        at = next((number for number, each in enumerate(lines) if pattern.fullmatch(each)), None)
+        if at is None:
+            return line
+        lines = lines[at + 1 :]
+    return ""
+
+
+def _plain(line: str) -> str:
+    """Without what differs from run to run: numbers, and how columns are filled."""
+    counted = re.sub(
+        r"[0-9][0-9,]*(\.[0-9]+)?|(?<= )-(?= )", "0", line
+    )  # "-" stands for a number that is not known yet
+    return re.sub(r"\s+", " ", re.sub(r"\b0 (second|minute)s?\b", "0 seconds", counted)).strip()
+
+
+class Terminal:
+    """A folder, its programs, and what runs in it."""
+
+    def __init__(self, folder: Path, base: int | None = None, brokers: str | None = None) -> None:
+        self.folder = folder.absolute()
+        self.base = base if base is not None else free_base(9)
+        self._servers: list[subprocess.Popen[bytes]] = []
+        self._played = 0
+        programs = self.folder / "bin"
+        programs.mkdir(parents=True)
+        self._program(programs / "nebula", f"#!{sys.executable}\n{SCRIPT}\n")
+        self._program(programs / "systemctl", SYSTEMCTL)
+        (self.folder / "etc/systemd/system").mkdir(parents=True)
+        for name in ("examples", "benchmarks", "nebula", "twisted", "tests", "longtests", *SETUP):
+            (self.folder / name).symlink_to(ROOT / name)
+        path = f"{programs}{os.pathsep}{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+        self.environ = {
+            **os.environ,
+            **PIP,
+            "PATH": path,
+            "PYTHONPATH": f"{ROOT}{os.pathsep}{sysconfig.get_path('purelib')}",
+            "NEBULA_BROKERS": brokers or f"127.0.0.1:{self.base + 2000}",
+        }
+
+    def _program(self, path: Path, text: str) -> None:
+        path.write_text(text)
+        path.chmod(0o755)
+
+    def moved(self, text: str) -> str:
+        """The same with the ports and folders of this terminal."""
+        text = re.sub(
+            r"\b([5-8])00([1-9])\b", lambda found: str(self.base + (int(found[1]) - 5) * 1000 + int(found[2]) - 1), text
+        )
+        text = text.replace("nebula dev", f"nebula dev --port {self.base}").replace(
+            "nebula demo", "nebula demo --any-port"
+        )
+        text = SUITE.sub("true", text)
+        text = STORM.sub(r"\1 --help ", MAKE.sub("true ", text))
+        return text.replace("/etc/", f"{self.folder}/etc/").replace("kafka:9092", f"127.0.0.1:{self.base + 2000}")
+
+    # Playing.
+
+    def play(self, block: Block) -> None:
+        """:raises AssertionError: it does not work, or prints something else."""
+        self._played += 1
+        if block.kind == "console":
+            for command, expected in commands(block):
+                self.type(command, expected)
+        elif block.kind == "sh":
+            self._paste(block.text)
+        elif block.kind == "python":
+            name = f"test_block_{self._played}"
+            (self.folder / f"{name}.py").write_text(self.moved(block.text))
+            self.run([sys.executable, *(["-m", "twisted.trial", name] if "TestCase" in block.text else [f"{name}.py"])])
+        elif block.kind == "toml":
+            file = self.folder / "etc/nebula.toml"
+            file.write_text(block.text)
+            self.run(["nebula", "config", "check", str(file)])
+
+    def type(self, command: str, expected: list[str]) -> None:
+        """One line of a ``console`` block."""
+        said = self.run(
+            ["bash", "-o", "pipefail", "-c", self.moved(command)], any_exit=any(map(UNWELL.match, expected))
+        )
+        line = missing(expected, said)
+        assert not line, f"$ {command}\ndoes not print\n{line}\nbut\n{said}"
+
+    def run(self, command: list[str], *, any_exit: bool = False) -> str:
+        """What it printed. :raises AssertionError: it ended with an error, and nobody said what it prints then."""
+        done = subprocess.run(
+            command,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            env=self.environ,
+            cwd=self.folder,
+            stdin=subprocess.DEVNULL,
+            timeout=SECONDS,
+        )
+        assert any_exit or done.returncode == 0, f"{shlex.join(command)}\nexit {done.returncode}\n{done.stdout}"
+        return done.stdout
+
+    def _paste(self, text: str) -> None:
+        if SERVER.search(text):
+            self.close()
+            self.base = free_base(9)
+            self.environ["NEBULA_BROKERS"] = f"127.0.0.1:{self.base + 2000}"
+        for script, arguments in BENCHMARK.findall(text):
+            self.look_up(script, arguments)
+        text = BENCHMARK.sub("", text)
+        servers = [line for line in text.splitlines() if SERVER.search(line)]
+        rest = "\n".join(line for line in text.splitlines() if line not in servers)
+        if rest.strip():
+            self.run(["bash", "-e", "-o", "pipefail", "-c", self.moved(rest)])
+        for line in servers:
+            self.serve(line)
+        if servers:
+            self.wait(sum(int(nodes[1]) if (nodes := NODES.search(line)) else 1 for line in servers))
+
+    def look_up(self, script: str, arguments: str) -> None:
+        """:raises AssertionError: the benchmark has no such flag."""
+        told = self.run([sys.executable, script, "--help"])
+        unknown = [
+            word for word in shlex.split(arguments) if word.startswith("-") and word not in re.findall(r"[\w-]+", told)
+        ]
+        assert not unknown, f"{script} has no {unknown}"
+
+    # Servers.
+
+    def serve(self, command: str) -> None:
+        """Begin something that runs on, in a terminal of its own."""
+        with open(self.folder / "servers.log", "ab") as log:
+            self._servers.append(
+                subprocess.Popen(
+                    ["bash", "-c", f"exec {self.moved(command)}"],
+                    stdout=log,
+                    stderr=log,
+                    env=self.environ,
+                    cwd=self.folder,
+                    preexec_fn=hear_interrupts,
+                )
+            )
+
+    def wait(self, count: int) -> None:
+        """Until each of `count` nodes lists all of them."""
+
+        def ready(port: int) -> bool:
+            ended = [server.returncode for server in self._servers if server.poll() is not None]
+            assert not ended, (self.folder / "servers.log").read_text()
+            with WireClient(("127.0.0.1", port)) as client:
+                return len(client.metadata(None)["brokers"]) == count
+
+        for number in range(count):
+            port = self.base + 2000 + number
+            eventually("nodes that were started as the page says", lambda: ready(port), START_S)
+
+    @property
+    def serving(self) -> bool:
+        return bool(self._servers)
+
+    def close(self) -> None:
+        """End the servers as Ctrl-C would. :raises AssertionError: one of them ended badly."""
+        servers, self._servers = self._servers, []
+        for server in servers:
+            server.send_signal(signal.SIGINT)
+        ends = [server.wait(60) for server in servers]
+        assert not any(ends), (ends, (self.folder / "servers.log").read_text()[-3000:])
+
+
+SYSTEMCTL = """#!/bin/sh -e
+# There is no systemd to be ordered about in a test: its own tools look at what it would be given.
+case "$1" in
+daemon-reload) for unit in etc/systemd/system/*.service; do systemd-analyze verify "$PWD/$unit"; done ;;
+enable) test "$2" = --now && test -e "etc/systemd/system/$3.service" ;;
+*) echo "systemctl $*: not played" >&2; exit 1 ;;
+esac
+"""

@@ -1,0 +1,110 @@
+"""The manual builds, and what it says to type works:
+every block of every page is played (`tests/system/manual/manual.py` says how)."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.testing.processes import ClusterFailed
+from tests.system.manual.manual import ROOT, Block, Terminal, blocks, missing
+
+DOCS = ROOT / "docs"
+FIRST = (ROOT / "README.md", DOCS / "start.md")
+ELSEWHERE = {
+    "console-api.md",
+    "errors.md",
+    "metrics.md",
+    "node-calls.md",
+    "configs.md",
+    "differences.md",
+    "learning.md",
+    "migration.md",
+    "mirroring.md",
+    "recovery.md",
+    "scaling.md",
+    "tiered-storage.md",
+    "troubleshooting.md",
+    "upgrades.md",
+}
+"""Most are made from the code; the others need Kafka or special clusters, and have tests of their own."""
+PROGRAMS = tuple(
+    DOCS / name
+    for name in (
+        "client.md",
+        "consumer-loops.md",
+        "async-clients.md",
+        "dead-letters.md",
+        "clients.md",
+        "examples.md",
+        "queues.md",
+        "tests.md",
+        "transactions.md",
+    )
+)
+
+
+class ReferenceTests(SynchronousTestCase):
+    """Pages made from the code."""
+
+    def test_builds_without_a_warning(self) -> None:
+        """If this failed, a page would be missing from the manual, or a link would lead nowhere."""
+        command = [sys.executable, "-m", "sphinx", "-W", "--keep-going", "-q", "-b", "html", str(DOCS), self.mktemp()]
+        done = subprocess.run(command, capture_output=True, text=True)
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+
+
+class BlocksTests(SynchronousTestCase):
+    """What is to be typed."""
+
+    def play(self, paths: Iterable[Path], least: int) -> None:
+        """Each page in one folder, with a broker of its own unless it starts some itself."""
+        terminal, ran, installed = Terminal(Path(self.mktemp())), 0, set[str]()
+        self.addCleanup(terminal.close)
+        for path in paths:
+            for block in blocks(path.read_text()):
+                try:
+                    if block.kind in ("console", "python") and not terminal.serving:
+                        terminal.play(Block("sh", "nebula dev"))
+                    if block.text not in installed:
+                        terminal.play(block)
+                    if "pip install" in block.text:
+                        installed.add(block.text)
+                except (AssertionError, ClusterFailed, subprocess.TimeoutExpired) as failed:
+                    self.fail(f"{path.relative_to(ROOT)}: {failed}")
+                ran += 1
+            terminal.close()
+        self.assertGreaterEqual(ran, least)
+
+    def test_the_first_pages(self) -> None:
+        """If this failed, a newcomer who types what README and the first page say would see it fail,
+        or see something else."""
+        self.play(FIRST, 11)
+
+    def test_programs(self) -> None:
+        """If this failed, the first programs that somebody copies would not run as their pages say."""
+        self.play(PROGRAMS, 15)
+
+    def test_the_other_pages(self) -> None:
+        """If this failed, reference pages would show what does not work."""
+        others = sorted({*DOCS.glob("*.md")} - {*FIRST, *PROGRAMS})
+        self.play([path for path in others if path.name not in ELSEWHERE], 6)
+
+    def test_what_should_be_printed(self) -> None:
+        """If this failed, a page could show any output, and nobody would notice when it changes."""
+        said = "TOPIC   RECORDS\nalerts    1,203\nready after 0.31 s: 127.0.0.1:7001\n"
+        self.assertEqual(missing(["TOPIC RECORDS", "alerts 7", "ready after 9 s: ..."], said), "")
+        self.assertEqual(missing(["alerts 7", "TOPIC RECORDS"], said), "TOPIC RECORDS")
+        self.assertEqual(missing(["alert 7"], said), "alert 7")
+
+    def test_what_is_played(self) -> None:
+        """If this failed, a page could have commands that no test types."""
+        page = (
+            "a\n\n    nebula dev\n\n    a --> b\n\n```console\n$ ls\n```\n```text\n$ ls\n```\n```{image} x\n```\n"
+            "```sh\nnpm i\n```\n"
+        )
+        self.assertEqual(blocks(page), [Block("sh", "nebula dev\n"), Block("console", "$ ls\n")])

@@ -1,0 +1,63 @@
+"""The manual can be read on a Git host as it is committed, without building it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from generators import files
+from tests.support import ROOT
+
+DOCS = ROOT / "docs"
+PAGES = sorted([*ROOT.glob("*.md"), *DOCS.glob("*.md")])
+LINK = re.compile(r'\]\(([^)\s]+)\)|\b(?:src|srcset)="([^"]+)"')
+FENCED = re.compile(r"^```.*?^```$", re.M | re.S)
+
+
+@cache
+def without_code_blocks(page: Path) -> str:
+    return FENCED.sub("", page.read_text(encoding="utf-8"))
+
+
+def anchors(page: Path) -> set[str]:
+    """Return the anchors that GitHub generates for a page's headings."""
+    headings = re.findall(r"^#+ (.*)", without_code_blocks(page), re.M)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def dead_links(page: Path) -> Iterator[str]:
+    """Yield the relative links and images of a page whose file or anchor does not exist."""
+    for found in LINK.finditer(without_code_blocks(page)):
+        link = found[1] or found[2]
+        if "://" in link:
+            continue
+        name, _, anchor = link.partition("#")
+        target = page.parent / name if name else page
+        if not target.exists() or (anchor and anchor not in anchors(target)):
+            yield link
+
+
+class GitHostTests(SynchronousTestCase):
+    """The Markdown files of the repository's root and of `docs`."""
+
+    def test_links(self) -> None:
+        """If this failed, a reader on a Git host would follow a dead link, or see a broken image."""
+        self.assertEqual([f"{page.name}: {link}" for page in PAGES for link in dead_links(page)], [])
+
+    def test_no_directives(self) -> None:
+        """If this failed, a Git host would show a Sphinx directive as a code block.
+        Only the site's index may have them."""
+        with_directives = [page.name for page in PAGES if re.search(r"^```\{", page.read_text(encoding="utf-8"), re.M)]
+        self.assertEqual(with_directives, ["index.md"])
+
+    def test_generated_pages(self) -> None:
+        """If this failed, the types of messages, or the pages of commands, errors, metrics or the console's API,
+        would be outdated."""
+        outdated = [
+            path.name for path, text in files() if not path.exists() or path.read_text(encoding="utf-8") != text
+        ]
+        self.assertEqual(outdated, [], "run `make reference`")

@@ -1,0 +1,51 @@
+"""What pip makes of the source, and whether it is all there."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tarfile
+import tempfile
+import zipfile
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.native import builder
+from tests.support.tools import run
+from tests.system.packaging.release import ROOT, source, wheel
+
+
+class PackageTests(SynchronousTestCase):
+    """The packed source, and a wheel made of it."""
+
+    def test_nothing_is_missing(self) -> None:
+        """If this failed, an installed Nebula would lack a page of the console, its plugin for twistd,
+        or the C extension."""
+        with tempfile.TemporaryDirectory(prefix="with blanks ") as folder:
+            place = Path(folder)
+            packed = source(place)
+            with tarfile.open(packed) as archive:
+                folders = {name.split("/")[1] for name in archive.getnames() if name.count("/") > 1}
+            self.assertEqual(folders, {"nebula", "nebula.egg-info", "twisted"})
+            with zipfile.ZipFile(wheel(packed, place)) as made:
+                there = set(made.namelist())
+                made.extractall(place / "installed")
+            tracked, _ = run(["git", "-C", str(ROOT), "ls-files", "nebula", "twisted"])
+            self.assertEqual({name for name in tracked.decode().split() if not name.endswith(".md")} - there, set())
+            program = "from nebula import native; print(native.__file__, native.LANGUAGE)"
+            environ = os.environ | {"PYTHONPATH": str(place / "installed"), "NEBULA_NATIVE": "c"}
+            done = subprocess.run(
+                [sys.executable, "-c", program], cwd=folder, env=environ, capture_output=True, text=True
+            )
+            self.assertEqual(done.stdout, f"{place}/installed/nebula/native/__init__.py C\n", done.stderr)
+
+    def test_declarations(self) -> None:
+        """If this failed, the C would have a compiler warning,
+        or would call Python in another way than Python's headers say."""
+        options = ["-std=gnu11", "-Wall", "-Wextra", "-Werror", "-fsyntax-only", "-DSOURCE=0"]
+        sources = [str(path) for path in builder.SOURCES.glob("*.c")]
+        self.assertTrue(builder.python_headers())
+        run(["cc", *options, *sources])
+        run(["cc", *options, *builder.python_headers(), "-DCHECK_STABLE_ABI", *sources])

@@ -1,0 +1,1 @@
+"""Clusters of real processes under kills, pauses and load."""

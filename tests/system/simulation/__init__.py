@@ -1,0 +1,1 @@
+"""Seeds and scenes of simulated clusters."""

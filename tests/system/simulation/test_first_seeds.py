@@ -1,0 +1,18 @@
+"""The seeds that follow those of the quick suite, with the same options."""
+
+from __future__ import annotations
+
+from tests.storage import test_crash
+from tests.system.simulation import test_ration
+
+
+class SeedTests(test_ration.SeedTests):
+    """Safety, and progress after healing."""
+
+    seeds = range(1, 3)
+
+
+class EveryOperationTests(test_crash.EveryOperationTests):
+    """Power cuts at every operation."""
+
+    seeds = range(2, 6)

@@ -1,0 +1,40 @@
+"""The soak's exit status depends on the rare branches that its worlds reach."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.simulator.rare_marks import PACKAGE
+
+ONE_KIND = """
+from tests.system.simulation import soak
+soak.WORLDS = {"turmoil": soak.WORLDS["turmoil"]}
+marks = {name: where for name, where in soak.rare_marks().items() if name in %r}
+soak.rare_marks = lambda: marks
+raise SystemExit(soak.main())
+"""
+"""The soak with one kind of world, and with some of the marks."""
+TRUNCATION, COMPACTION = "a follower truncates a conflicting tail", "recovery finds an interrupted compaction"
+
+
+def soak(*marks: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-c", ONE_KIND % (marks,), "--first", "0", "--seeds", "4", "--jobs", "1"]
+    return subprocess.run(command, cwd=PACKAGE.parent, capture_output=True, text=True, timeout=600)
+
+
+class SoakTests(SynchronousTestCase):
+    def test_it_passes_if_every_mark_is_reached(self) -> None:
+        """If this failed, the marks that a worker process reaches would not be counted."""
+        ran = soak(TRUNCATION)
+        self.assertEqual(ran.returncode, 0, ran)
+        self.assertIn(f"reached: {TRUNCATION}", ran.stdout)
+
+    def test_it_fails_if_a_mark_is_never_reached(self) -> None:
+        """If this failed, simulations could stop reaching a rare branch, and nobody would notice."""
+        ran = soak(TRUNCATION, COMPACTION)
+        self.assertEqual(ran.returncode, 1, ran)
+        self.assertIn(f"NOT REACHED: {COMPACTION} (nebula/storage/recovery.py:", ran.stdout)
+        self.assertIn("; 0 failed", ran.stdout)

@@ -1,0 +1,20 @@
+"""Every mutant is caught: see `tests.support.mutants`."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.mutants.table import MUTANTS
+
+
+class MutantTests(SynchronousTestCase):
+    """The tests and the simulated worlds see what they are there to see."""
+
+    def test_each_is_caught(self) -> None:
+        """If this failed, somebody could break a rule of the product by mistake, and nothing would notice."""
+        survivors = []
+        for mutant in MUTANTS:
+            for catcher in mutant.caught_by:
+                if not catcher.catch(mutant.alive):
+                    survivors.append(f"{mutant.name}: {catcher}")
+        self.assertEqual(survivors, [])

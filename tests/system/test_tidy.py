@@ -1,0 +1,231 @@
+"""Style is a test: sizes, docstrings, leftovers, paths of one machine, references to what is not there."""
+
+from __future__ import annotations
+
+import ast
+import gc
+import re
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+from runpy import run_path
+from statistics import median
+
+from twisted.python.modules import getModule
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support import ROOT
+from tests.support.imports import LARGEST, MODULES, circles, line_count
+from tests.support.modules import LONG_FIRST, TOGETHER, conflict
+from tests.support.references import TABLES as LISTS
+from tests.support.references import unresolved
+
+TABLES = ROOT / "nebula" / "wire" / "schemas"
+"""Generated from Kafka's definitions: they cite nothing of ours."""
+
+SUITES = ("tests", "longtests")
+EVERYTHING = ("nebula", *SUITES, "twisted", "examples", "benchmarks", "generators")
+OFFERED_TWICE = {"Client", "Records", "Entry", "Wanted"}
+"""The clients for asyncio and for Twisted, what `consume` returns, and two released names:
+programs import them by these names."""
+CIRCLES = {
+    "raft": ("node", "leader", "follower", "election"),
+    "broker.replicas": ("replica", "drain"),
+}
+"""Modules that import each other, if only for types: a Raft node and its roles, a replica and its drain.
+This list may only shrink."""
+Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
+ABSENT_TOOLS = ROOT / "longtests" / "tools.py"
+"""The only module that may skip a test."""
+
+# Spelled in parts, so that this file does not find itself.
+LEFTOVER = re.compile(
+    r"\b(TO" r"DO|FIX" r"ME|XX" r"X)\b|Skip" r"Test|skip" r"Test|unittest\.sk" r"ip|\.to" r"do = |\.sk" r"ip = "
+)
+MACHINE = re.compile(r"/(wo" r"rk|ro" r"ot|ho" r"me)/\w|/t" r"mp/\w")
+
+
+def sources(*folders: str) -> Iterator[Path]:
+    """Every Python file below `folders`."""
+    for folder in folders:
+        yield from sorted(path for path in (ROOT / folder).rglob("*.py") if "__pycache__" not in path.parts)
+
+
+@cache
+def parsed(path: Path) -> ast.Module:
+    return ast.parse(path.read_text())
+
+
+def definitions(path: Path, *kinds: type[Definition]) -> Iterator[tuple[str, int]]:
+    """Where each function or class is, and how many lines it has."""
+    for node in ast.walk(parsed(path)):
+        if isinstance(node, kinds):
+            lines = (node.end_lineno or node.lineno) - node.lineno + 1
+            yield f"{path.relative_to(ROOT)}:{node.lineno} {node.name}", lines
+
+
+def types(path: Path) -> Iterator[str]:
+    """The classes and type aliases of a module, those for the type checker alone among them."""
+    body = parsed(path).body
+    for node in (*body, *(each for block in body if isinstance(block, ast.If) for each in block.body)):
+        if isinstance(node, ast.ClassDef):
+            yield node.name
+        elif isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name):
+            name = node.targets[0].id
+            if name.strip("_")[:1].isupper() and not name.isupper():
+                yield name
+
+
+class TidyTests(SynchronousTestCase):
+    """How long files and functions may be, and what none of them may contain."""
+
+    def setUp(self) -> None:
+        gc.disable()  # syntax trees have no cycles, and the collector would scan the cached ones again and again
+        self.addCleanup(gc.enable)
+
+    def test_files(self) -> None:
+        """If this failed, a file would have grown past what one reads at a sitting."""
+        self.assertEqual([f"{module}: {line_count(module)}" for module in MODULES if line_count(module) > LARGEST], [])
+
+    def test_circles(self) -> None:
+        """If this failed, modules would need each other, so that none of them could be read first;
+        or CIRCLES could be shorter."""
+        self.assertEqual(
+            circles(), {frozenset(f"nebula.{at}.{name}" for name in names) for at, names in CIRCLES.items()}
+        )
+
+    def test_functions(self) -> None:
+        """If this failed, a function would do more than one thing."""
+        sizes = [row for path in sources("nebula") for row in definitions(path, ast.FunctionDef, ast.AsyncFunctionDef)]
+        self.assertEqual([f"{where}: {n}" for where, n in sizes if n > 70], [])
+        self.assertLessEqual(median(n for _where, n in sizes), 8)
+
+    def test_no_class_exceeds_the_size_limit(self) -> None:
+        """If this failed, a class would have several subjects, whose methods can all change each other's state."""
+        sizes = [row for path in sources("nebula") for row in definitions(path, ast.ClassDef)]
+        self.assertEqual([f"{where}: {n}" for where, n in sizes if n > 600], [])
+
+    def test_signatures(self) -> None:
+        """If this failed, signatures would have two layouts: only tables of data are kept from the formatter."""
+        packed = re.compile(r"^ *\) -> .*# fmt: skip", re.M)
+        self.assertEqual([str(p.relative_to(ROOT)) for p in sources("nebula") if packed.search(p.read_text())], [])
+
+    def test_names_of_types(self) -> None:
+        """If this failed, two types would have one name, and a reader would take one for the other."""
+        generated = ROOT / "nebula" / "wire" / "bodies"
+        homes: dict[str, list[str]] = {}
+        for path in sources("nebula"):
+            for name in types(path) if generated not in path.parents else ():
+                homes.setdefault(name, []).append(str(path.relative_to(ROOT)))
+        twice = {name: paths for name, paths in homes.items() if len(paths) > 1 and name not in OFFERED_TWICE}
+        self.assertEqual(twice, {})
+
+    def test_a_replica_has_one_master(self) -> None:
+        """If this failed, other parts of the broker would read and change a replica's Raft node behind its back."""
+        broker = ROOT / "nebula" / "broker"
+        others = [path for path in sources("nebula/broker") if path.parent != broker / "replicas"]
+        found = [str(path.relative_to(ROOT)) for path in others if re.search(r"replica\.raft\b", path.read_text())]
+        self.assertEqual(found, [])
+
+    def test_only_raft_changes_its_state(self) -> None:
+        """If this failed, the Raft package alone would not show that Raft is safe:
+        other code would assign to its objects, or call what is meant for its roles."""
+        private = {
+            "become_follower",
+            "take_ballot",
+            "lead_now",
+            "set_commit",
+            "promise",
+            "bound_quarantine",
+            "add",
+            "send",
+        }
+        queries = {
+            "contains", "start", "end", "at", "room", "is_stalled", "reachable", "silence", "streams_to", "lagging",
+            "durable", "get", "items", "values",
+        }  # fmt: skip
+        owned = re.compile(r"(^|\.)_?(raft|lead|following|progress|elector|tail|_node)(\.|\[|$)")
+        found = []
+        for path in sources("nebula/broker/replicas"):
+            for node in ast.walk(parsed(path)):
+                used = node.func if isinstance(node, ast.Call) else node
+                if not isinstance(used, ast.Attribute | ast.Subscript):
+                    continue
+                if not owned.search(holder := ast.unparse(used.value)):
+                    continue
+                is_node = holder.endswith(("raft", "_node"))
+                is_method_call = used is not node and isinstance(used, ast.Attribute)
+                forbidden = is_method_call and (used.attr in private if is_node else used.attr not in queries)
+                if forbidden or not isinstance(used.ctx, ast.Load):
+                    found.append(f"{path.name}:{node.lineno}: {ast.unparse(used)}")
+        self.assertEqual(found, [])
+
+    def test_a_node_is_made_of_whole_parts(self) -> None:
+        """If this failed, parts of a node would get what they need after they were made,
+        and the order of lines would decide what works."""
+        trees = map(parsed, (ROOT / "nebula/broker").glob("node*.py"))
+        stored = (each for tree in trees for each in ast.walk(tree) if isinstance(each, ast.Attribute))
+        filled = [
+            ast.unparse(each)
+            for each in stored
+            if isinstance(each.ctx, ast.Store) and ast.unparse(each.value) != "self"
+        ]
+        self.assertEqual(filled, [])
+
+    def test_wings(self) -> None:
+        """If this failed, a wing of the broker would have a module that its introduction does not mention."""
+        silent = [
+            str(path.relative_to(ROOT))
+            for path in (ROOT / "nebula" / "broker").glob("*/*.py")
+            if path.stem != "__init__" and f"`{path.stem}`" not in path.with_name("__init__.py").read_text()
+        ]
+        self.assertEqual(silent, [])
+
+    def test_docstrings(self) -> None:
+        """If this failed, a module would not say what it is for."""
+        silent = [p for p in sources("nebula", *SUITES) if not ast.get_docstring(parsed(p))]
+        self.assertEqual([str(p.relative_to(ROOT)) for p in silent], [])
+
+    def test_leftovers(self) -> None:
+        """If this failed, something unfinished, switched off or true on one machine only would be shipped."""
+        found = [
+            f"{path.relative_to(ROOT)}:{number}: {line.strip()}"
+            for path in sources(*EVERYTHING)
+            if path != ABSENT_TOOLS
+            for number, line in enumerate(path.read_text().splitlines(), 1)
+            if LEFTOVER.search(line) or MACHINE.search(line)
+        ]
+        self.assertEqual(found, [])
+
+    def test_suites(self) -> None:
+        """If this failed, a test would be in neither suite, so nobody would run it."""
+        written = {path for path in sources(*EVERYTHING) if path.name.startswith("test_")}
+        found = {Path(module.filePath.path) for suite in SUITES for module in getModule(suite).walkModules()}
+        self.assertEqual(written - found, set(), "trial passes by folders without __init__.py")
+        named = {ROOT / "longtests" / f"{name.replace('.', '/')}.py" for name in (*LONG_FIRST, *TOGETHER)}
+        self.assertEqual(named - found, set(), "tests/support/modules.py names modules that are not there")
+
+    def test_browser_runs_apart_from_new_interfaces(self) -> None:
+        """If this failed, a new network interface could abort the requests of a page under test."""
+        pages, bridge, other = (
+            "tests.broker.http.console.pages.test_pages",
+            "tests.system.process.test_far_behind",
+            __name__,
+        )
+        pairs = (pages, bridge), (bridge, pages), (pages, pages), (bridge, bridge), (pages, other)
+        self.assertEqual([conflict(*pair) for pair in pairs], [True, True, False, False, False])
+
+    def test_references(self) -> None:
+        """If this failed, a text would cite a rule, a scenario or a module that nobody can look up (see
+        `tests/support/references.py`)."""
+        pages = [*sorted((ROOT / "docs").rglob("*.md")), *LISTS.values()]
+        modules = [path for path in sources("nebula", *SUITES, "benchmarks") if TABLES not in path.parents]
+        lost = [f"{path.relative_to(ROOT)}: {name}" for path in (*pages, *modules) for name in unresolved(path)]
+        self.assertEqual(lost, [])
+
+    def test_pictures(self) -> None:
+        """If this failed, the manual's pictures would name modules that are gone,
+        or `docs/images/draw.py` would draw others."""
+        drawn = run_path(str(ROOT / "docs" / "images" / "draw.py"))["PICTURES"]
+        for name, draw in drawn.items():
+            self.assertEqual((ROOT / "docs" / "images" / f"{name}.svg").read_text(), draw().svg(), name)

@@ -1,0 +1,62 @@
+"""The client tests of each release since 0.3.0 pass with the checkout.
+
+Modules that drive the client's core in a simulated cluster are left out:
+they depend on its internals, and on the versions of its requests.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.levels import FIFTH, SIXTH
+from tests.system.upgrades.releases import RELEASES, ROOT, Release
+
+SIMULATED = re.compile(r"^from tests\.client\.(world|server|\w*coordinator|assigned|test_group|transactor) ", re.M)
+FAILING = {
+    (
+        SIXTH,
+        "test_serialization.ValueTests.test_typed_dicts_and_sets",
+    ): "a typed dict may lack a member again, as in 0.3.0",
+    (FIFTH, "test_calls.JSONTests.test_what_cannot_be_json"): "a set is no longer refused",
+    (FIFTH, "test_compatibility.ShareGroupTests.test_from_latest"): "the log has a new warning",
+    (FIFTH, "test_arguments"): "the module imports an internal class",
+    (FIFTH, "test_errors"): "the module imports the generator of a reference page",
+}
+"""The tests that fail, by the level of their release, and why no program is harmed."""
+
+
+class ReleasedTests(SynchronousTestCase):
+    def check(self, release: Release) -> None:
+        folder = Path(self.mktemp()).absolute()
+        folder.mkdir()
+        (folder / "tests").symlink_to(Path(release.path, "tests"))
+        paths = sorted(folder.glob("tests/client/test_*.py"))
+        modules = [f"tests.client.{each.stem}" for each in paths if not SIMULATED.search(each.read_text())]
+        done = subprocess.run(
+            [sys.executable, "-m", "twisted.trial", *modules],
+            cwd=folder,
+            env={**os.environ, "PYTHONPATH": f"{folder}{os.pathsep}{ROOT}"},
+            capture_output=True,
+            text=True,
+            timeout=1500,
+            check=False,
+        )
+        problems = done.stdout.partition("\n=====")[2]
+        failed = {name.removeprefix("tests.client.") for name in re.findall(r"^tests\.client\.\S+$", problems, re.M)}
+        self.assertEqual(failed, {name for level, name in FAILING if level == release.level}, problems[-20000:])
+        passed = re.search(r"successes=(\d+)", done.stdout)
+        self.assertGreater(int(passed[1]) if passed else 0, 80, done.stdout[-3000:] + done.stderr[-3000:])
+
+    def test_sixth_release(self) -> None:
+        """If this failed, the client would no longer do what the tests of 0.4.0 require of it."""
+        self.check(RELEASES[5])
+
+    def test_fifth_release(self) -> None:
+        """If this failed, the client would no longer do what the tests of 0.3.0 require of it."""
+        self.check(RELEASES[4])

@@ -1,0 +1,105 @@
+"""A bucket that an earlier release has filled, through an upgrade, a rollback and the finalization."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import NebulaClient
+from nebula.levels import TIER_METADATA, TIERS
+from nebula.testing import Broker
+from nebula.testing.processes import eventually
+from tests.backup.test_backup import records
+from tests.cli.running import SCRIPT, nebula
+from tests.support.s3_server import shared_server
+from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
+
+TIERED = {
+    "remote.storage.enable": "true",
+    "retention.ms": "-1",
+    "local.retention.ms": "1",
+    "nebula.tier.upload.ms": "200",
+}
+
+
+class TierUpgradeTests(SynchronousTestCase):
+    def start(self, release: Release) -> None:
+        """Start a node of a release, which moves a record to a new bucket."""
+        self.server = shared_server()
+        self.url = self.server.new_url()
+        self.store = self.server.open(self.url)
+        self.cluster = MixedCluster(release, 1)
+        self.cluster.add_settings({"TIER": self.url, "TIER_KEYS_FILE": self.server.keys_file, "RETENTION_CHECK": "0.2"})
+        self.enterContext(self.cluster)
+        self.client = self.enterContext(NebulaClient(self.cluster.bootstrap))
+        self.client.create_topic("clicks", 1, 1, TIERED)
+        self.archive()
+
+    def archive(self) -> None:
+        end = self.client.publish("clicks", "k", "v")["offset"] + 1
+        eventually(
+            "the record has left the disk",
+            lambda: [row["local_start"] for row in self.client.report("tier/topics/clicks")["partitions"]] == [end],
+        )
+
+    def change(self, *releases: Release | None) -> None:
+        """Run the node with each release in turn, and archive a record with each."""
+        for release in releases:
+            self.cluster.change("n1", release)
+            self.cluster.wait_ready("n1")
+            self.archive()
+
+    def metadata(self) -> list[str]:
+        """The names of the ID object and the description, as soon as the bucket has both."""
+
+        def names() -> list[str]:
+            return [each.name for each in self.store.list("metadata") if not each.name.endswith("/lease")]
+
+        eventually("the bucket has an ID object and a description", lambda: len(names()) == 2)
+        return names()
+
+    def finalize(self) -> None:
+        """Finalize the upgrade, and check that uploads continue and leave the earlier objects unchanged."""
+        before = self.store.list("tiers")
+        self.assertEqual(nebula("upgrade", "--yes", "-b", self.cluster.bootstrap).code, 0)
+        self.assertIn("`nebula tier grace 1d`", nebula("doctor", "-b", self.cluster.bootstrap).out)
+        self.metadata()
+        self.archive()
+        self.assertEqual(self.store.list("tiers")[: len(before)], before)
+
+    def assert_restorable(self, release: Release | None) -> None:
+        """Check that the command of a release restores all records from the bucket alone."""
+        with Broker() as new:
+            options = (
+                "--s3-keys-file",
+                self.server.keys_file,
+                "-b",
+                new.bootstrap,
+                "-c",
+                "remote.storage.enable=false",
+            )
+            run(release, SCRIPT, "backup", "restore", self.url, *options)
+            self.assertEqual(records(new.client(), "clicks"), records(self.client, "clicks"))
+
+    def test_the_bucket_is_adopted(self) -> None:
+        """If this failed, an upgrade from 0.3.0 would stop uploads, prevent a rollback,
+        or leave the old objects without a description."""
+        release = next(each for each in RELEASES if each.level == TIERS)
+        self.start(release)
+        self.change(None, release, None)
+        self.assertEqual(self.store.folders(""), ["tiers"])
+        self.finalize()
+        self.assert_restorable(None)
+
+    def test_the_id_object_and_description_are_kept(self) -> None:
+        """If this failed, the checkout would refuse a bucket of 0.4.0,
+        or write what 0.4.0 cannot use after a rollback."""
+        release = next(each for each in RELEASES if each.level == TIER_METADATA)
+        self.start(release)
+        metadata = self.metadata()
+        self.assert_restorable(None)
+        self.change(None)
+        self.assert_restorable(release)
+        self.change(release, None)
+        self.finalize()
+        self.assertEqual(self.metadata(), metadata)
+        self.assert_restorable(None)

@@ -1,0 +1,42 @@
+"""Clusters of real processes: nodes that `twistd` starts, and nodes whose owner ends."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+
+from nebula.testing.processes import ProcessCluster, eventually
+from tests.testing.test_processes import ProcessClusterCase
+
+ABANDONED = """
+import os, signal
+from nebula.testing.processes import ProcessCluster
+cluster = ProcessCluster(1, directory=".", forked=True).start()
+print(cluster.processes["n1"].pid, flush=True)
+os.kill(os.getpid(), signal.SIGKILL)
+"""
+
+
+class ProcessClusterTests(ProcessClusterCase):
+    """One node."""
+
+    def test_the_real_command(self) -> None:
+        """If this failed, `twistd nebula` would not start a node,
+        or clusters of programs that use this class would be broken."""
+        self.live(forked=False)
+
+    def test_what_a_fork_cannot_obey(self) -> None:
+        """If this failed, a cluster that is to run the kernel in Python would run the one in C,
+        and a test of it would show nothing."""
+        with ProcessCluster(1, forked=True, settings={"KERNEL": "py"}) as cluster:
+            self.assertIsInstance(cluster.processes["n1"], subprocess.Popen)
+
+    def test_nobody_is_left_behind(self) -> None:
+        """If this failed, a test that is killed would leave nodes that take the processor from all others."""
+        folder = self.mktemp()
+        os.mkdir(folder)
+        done = subprocess.run([sys.executable, "-c", ABANDONED], cwd=folder, capture_output=True, text=True)
+        self.assertEqual(done.returncode, -signal.SIGKILL, done.stderr)
+        eventually("the node's end", lambda: not os.path.exists(f"/proc/{int(done.stdout)}"))
