@@ -1,9 +1,9 @@
-"""The quick suite, laid out as nebula/ is.
-It needs what pip installs and nothing else; only `tests.system.interop` starts real nodes.
+"""Nebula's tests, laid out as nebula/ is. `system` has the tests of whole systems, and `support` the shared code.
 
-    .venv/bin/trial -j3 tests
+    .venv/bin/trial -j3 tests                    the quick tier, which needs only what pip installs
+    .venv/bin/python -m tests broker/mirrors     all tiers of one subject
 
-Tests that take long, or need other programs, are in `longtests`. A test belongs to the suite in whose folder it lies.
+Each module declares its tier and the programs that it needs: see `support/tiers.py`.
 
 Hypothesis measures no time here: on a busy machine a deadline fails tests of things that are right. It makes the same
 examples in each run, so that a change is judged by what it changes. ``NEBULA_EXAMPLES=new`` has it look for others.
@@ -17,6 +17,11 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from nebula.testing import fork_server
+from tests.support.log_events import fail_on_unformattable_events
+from tests.support.tiers import limit_packages_to_quick_tier
+
+limit_packages_to_quick_tier()
+fail_on_unformattable_events()
 
 # A full collection scans everything that the suite has imported, and simulations cause many.
 gc.set_threshold(*gc.get_threshold()[:2], 200)

@@ -11,6 +11,8 @@ from nebula.errors.client import InvalidArgument, InvalidRequest
 from nebula.model import StartRefused
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 
 class AddressTests(SynchronousTestCase):
     """`nebula.addresses`, and who uses it."""

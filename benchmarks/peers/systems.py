@@ -463,7 +463,7 @@ def jars() -> Path:
     """The folder with the jars of Kafka's broker and tools. :raises MissingProgram: there is none, or no Java."""
     if shutil.which("java") is None:
         raise MissingProgram("there is no Java (Debian: apt-get install default-jre-headless)")
-    pom = Path(__file__).parents[2] / "longtests" / "interop" / "java" / "pom.xml"
+    pom = Path(__file__).parents[2] / "tests" / "system" / "interop" / "java" / "pom.xml"
     (version,) = re.findall(r"kafka-tools</artifactId><version>([^<]+)", pom.read_text())
     folder = Path(os.environ.get("NEBULA_JARS") or Path(tempfile.gettempdir()) / f"nebula-kafka-{version}")
     if [jar.name for jar in folder.glob("kafka-tools-[0-9]*.jar")] != [f"kafka-tools-{version}.jar"]:

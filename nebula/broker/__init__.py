@@ -84,8 +84,8 @@ Where to look
     a metric                                        the layer's own samples; `monitoring/observer.py` joins them
     a setting of the node                           `settings.py`
 
-To test a part, take `tests.support.simulator.host.ManualHost`: the production replicas over a simulated disk, with a clock that
-the test controls.
+To test a part, take `tests.support.simulator.host.ManualHost`: the production replicas over a simulated disk, with a
+clock that the test controls.
 """
 
 from nebula import moved

@@ -38,7 +38,7 @@ class FirstStart:
             hint += f" The former ones are now the context {former}." if former else ""
         except OSError:
             hint = f"To connect to it, run `nebula login {path} -b {text_of(at)}`."
-        self.log.warn("{node} is secured. {told}", node=s.node, hint=hint)
+        self.log.warn("{node} is secured. {hint}", node=s.node, hint=hint)
         self.log.warn("To add a node, run `nebula token create`. It prints the command to run on the new machine.")
 
     def stopping(self) -> None:

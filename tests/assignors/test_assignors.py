@@ -22,6 +22,8 @@ from nebula.model import DecodeError, TopicPartition
 from nebula.records.partitioner import partition_of
 from tests.assignors.assigned import table
 
+TIER = "quick"
+
 Result = dict[str, list[TopicPartition]]
 
 

@@ -32,6 +32,8 @@ from nebula.testing import Broker
 from tests.broker.mirrors.test_old_sources import message_set
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 
 def unheard(_count):
     pass

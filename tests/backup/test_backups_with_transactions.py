@@ -12,6 +12,8 @@ from nebula.backup.state_reader import StateReader
 from nebula.errors.client import TimedOut
 from tests.backup.test_backup import BackupCase, back_up, put_back, records
 
+TIER = "full"
+
 
 class OpenTransactionTests(BackupCase):
     """A transaction is open at the start of partition 0."""

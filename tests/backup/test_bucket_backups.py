@@ -24,6 +24,8 @@ from tests.backup.test_backup import records
 from tests.cli.running import Ran, nebula
 from tests.support.s3_server import shared_server
 
+TIER = "full"
+
 
 class BucketCase(SynchronousTestCase):
     """A prefix of its own on the shared server, and an environment without the user's keys."""

@@ -32,6 +32,8 @@ from nebula.testing.processes import eventually
 from tests.backup.test_backup import back_up, records, unheard
 from tests.cli.running import Ran, nebula
 
+TIER = "full"
+
 DEAD = TopicPartition("orders", 0)
 DAY = datetime(2026, 1, 1, tzinfo=UTC)
 

@@ -13,6 +13,8 @@ from nebula.model import TopicPartition
 from tests.backup.test_backup import BackupCase, Interrupted, back_up, interrupted, put_back, records
 from tests.cli.running import nebula
 
+TIER = "full"
+
 
 class BackupTests(BackupCase):
     def test_interruptions(self):

@@ -11,6 +11,8 @@ from nebula.model import TopicPartition
 from nebula.records.record import Record
 from nebula.schemas.store import LAST_ID, SchemaStore
 
+TIER = "quick"
+
 
 def record(kind, subject, value, timestamp=0) -> Record:
     key, data = SchemaStore().record(kind, subject, value, 1)

@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.errors.client import InvalidRequest
 
+TIER = "quick"
+
 
 def refusing(code: str) -> ClusterAccess:
     client = mock.Mock(**{"report.return_value": {"error": {"code": code, "text": "refused"}}})

@@ -23,6 +23,8 @@ from tests.backup.test_schedule_reconciliation import ALL, all_delivered, schedu
 from tests.broker.schedules.test_schedules import SCHEDULES, folder
 from tests.cli.running import Ran, nebula
 
+TIER = "full"
+
 FIRST, SECOND = TopicPartition("orders", 0), TopicPartition("orders", 1)
 MONTH_MS = 30 * 86_400_000
 

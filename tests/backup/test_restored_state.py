@@ -17,6 +17,8 @@ from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_state import KINDS, PASSWORD, SUBJECT, StateCase, records, registry
 
+TIER = "full"
+
 
 def fill(client: NebulaClient, writer: NebulaClient) -> None:
     """Give a cluster something of each kind in `KINDS`."""

@@ -20,6 +20,8 @@ from tests.broker.mirrors.pair import Pair
 from tests.broker.schedules.test_schedules import SCHEDULES, folder, status
 from tests.cli.running import nebula
 
+TIER = "full"
+
 
 class RestoreTests(RestoreCase):
     def test_each_part_of_a_delivery_may_be_missing(self):

@@ -20,6 +20,8 @@ from tests.backup.test_backup import back_up, put_back
 from tests.broker.schedules.test_schedules import SCHEDULES, folder, values
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 FIRST, SECOND, OWN = TopicPartition("jobs", 0), TopicPartition("jobs", 1), TopicPartition(SCHEDULES, 0)
 ALL = ["before", "first", "pending", "second"]
 

@@ -28,6 +28,8 @@ from nebula.schemas.store import LAST_ID, SCHEMAS_TOPIC
 from nebula.testing import Broker
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 PASSWORD = "the first password"
 SUBJECT = "/subjects/unused-value/versions"
 

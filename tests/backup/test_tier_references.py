@@ -1,4 +1,4 @@
-"""Reading a backup that refers to tier objects which overlap, are corrupt or are gone. `longtests` has real tiers."""
+"""Reading a backup that refers to tier objects which overlap, are corrupt or are gone."""
 
 from __future__ import annotations
 
@@ -26,6 +26,8 @@ from nebula.records.compaction import filler_batch
 from nebula.records.record import build_batch
 from nebula.records.tier_metadata import PartitionDescription, description_path
 from nebula.records.tier_objects import ObjectWriter, partition_prefix, placeholder_object
+
+TIER = "quick"
 
 TOPIC_ID = "ab" * 16
 

@@ -18,6 +18,8 @@ from tests.backup.test_bucket_backups import BucketCase
 from tests.cli.running import Ran, nebula
 from tests.support import s3_proxy
 
+TIER = "full"
+
 TIERED = {
     "remote.storage.enable": "true",
     "retention.ms": "-1",

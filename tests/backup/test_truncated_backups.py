@@ -16,6 +16,8 @@ from tests.backup.test_backup import BackupCase, Interrupted, back_up, put_back,
 from tests.system.upgrades.releases import RELEASES, run
 from tests.testing.storm.test_storms import SCRIPT
 
+TIER = "full"
+
 
 class TruncatedChunkTests(BackupCase):
     def setUp(self) -> None:

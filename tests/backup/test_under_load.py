@@ -15,6 +15,8 @@ from nebula.errors import AuthenticationFailed
 from nebula.testing.processes import ProcessCluster
 from tests.cli.running import nebula
 
+TIER = "full"
+
 COUNT, SIZE = 3000, 10_000
 """Records before the backup, and the bytes of each: a backup and a restoration take many requests."""
 

@@ -13,6 +13,8 @@ from nebula.cli.settings_reference import page
 from nebula.model import StartRefused
 from tests.support import ROOT
 
+TIER = "quick"
+
 PAGE = ROOT / "docs" / "settings.md"
 
 

@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import START_S, ProcessCluster, eventually
 
+TIER = "full"
+
 
 class StartTests(SynchronousTestCase):
     """One clear message, a non-zero exit, nothing changed."""

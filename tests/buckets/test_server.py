@@ -15,6 +15,8 @@ from tests.support import s3_proxy
 from tests.support.s3_proxy import S3Proxy
 from tests.support.s3_server import shared_server
 
+TIER = "full"
+
 
 class BucketTests(SynchronousTestCase):
     """The contract of `ObjectStore`."""

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import buckets
 from nebula.buckets import InvalidBucket, open_bucket, split_url
 
+TIER = "quick"
+
 ENDPOINT = "AWS_ENDPOINT_URL=http://127.0.0.1:1\n"
 KEYS = f"{ENDPOINT}AWS_ACCESS_KEY_ID=dummy\nAWS_SECRET_ACCESS_KEY=hunter2\n"
 

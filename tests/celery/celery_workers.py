@@ -16,7 +16,7 @@ from celery import Signature
 
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.celery import celery_app
-from tests.support.modules import ROOT
+from tests.support import ROOT
 
 TIMEOUT_S = 120
 

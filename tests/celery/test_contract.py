@@ -16,8 +16,10 @@ from nebula.errors.client import InvalidArgument, RecordTooLarge
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.celery.celery_workers import TIMEOUT_S, RunLog, broker_url
 from tests.celery.test_workers import CeleryCase
-from tests.support.modules import ROOT
+from tests.support import ROOT
 from tests.support.shared_clusters import is_gone
+
+TIER = "full"
 
 PRIORITIES = {"priority_steps": [0, 5], "queue_order_strategy": "priority"}
 

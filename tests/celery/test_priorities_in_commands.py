@@ -7,6 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing import Broker
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 
 class PriorityTopicTests(SynchronousTestCase):
     def test_commands_name_the_other_topics(self):

@@ -26,6 +26,8 @@ from tests.celery.celery_workers import TIMEOUT_S, Deployment, RunLog, broker_ur
 from tests.cli.running import nebula
 from tests.support.shared_clusters import fresh, is_gone, shared, wait_for_topic
 
+TIER = "full"
+
 SETTINGS = {"RETENTION_CHECK": "1"}
 
 

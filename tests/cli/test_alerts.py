@@ -30,6 +30,8 @@ from tests.support.authorities import pem, sign
 from tests.support.s3_server import S3Server
 from tests.support.tools import need
 
+TIER = "full"
+
 DAY = 86400
 MINUTES = 40
 """For so long the metrics of a moment are said to last: longer than any alert waits."""

@@ -16,6 +16,8 @@ from nebula.errors.client import ConnectionRefused
 from nebula.model import NebulaError, NotLeading
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 HEAVY = ("twisted", "rich", "nebula.broker", "nebula.client", "ssl")
 
 

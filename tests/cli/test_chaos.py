@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.demo import Count
 
+TIER = "quick"
+
 
 class CountTests(SynchronousTestCase):
     """What became of numbered records."""

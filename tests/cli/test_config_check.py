@@ -12,6 +12,8 @@ from nebula.broker.settings import SETTABLE, load_settings
 from nebula.model import StartRefused
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 TOKEN = "neb1.AndQoxdCRIpS6HBpiKqfFa86Jgd55EAOag1JSCD3p-5W.b9dc2bfe.dummydummydummydummydummydummydummydummydum"
 REFUSED = (
     'tier = "events/prod"\ntier_keys_file = "{bad}"',

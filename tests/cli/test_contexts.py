@@ -16,6 +16,8 @@ from nebula.errors import AuthenticationFailed, NoNodeAvailable
 from tests.cli.running import Ran, nebula
 from tests.client.server import Server, certificate
 
+TIER = "quick"
+
 
 def node(cluster_id: str = "one") -> Server:
     """A node that says which cluster it belongs to."""

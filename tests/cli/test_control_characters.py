@@ -23,6 +23,8 @@ from nebula.testing.directories import new_directory, remove_directory
 from tests.cli.test_every_command import CASES
 from tests.cli.test_manners import leaves
 
+TIER = "full"
+
 NAME = "a\x1b]0;b\x07\r\x9b\x7fc"
 CONTROL = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 COLOR = re.compile("\x1b\\[[0-9;]*m")

@@ -15,6 +15,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cli import demo
 from tests.cli.running import SCRIPT, hear_interrupts
 
+TIER = "full"
+
 
 class DemoTests(SynchronousTestCase):
     """As a person runs it, with a folder of its own for what it writes."""

@@ -16,6 +16,8 @@ from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from tests.cli.running import SCRIPT
 
+TIER = "full"
+
 
 class DevTests(SynchronousTestCase):
     """One process, started as a person does."""

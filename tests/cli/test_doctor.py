@@ -20,6 +20,8 @@ from nebula.errors.client import CertificateRefused, ConnectionRefused, NodeSile
 from nebula.testing.processes import eventually
 from tests.cli.live import Live
 
+TIER = "quick"
+
 
 def told(status: str, *states: str) -> dict[str, Any]:
     """A look at the cluster."""

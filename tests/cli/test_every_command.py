@@ -28,6 +28,8 @@ from nebula.testing.directories import new_directory, remove_directory
 from tests.cli.running import nebula
 from tests.cli.test_manners import leaves
 
+TIER = "full"
+
 
 class Case(NamedTuple):
     """In a line, `{n}` is a number that no other run has, and `{d}` a directory."""

@@ -14,6 +14,8 @@ from nebula.broker.settings import NodeSettings
 from nebula.cli import contexts
 from nebula.cli.first_start import FirstStart
 
+TIER = "quick"
+
 SECRET = "0123456789abcdef" * 4
 
 

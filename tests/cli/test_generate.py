@@ -18,6 +18,8 @@ from nebula.cli.generate.command import generate
 from nebula.cli.generate.prometheus import ALERTS, CRITICAL
 from nebula.cli.generate.systemd import HOMES
 
+TIER = "quick"
+
 NAME = re.compile(r"\b(?:nebula|process|python)_[a-z0-9_]+\b")
 LABELS = re.compile(r"\bby \(([^)]*)\)")
 

@@ -16,6 +16,8 @@ from nebula.client.core.groups import GroupCalls
 from nebula.errors import InvalidConfig, NotLeader
 from nebula.testing import Broker
 
+TIER = "quick"
+
 
 class Cluster:
     """What the command asks of a client.

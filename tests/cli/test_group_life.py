@@ -8,6 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.group_life import describe_problems, rebalances
 
+TIER = "quick"
+
 
 def member(name: str, **more: Any) -> dict[str, Any]:
     """A member that is well, but for `more`."""

@@ -16,6 +16,8 @@ from tests.cli import running
 from tests.cli.running import Ran
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 
 class HalfDeadTests(ThreeNodes):
     """Three nodes and a topic on all of them."""

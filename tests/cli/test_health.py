@@ -13,6 +13,8 @@ from nebula.client import PartitionInfo, TopicInfo
 from nebula.errors import NotAuthorised
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 NAMES = {1: "n1", 2: "n2", 3: "n3"}
 PARTITION = PartitionInfo(0, 1, 5, [1, 2, 3], [1, 2, 3], 0, 10)
 ORDERS = TopicInfo("orders", bytes(16), False, [PARTITION])

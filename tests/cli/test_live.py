@@ -17,6 +17,8 @@ from nebula.ports import Ports
 from nebula.testing.wireclient import WireClient
 from tests.cli.live import Live
 
+TIER = "quick"
+
 
 class GroupCase(Live):
     """The fixture of `GroupTests`, here and in the long suite."""

@@ -16,6 +16,8 @@ from tests.cli.live import Live
 from tests.cli.running import nebula
 from tests.cli.test_live import GroupCase
 
+TIER = "full"
+
 
 class GroupTests(GroupCase):
     """Consumer groups."""

@@ -24,6 +24,8 @@ from nebula.testing import Broker
 from tests.cli.running import nebula
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 RECORDS = 40
 
 

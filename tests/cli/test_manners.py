@@ -16,6 +16,8 @@ from nebula.cli.examples import EXAMPLES
 from nebula.cli.main import COMMANDS, root
 from tests.cli.running import SCRIPT, nebula
 
+TIER = "full"
+
 PROGRAM = f"{shlex.quote(sys.executable)} -c {shlex.quote(SCRIPT)}"
 
 

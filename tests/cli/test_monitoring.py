@@ -17,6 +17,8 @@ from tests.support.process_world import ThreeNodes
 from tests.support.s3_server import shared_server
 from tests.support.tools import need, run
 
+TIER = "full"
+
 CHOICES = {"$node": ".*", "$topic": ".*", "$group": ".*", "$__rate_interval": "5s"}
 """What Grafana puts in."""
 

@@ -15,6 +15,8 @@ from nebula.errors import TimedOut
 from nebula.model import TopicPartition
 from tests.cli.live import Live
 
+TIER = "full"
+
 A, B = TopicPartition("a", 0), TopicPartition("b", 0)
 
 

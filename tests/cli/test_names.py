@@ -24,6 +24,8 @@ from tests.cli.running import nebula
 from tests.support import ROOT
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 GLOSSARY = ROOT / "docs" / "glossary.md"
 RENAMED: tuple[tuple[str, str, Any, Any, tuple[str, ...]], ...] = (
     ("partitions_most", "max_partitions", 7, 8, ("nebula.partitions.most", "nebula.max.partitions")),

@@ -10,6 +10,8 @@ import sys
 
 from twisted.trial.unittest import SynchronousTestCase
 
+TIER = "quick"
+
 SCRIPT = """
 import sys, time
 from nebula.cli.output import progress

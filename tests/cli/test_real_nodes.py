@@ -17,6 +17,8 @@ from tests.cli import running
 from tests.cli.running import SCRIPT, Ran, hear_interrupts, rows_of
 from tests.support.shared_clusters import shared
 
+TIER = "full"
+
 
 def cluster() -> ProcessCluster:
     """One for all."""

@@ -17,6 +17,8 @@ from nebula.errors.client import DeliveryTimeout, DeliveryUnknown
 from nebula.records.lines import as_text
 from nebula.text_files import UnclearText
 
+TIER = "quick"
+
 
 class Client:
     """A client whose cluster takes the first `room` records, and does not know about the one behind them."""

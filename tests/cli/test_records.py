@@ -15,6 +15,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cli import records
 from nebula.client import Message
 
+TIER = "quick"
+
 HOSTILE = "\x1b]0;owned\x07caf\u00e9\nnext\x9b2J".encode()
 
 

@@ -15,6 +15,8 @@ from nebula.client.core.acls import Acl, AclCalls
 from nebula.errors.permissions import command
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 
 class RuleFileTests(SynchronousTestCase):
     """What stands in a file, and how it travels."""

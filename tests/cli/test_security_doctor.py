@@ -8,6 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.doctor_security import how_secured
 
+TIER = "quick"
+
 
 def node(stage: int, **more: Any) -> dict[str, Any]:
     """What a node says of itself."""

@@ -8,6 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.demo import READERS, TOPICS, Shop
 
+TIER = "quick"
+
 
 class ShopTests(SynchronousTestCase):
     """What it publishes."""

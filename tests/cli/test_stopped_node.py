@@ -16,6 +16,8 @@ from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import nebula
 from tests.cli.test_every_command import ADMISSIONS, CASES
 
+TIER = "full"
+
 
 class StoppedNodeTests(SynchronousTestCase):
     def test_every_command_fails_or_names_what_it_left_out(self):

@@ -16,6 +16,8 @@ from nebula.cli.generate.systemd import quoted
 from nebula.testing.processes import START_S, ProcessCluster, eventually, free_base
 from tests.support.tools import need, need_root
 
+TIER = "full"
+
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 

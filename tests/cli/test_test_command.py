@@ -3,12 +3,13 @@
 import shlex
 import subprocess
 import sys
-from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.interop import go_program, java_programs
-from tests.system.interop.test_kafkajs import packages
+from tests.system.interop.test_kafkajs import STORY, packages
+
+TIER = "full"
 
 
 def nebula_test(*arguments):
@@ -39,7 +40,7 @@ class LanguageTests(SynchronousTestCase):
 
     def test_node(self):
         """kafkajs."""
-        self.check("env", f"NODE_PATH={packages()}", "node", str(Path(__file__).parent / "node" / "orders.js"))
+        self.check("env", f"NODE_PATH={packages()}", "node", str(STORY.with_name("orders.js")))
 
     def test_java(self):
         """Kafka's own client."""

@@ -17,6 +17,8 @@ from nebula.model import StartRefused
 from tests.cli.running import nebula
 from tests.client.server import Server
 
+TIER = "quick"
+
 MARKED = ("utf-8", "utf-8-sig", "utf-16", "utf-32")
 
 

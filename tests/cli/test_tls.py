@@ -12,6 +12,8 @@ from nebula.cli import contexts
 from tests.cli.running import nebula
 from tests.client.server import Server, certificate
 
+TIER = "quick"
+
 
 class TLSTests(SynchronousTestCase):
     """NEBULA_CA."""

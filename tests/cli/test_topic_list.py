@@ -10,6 +10,8 @@ from nebula.testing import Broker
 from tests.cli.running import nebula
 from tests.client.server import Server
 
+TIER = "quick"
+
 
 class TopicListTests(SynchronousTestCase):
     """Against a node that answers Kafka's calls only."""

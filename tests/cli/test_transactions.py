@@ -19,6 +19,8 @@ from nebula.errors.client import NodeSilent, ProducerFenced
 from nebula.model import TopicPartition
 from tests.cli.live import Live
 
+TIER = "quick"
+
 
 class SilentNodeTests(SynchronousTestCase):
     """A node that hangs."""

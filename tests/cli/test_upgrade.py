@@ -9,6 +9,8 @@ from nebula.levels import FIRST, NEWEST, Level
 from nebula.model import Voter
 from tests.cli.live import Live
 
+TIER = "full"
+
 
 class UpgradeTests(Live):
     """Two nodes whose cluster was founded by the first release."""

@@ -11,6 +11,8 @@ from nebula.errors import ConnectionRefused
 from tests.cli.live import Live
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 
 def event(ts: float, kind: str, what: str, **more: Any) -> dict[str, Any]:
     """An event as nodes tell it."""

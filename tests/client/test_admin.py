@@ -22,6 +22,8 @@ from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.client.world import FakeLink, World
 
+TIER = "quick"
+
 ROWS = {CREATE_TOPICS: "topics", DELETE_TOPICS: "responses", CREATE_PARTITIONS: "results"}
 
 

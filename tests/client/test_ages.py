@@ -13,6 +13,8 @@ from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.client.world import FakeLink, World
 
+TIER = "quick"
+
 
 class AgeTests(SynchronousTestCase):
     """A topic with two batches of two records in each partition, timestamps 1000, 1001, 2000, 2001."""

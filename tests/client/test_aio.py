@@ -11,6 +11,8 @@ from nebula.client.aio import Client
 from nebula.errors.client import ClientClosed, ConnectionRefused, NoSuchTopic
 from nebula.testing import Broker
 
+TIER = "quick"
+
 
 class AsyncioTests(SynchronousTestCase):
     """Programs that know asyncio, and nothing of Twisted or threads."""

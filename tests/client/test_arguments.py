@@ -35,6 +35,8 @@ from nebula.client.core.values import (
 from nebula.client.options import ConsumeArguments, SettingArguments
 from nebula.errors.client import InvalidArgument, InvalidRecord
 
+TIER = "quick"
+
 NOBODY = "127.0.0.1:1"
 NOW = 1_797_811_200_000
 FREE = {

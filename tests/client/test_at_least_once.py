@@ -18,6 +18,8 @@ from nebula.errors import ClientClosed
 from nebula.testing import Broker
 from tests.client.test_contract import PATIENCE, got
 
+TIER = "quick"
+
 PARTITIONS = 2
 RECORDS = 12
 SETTINGS: dict[str, Any] = {"heartbeat_interval": 0.1, "fetch_max_wait": 0.01, "auto_commit_interval": 0.01}

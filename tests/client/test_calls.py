@@ -24,6 +24,8 @@ from nebula.client.core.network import Address, addresses_of
 from nebula.client.deferred import Client
 from nebula.errors.client import ConnectionRefused, DeliveryTimeout, InvalidArgument, InvalidRecord, InvalidRequest
 
+TIER = "quick"
+
 ONE, TWO = Address("127.0.0.1", 7001), Address("127.0.0.1", 7002)
 NOBODY = "127.0.0.1:1"
 

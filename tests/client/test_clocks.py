@@ -10,6 +10,8 @@ from twisted.trial.unittest import TestCase
 from nebula.client.deferred import Client
 from tests.client.server import Server
 
+TIER = "quick"
+
 
 class ClockTests(TestCase):
     """Twisted's reactors take the time from `time.time`."""

@@ -35,6 +35,8 @@ from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.client.test_contract import PATIENCE
 
+TIER = "quick"
+
 
 class RowTests(SynchronousTestCase):
     """Rows that have got more fields."""

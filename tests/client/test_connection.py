@@ -16,6 +16,8 @@ from nebula.client.core.network import Address
 from nebula.errors.client import PlainTextExpected
 from tests.client.world import FakeLink, World
 
+TIER = "quick"
+
 WHERE = Address("node", 9001)
 
 

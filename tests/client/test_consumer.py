@@ -15,6 +15,8 @@ from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from tests.client.world import FakeLink, World
 
+TIER = "quick"
+
 STARS = TopicPartition("stars", 0)
 
 

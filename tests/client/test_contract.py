@@ -33,6 +33,8 @@ from nebula.errors import (
 )
 from nebula.testing import Broker
 
+TIER = "quick"
+
 NUMBERS = [str(number) for number in range(20)]
 PATIENCE = 30.0
 

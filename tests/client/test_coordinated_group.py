@@ -15,6 +15,8 @@ from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.world import World
 
+TIER = "quick"
+
 
 class CoordinatedGroupTests(SynchronousTestCase):
     """One group "g" of topic "stars"."""

@@ -19,6 +19,8 @@ from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 
+TIER = "quick"
+
 
 class LetterTests(SynchronousTestCase):
     """A topic with a record that is not JSON."""

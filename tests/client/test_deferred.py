@@ -15,6 +15,8 @@ from nebula.errors.client import BufferFull, ClientClosed, ConnectionLost, Conne
 from nebula.wire.frames import FrameReader
 from tests.client.world import World
 
+TIER = "quick"
+
 
 class Memory:
     """A reactor whose connections end at the nodes of a `World`, all of them on 127.0.0.1."""

@@ -21,6 +21,8 @@ from tests.client.sharing_leaders import SharingLeaders
 from tests.client.test_group import BEAT
 from tests.client.world import Log, World
 
+TIER = "quick"
+
 
 class Simulated(SynchronousTestCase):
     """Workers whose handlers take `seconds(record)`."""

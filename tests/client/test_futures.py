@@ -12,6 +12,8 @@ from nebula.client.core.loop import Loop
 from nebula.client.futures import FutureOutcomes, FutureRecord
 from nebula.errors.client import DeliveryTimeout
 
+TIER = "quick"
+
 RESULT = {"partition": 1, "offset": 7}
 
 

@@ -21,6 +21,8 @@ from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
 from tests.client.world import Log, World
 
+TIER = "quick"
+
 BEAT = {"heartbeat_interval": 0.3, "session_timeout": 6.0, "rebalance_timeout": 10.0}
 
 

@@ -24,6 +24,8 @@ from nebula.errors import ClientClosed, ClientError, DeliveryUnknown, TimedOut
 from nebula.wire.client import MAX_FRAME
 from tests.client.server import Mischief, Server
 
+TIER = "full"
+
 LENGTH = struct.Struct(">i")
 API_VERSIONS = 18
 QUICK: dict[str, Any] = {"first_contact": 0.6, "timeout": 1.0, "request_timeout": 0.3, "retry_max": 0.05}

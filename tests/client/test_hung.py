@@ -15,6 +15,8 @@ from nebula.records.record import build_batch
 from tests.client.test_group import member, settled, take, world_of
 from tests.client.world import FakeLink, World
 
+TIER = "quick"
+
 SOON = 3.0
 """Seconds of silence that a node that hangs may cost:
 two times `stall_timeout`, and what it takes to find the new leader."""

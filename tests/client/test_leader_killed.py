@@ -11,6 +11,8 @@ from nebula.testing.processes import ProcessCluster
 from tests.client.test_nebula_client import client
 from tests.client.test_real_reactor import DeferredCase
 
+TIER = "full"
+
 
 class BlockingTests(SynchronousTestCase):
     """The blocking client."""

@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing import Broker
 
+TIER = "quick"
+
 FORK = """
 import os, sys
 from concurrent.futures import Future

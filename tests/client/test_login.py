@@ -13,6 +13,8 @@ from nebula.client.core import connection
 from nebula.wire import errors
 from tests.client.world import Body, FakeLink, World
 
+TIER = "quick"
+
 
 class Guarded(World):
     """Nodes that want a login. They know alice, and close at other calls before she has logged in."""

@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.client.core.loop import Loop, Promise
 from nebula.errors.client import CancelledByCaller
 
+TIER = "quick"
+
 
 class LoopTests(SynchronousTestCase):
     """Turns, timers, coroutines."""

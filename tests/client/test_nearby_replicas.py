@@ -12,6 +12,8 @@ from nebula.wire import errors
 from tests.client.test_consumer import consumer, drain, filled
 from tests.client.world import FakeLink, World
 
+TIER = "quick"
+
 LEADER, NEARBY = 1, 2
 
 

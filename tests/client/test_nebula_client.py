@@ -17,6 +17,8 @@ from nebula.errors import (
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.support.shared_clusters import NO_GROUP_DELAYS, fresh, shared
 
+TIER = "full"
+
 
 def nodes() -> ProcessCluster:
     return shared("clients", settings=NO_GROUP_DELAYS)

@@ -15,6 +15,8 @@ from tests.client.test_consumer import consumer, drain, filled
 from tests.client.test_group import member, take, world_of
 from tests.client.world import World
 
+TIER = "quick"
+
 OUTAGE_S = 600.0
 
 

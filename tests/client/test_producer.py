@@ -15,6 +15,8 @@ from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.client.world import FakeLink, World
 
+TIER = "quick"
+
 
 class PublishTests(SynchronousTestCase):
     """Without trouble."""

@@ -8,6 +8,8 @@ import time
 
 from tests.client.test_lifetime import LifetimeCase
 
+TIER = "full"
+
 CHILDREN = """
 import multiprocessing, sys
 from nebula import NebulaClient

@@ -16,6 +16,8 @@ from tests.client.coordinator import Coordinator
 from tests.client.test_consumer import consumer, drain, filled
 from tests.client.world import FakeLink, World
 
+TIER = "quick"
+
 
 class ThrottleTests(SynchronousTestCase):
     """A node answers at once, names a time, and reads nothing from the connection until that is over (KIP-219)."""

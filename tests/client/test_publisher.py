@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.errors.client import InvalidRecord
 from tests.client.world import World
 
+TIER = "quick"
+
 
 class PublisherTests(SynchronousTestCase):
     """A budget of 1000 bytes."""

@@ -13,6 +13,8 @@ from nebula.errors import (
 )
 from tests.client.test_nebula_client import ConsumeCase, nodes
 
+TIER = "full"
+
 
 class PublishTests(SynchronousTestCase):
     """Publishing, with real sockets and real deaths."""

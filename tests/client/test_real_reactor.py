@@ -27,6 +27,8 @@ from nebula.testing.processes import ProcessCluster
 from tests.client.server import Server, certificate
 from tests.support.shared_clusters import NO_GROUP_DELAYS, fresh, shared
 
+TIER = "quick"
+
 
 class DeferredCase(TestCase):
     """Has a client for each test."""

@@ -11,6 +11,8 @@ from nebula.client.core.connection import Connection
 from nebula.errors import ClientError, NoSuchTopic, OffsetOutOfRange
 from nebula.testing import Broker
 
+TIER = "quick"
+
 NEW = [f"new {number}" for number in range(4)]
 
 

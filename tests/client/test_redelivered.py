@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing import Broker
 
+TIER = "quick"
+
 
 class RedeliveredTests(SynchronousTestCase):
     def test_only_if_a_worker_has_fetched(self) -> None:

@@ -13,6 +13,8 @@ from nebula.records.letters import TopicRule, WriterAccess, access_of_writers
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 
+TIER = "quick"
+
 
 def values(client, topic):
     """A transaction's markers are written after its commit has returned, and hide its records until then."""

@@ -33,6 +33,8 @@ from nebula.client.core.building import encoded
 from nebula.client.serialization.instances import check_target
 from tests.client.test_serialization import Codec, Status, record_of
 
+TIER = "quick"
+
 PROTO_HEAD = """syntax = "proto3"; import "google/protobuf/timestamp.proto"; import "google/protobuf/duration.proto";
 import "confluent/type/decimal.proto"; enum Status { NEW = 0; PAID = 1; }"""
 EXAMPLES = settings(max_examples=20, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))

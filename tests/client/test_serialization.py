@@ -25,6 +25,8 @@ from nebula.client.serialization.serializers import decode
 from nebula.errors import InvalidArgument, InvalidRecord, RegistryUnavailable, SchemaRefused, UndecodableRecord
 from nebula.schemas import SchemaText, parsed
 
+TIER = "quick"
+
 
 class Status(Enum):
     NEW = "new"

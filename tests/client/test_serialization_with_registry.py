@@ -45,6 +45,8 @@ from nebula.testing import Broker
 from tests.client.test_round_trips import RoundTrips
 from tests.client.test_serialization import AVRO, ORDER, PROTO, Codec, Order, Status, record_of
 
+TIER = "full"
+
 CONTEXT = SerializationContext("orders", MessageField.VALUE)
 
 

@@ -18,6 +18,8 @@ from tests.client import sharing_leaders
 from tests.client.sharing_leaders import SharingLeaders
 from tests.client.world import World
 
+TIER = "quick"
+
 
 class LateReceiver:
     """Passes on what a connection receives a moment later."""

@@ -25,6 +25,8 @@ from nebula.errors import (
 )
 from tests.client.server import Server, certificate
 
+TIER = "quick"
+
 
 class SocketTests(SynchronousTestCase):
     """Plain text."""

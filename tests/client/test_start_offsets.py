@@ -8,6 +8,8 @@ from nebula.client.checked_calls import at_once
 from nebula.client.core.start_offsets import LATEST, resolve_starts
 from nebula.model import TopicPartition
 
+TIER = "quick"
+
 
 class GrowingLog:
     """Five old records. A recent one arrives after the given number of requests."""

@@ -24,6 +24,8 @@ from nebula.testing.processes import eventually
 from tests.client import test_contract as contract
 from tests.client.test_contract import PATIENCE, got, program
 
+TIER = "full"
+
 
 class Traced:
     """Runs the clients' whole contract with tracing on, and checks the spans."""

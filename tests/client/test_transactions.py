@@ -47,6 +47,8 @@ from tests.client.test_group import member, take, world_of
 from tests.client.transactor import Transactor
 from tests.client.world import World
 
+TIER = "quick"
+
 ID = "billing-1"
 
 

@@ -13,6 +13,8 @@ from nebula.errors.client import TransactionAborted, TransactionUnknown
 from nebula.testing.processes import START_S, eventually
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 RECORDS, WORKERS, KILLS = 900, 2, 3
 PATIENT: dict[str, float] = {"session_timeout": 6.0, "timeout": START_S, "delivery_timeout": START_S}
 """A worker whose node is away is to wait for it, on a busy machine too."""

@@ -12,6 +12,8 @@ from nebula import wire
 from nebula.client.core.apis import PRODUCE
 from tests.client.world import FakeLink, World
 
+TIER = "quick"
+
 RECORDS, KEYS, PARTITIONS = 120, 7, 4
 PASSING = (3, 5, 6, 7, 19, 20)
 """Error codes after which a client tries again."""

@@ -10,6 +10,8 @@ from twisted.internet.utils import getProcessOutputAndValue
 from tests.client.test_real_reactor import DeferredCase
 from tests.support.shared_clusters import NO_GROUP_DELAYS, fresh, shared
 
+TIER = "full"
+
 ELSEWHERE = """
 import sys
 from importlib import import_module

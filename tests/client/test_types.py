@@ -13,8 +13,10 @@ from pathlib import Path
 import pyright
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support import tools
-from tests.system.manual.manual import ROOT, blocks
+from tests.support import ROOT, tools
+from tests.system.manual.manual import blocks
+
+TIER = "full"
 
 FORMS = """
 from dataclasses import dataclass

@@ -29,6 +29,8 @@ from nebula.errors import ConnectionRefused, InvalidArgument, RecordTooLarge, Tr
 from nebula.testing import Broker
 from tests.client.test_contract import PATIENCE, got, program
 
+TIER = "quick"
+
 SETTINGS = {"heartbeat_interval": 0.1, "fetch_max_wait": 0.05}
 
 

@@ -13,6 +13,8 @@ from nebula.client import NebulaClient
 from nebula.testing.processes import START_S, eventually
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 KEYS, PER_ROUND, ROUNDS = 40, 600, 3
 WORKER = """
 import os, sys, time

@@ -7,6 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.client.test_contract import PATIENCE
 from tests.client.test_worker import WithBroker
 
+TIER = "full"
+
 
 class PatternTests(WithBroker, SynchronousTestCase):
     def test_a_pattern_that_matches_the_dead_letters(self):

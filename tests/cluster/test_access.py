@@ -12,6 +12,8 @@ from nebula.cluster.commands import decode, describe_command, encode
 from nebula.cluster.state import ClusterState
 from nebula.model import DecodeError
 
+TIER = "quick"
+
 ALICE = SetCredential("alice", "SCRAM-SHA-256", 4096, "00ff", "aa", "bb")
 
 

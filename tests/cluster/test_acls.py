@@ -23,6 +23,8 @@ from nebula.cluster.access.acls import (
 from nebula.cluster.commands import decode, encode
 from nebula.cluster.state import ClusterState
 
+TIER = "quick"
+
 ALICE = Requester("User:alice", "10.0.0.1")
 READ, WRITE, DESCRIBE, ALL = Operation.READ, Operation.WRITE, Operation.DESCRIBE, Operation.ALL
 TOPIC, LITERAL, PREFIXED = Resource.TOPIC, Pattern.LITERAL, Pattern.PREFIXED

@@ -19,6 +19,8 @@ from nebula.cluster.cleaning import (
     wants_roll,
 )
 
+TIER = "quick"
+
 NOW = 1_000_000
 NOBODY = NeededOffsets(True)
 

@@ -10,6 +10,8 @@ from nebula.cluster.config_deletions import deletion_warning
 from nebula.cluster.configs import DEFINITIONS, allows_shortcut
 from nebula.records.record import build_batch
 
+TIER = "quick"
+
 
 class DefinitionTests(SynchronousTestCase):
     def define(self, head):

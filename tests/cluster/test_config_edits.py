@@ -10,6 +10,8 @@ from nebula.cluster.config_edits import BROKER, CLUSTER, TOPIC_NAMES, apply_edit
 from nebula.cluster.configs import DEFINITIONS, BadConfig, effective_config
 from nebula.cluster.state import ClusterState
 
+TIER = "quick"
+
 THROTTLED = "leader.replication.throttled.replicas"
 
 

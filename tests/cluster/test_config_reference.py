@@ -8,6 +8,8 @@ from nebula.cluster.config_reference import page
 from nebula.cluster.configs import DEFINITIONS
 from tests.support import ROOT
 
+TIER = "quick"
+
 PAGE = ROOT / "docs" / "configs.md"
 
 

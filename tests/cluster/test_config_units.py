@@ -7,6 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster.config_units import in_words, plain_number, plain_rate
 from nebula.cluster.configs import BadConfig
 
+TIER = "quick"
+
 
 class UnitTests(SynchronousTestCase):
     """What people write, and what they read."""

@@ -14,6 +14,8 @@ from nebula.wire import errors
 from tests.cluster.consumer_story import Coordinator
 from tests.cluster.outcomes import asked, code
 
+TIER = "quick"
+
 SETTINGS = ConsumerGroupSettings()
 AGAIN = (errors.FENCED_MEMBER_EPOCH, errors.UNKNOWN_MEMBER_ID)
 """Codes after which a client gives up all it reads, and joins again."""

@@ -14,6 +14,8 @@ from nebula.wire import errors
 from tests.cluster.consumer_story import ConsumerStory, places
 from tests.cluster.outcomes import code
 
+TIER = "quick"
+
 ALL, FIRST, SECOND = places("t", 0, 1, 2, 3), places("t", 0, 1), places("t", 2, 3)
 
 

@@ -6,6 +6,8 @@ from nebula.cluster.groups import RebalanceLog
 from nebula.cluster.groups.rebalances import EpochHistory
 from tests.cluster.consumer_story import ConsumerStory
 
+TIER = "quick"
+
 
 class EpochHistoryTests(ConsumerStory):
     """One group, looked at after each change of its records."""

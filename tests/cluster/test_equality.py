@@ -12,6 +12,8 @@ from nebula.records.compaction import filler_batch
 from nebula.records.history import batch_fingerprint, is_same_batch
 from nebula.records.record import Record, build_batch
 
+TIER = "quick"
+
 rows = st.lists(st.tuples(st.sampled_from([b"a", b"b"]), st.booleans(), st.sampled_from(["s", "c", "sc"])), max_size=8)
 """For each offset: its key, whether it has a value, and the sides that have it."""
 

@@ -8,6 +8,8 @@ from nebula.cluster.groups import Committed
 from nebula.cluster.groups.offsets import PartitionKey, expired_offsets
 from tests.cluster.group_story import Story
 
+TIER = "quick"
+
 OLD, NEW = 100, 200
 """Before and after the moment since which offsets are kept."""
 

@@ -6,6 +6,8 @@ from nebula.cluster.groups import Committed, Group
 from nebula.cluster.groups.offsets import Floor, Floors, consumed_floors, group_chunks
 from tests.cluster.group_story import Story
 
+TIER = "quick"
+
 
 class FloorTests(Story):
     """Groups without members."""

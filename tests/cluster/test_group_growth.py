@@ -30,6 +30,8 @@ from nebula.records.record import build_batch
 from tests.cluster.consumer_story import Coordinator
 from tests.support.work import Name, growth
 
+TIER = "quick"
+
 Action = Callable[[], object]
 CONSTANT, LINEAR = 1.5, 15
 """Bounds of `growth`. A square has 100."""

@@ -8,6 +8,8 @@ from typing import Any
 from nebula.cluster.groups import describe_group
 from tests.cluster.group_story import Story
 
+TIER = "quick"
+
 
 class PortraitTests(Story):
     """Two members, of which one falls silent."""

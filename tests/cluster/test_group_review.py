@@ -14,6 +14,8 @@ from nebula.wire import errors
 from tests.cluster.group_story import Story
 from tests.cluster.outcomes import asked, code, codes, refusal
 
+TIER = "quick"
+
 
 def subscription(*topics: str, rest: bytes = b"") -> bytes:
     """What a consumer says it wants to read; `rest` stands for user data and owned partitions."""

@@ -18,6 +18,8 @@ from tests.cluster.group_story import Story
 from tests.cluster.outcomes import code, codes, refusal
 from tests.support.strategies import CHARACTERS
 
+TIER = "quick"
+
 
 class LifeTests(Story):
     """From the first join to the last leave."""

@@ -24,6 +24,8 @@ from nebula.cluster.mirrors import (
 )
 from nebula.model import DecodeError
 
+TIER = "quick"
+
 RULE = Rule("User:a", "*", Operation.READ, Resource.TOPIC, Pattern.LITERAL, "t", True)
 WRITTEN = {
     '"CreateTopic","configs":{"a":"1"},"name":"t","partitions":[[0,["n1"]]],"topic_id":"i"':

@@ -22,6 +22,8 @@ from nebula.cluster.state import ClusterState
 from nebula.levels import FIRST, NEWEST, SECOND, THIRD, level_of
 from nebula.model import DecodeError
 
+TIER = "quick"
+
 NODE = RegisterNode("n1", "i1", "10.0.0.1", 5001, (("10.0.0.1", 7001),), 1, ("10.0.0.1", 6001))
 
 

@@ -20,6 +20,8 @@ from nebula.cluster.state import ClusterState
 from nebula.levels import FIFTH
 from nebula.model import Voter
 
+TIER = "quick"
+
 
 class MaintenanceTests(SynchronousTestCase):
     def setUp(self) -> None:

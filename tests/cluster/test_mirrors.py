@@ -27,6 +27,8 @@ from nebula.levels import FIFTH, SEVENTH, SIXTH
 from tests.cluster.test_json_forms import RULE
 from tests.cluster.test_levels import NODE, state_of
 
+TIER = "quick"
+
 CREATE = SetMirror("old", "id", ".*", ".*", True, 1)
 TOPIC = CreateTopic("t", "a" * 32, ((0, ("n1",)),), {MIRROR: "old/bb"})
 COMMANDS = (CREATE, TOPIC, CopyMirrorAcls("old", (RULE,), ()), ReportMirrorLoss(1, 7, "why", (2, 5)))

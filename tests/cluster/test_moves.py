@@ -22,6 +22,8 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import PartitionPlacement
 from nebula.model import Voter
 
+TIER = "quick"
+
 NODES = ("n1", "n2", "n3", "n4", "n5")
 places = st.lists(st.sampled_from(NODES), min_size=1, max_size=3, unique=True).map(tuple)
 

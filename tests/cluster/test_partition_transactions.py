@@ -21,6 +21,8 @@ from nebula.records.batch import TRANSACTIONAL, Header, read_header
 from nebula.records.control import TransactionEnd, end_batch, read_end
 from nebula.records.record import build_batch, read_records
 
+TIER = "quick"
+
 COMMITTED, ABORTED = TransactionEnd(True, 3), TransactionEnd(False, 3)
 
 

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster.placement import choose, controller_voters, place, plan_balance, plan_drain, spread_over_racks
 from nebula.supervisor.names import machine_of
 
+TIER = "quick"
+
 NODES = ("n1", "n2", "n3", "n4", "n5", "n6")
 RACKS = {"n1": "a", "n2": "a", "n3": "a", "n4": "b", "n5": "b"}
 """n6 has named none."""

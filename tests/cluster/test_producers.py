@@ -20,6 +20,8 @@ from nebula.native.reference import KEPT
 from nebula.records.batch import Header, read_header
 from nebula.records.record import build_batch
 
+TIER = "quick"
+
 RECORDS = 3
 TEMPLATE = read_header(build_batch([(None, b"v", (), 1000)] * RECORDS, producer_id=0, producer_epoch=0))
 

@@ -13,6 +13,8 @@ from nebula.records.batch import Header, RefusedBatch, check_produced, read_head
 from nebula.records.compression import PIECE, compress_to_fit
 from nebula.records.record import build_batch, read_records
 
+TIER = "quick"
+
 MAX = 1 << 20
 ROWS: list[Any] = [(b"k%d" % i, b"value " * 20, (("h", b"x"),), 1000 + i) for i in range(50)]
 

@@ -18,6 +18,8 @@ from nebula.cluster.transactions import records as transactions
 from nebula.cluster.transactions.transitions import Transaction, TransactionStatus
 from nebula.model import DecodeError
 
+TIER = "quick"
+
 TOPIC_ID = b"T" * 16
 MEMBER = {
     "member_id": "s6", "group_instance_id": "s7", "client_id": "s8", "client_host": "s9", "rebalance_timeout": 10,

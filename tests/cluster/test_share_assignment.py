@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.share import ShareAssignment
 
+TIER = "quick"
+
 
 def places(topic: str, count: int) -> list[TopicIdPartition]:
     return [TopicIdPartition(topic.encode(), number) for number in range(count)]

@@ -10,6 +10,8 @@ from nebula.cluster.shares import AcknowledgeType, RecordState, SharePartition, 
 from nebula.cluster.shares.partition import MemberAcknowledgements
 from nebula.wire import errors
 
+TIER = "quick"
+
 SETTINGS = ShareSettings(deliveries=3, most_out=20)
 LETTERS = SETTINGS._replace(letters_to="dlq.orders")
 

@@ -9,6 +9,8 @@ from nebula.cluster.shares.records import TOPIC, ShareKey
 from nebula.cluster.state import ClusterState
 from nebula.levels import SHARE_STATES_BY_GROUP, SIXTH
 
+TIER = "quick"
+
 
 class LocatorTests(SynchronousTestCase):
     def setUp(self):

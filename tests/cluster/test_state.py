@@ -22,6 +22,8 @@ from nebula.cluster.state import ClusterState
 from nebula.model import DecodeError
 from tests.support.strategies import CHARACTERS
 
+TIER = "quick"
+
 
 def register(name: str, incarnation: str = "i1") -> RegisterNode:
     return RegisterNode(name, incarnation, "127.0.0.1", 7001)

@@ -23,6 +23,8 @@ from nebula.wire import errors
 from tests.cluster.consumer_story import Coordinator
 from tests.cluster.outcomes import asked, code
 
+TIER = "quick"
+
 LOG = InternalTopic("log", 0, 0, (("cleanup.policy", "compact"),))
 BETWEEN = InternalTopic("between", 0, 0, ())
 

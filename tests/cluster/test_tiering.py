@@ -14,6 +14,8 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import ListedObject, ObjectList, local_retention, validate_tiering
 from nebula.records.tier_objects import ObjectName
 
+TIER = "quick"
+
 ON = {"remote.storage.enable": "true"}
 
 

@@ -12,6 +12,8 @@ from nebula.cluster.configs import DEFINITIONS, BadConfig, effective_config, res
 from nebula.cluster.placement import place
 from nebula.cluster.topics import BadTopicName, validate_name
 
+TIER = "quick"
+
 
 class NameTests(SynchronousTestCase):
     """validate_name."""

@@ -16,6 +16,8 @@ from nebula.cluster.transactions.transitions import LAST_EPOCH, ProducerIdNeeded
 from nebula.model import DecodeError
 from nebula.wire import errors
 
+TIER = "quick"
+
 PLACE = ("t", 0)
 TIMEOUT_MS = 60_000
 

@@ -15,6 +15,8 @@ from nebula.records.batch import HORIZON, LOG_APPEND_TIME, Header, crc_ok, read_
 from nebula.records.record import build_batch
 from tests.support.shared_clusters import spoiled
 
+TIER = "quick"
+
 NOW = 1_800_000_000_000
 HOUR = 3_600_000
 

@@ -15,6 +15,8 @@ from nebula.errors.registry import BY_KAFKA, REGISTRY, find, parse
 from nebula.wire import errors as numbers
 from tests.support import ROOT
 
+TIER = "quick"
+
 HANDLED = {
     "NONE",
     "FETCH_SESSION_ID_NOT_FOUND",

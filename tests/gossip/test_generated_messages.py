@@ -12,6 +12,8 @@ from nebula.gossip import MAX_DATAGRAM, Status
 from nebula.gossip.messages import Datagram, encode
 from tests.gossip.test_hostile import PEER, STRANGER, acquaint, make_node, messages
 
+TIER = "full"
+
 
 class Strangers(SynchronousTestCase):
     """Senders that have not proved their address."""

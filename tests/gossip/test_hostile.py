@@ -16,6 +16,8 @@ from nebula.model import DecodeError
 from nebula.ports import HostPort
 from tests.support.strategies import CHARACTERS
 
+TIER = "quick"
+
 STRANGER = ("203.0.113.9", 53)
 PEER = ("10.0.0.1", 2)
 

@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.gossip.world import World, all_alive
 
+TIER = "full"
+
 
 class Meeting(SynchronousTestCase):
     """Joining."""

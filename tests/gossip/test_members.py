@@ -7,6 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.gossip import GossipSettings
 from tests.gossip.world import World, alive, all_alive, all_say, statuses
 
+TIER = "full"
+
 
 class Meeting(SynchronousTestCase):
     """Joining."""

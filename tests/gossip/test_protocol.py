@@ -20,6 +20,8 @@ from nebula.gossip import GossipCluster, Member, Seal
 from nebula.gossip.messages import decode
 from nebula.model import StartRefused, Voter
 
+TIER = "quick"
+
 
 class Reactor(Clock):
     """A clock that also resolves names, if a test allows it."""

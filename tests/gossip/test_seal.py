@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.gossip.seal import SILENCE, WINDOW, HeardSender, Seal
 
+TIER = "quick"
+
 OLD, NEW = b"o" * 32, b"n" * 32
 
 

@@ -12,6 +12,8 @@ from nebula.gossip import MAX_DATAGRAM, GossipCluster, Member
 from nebula.gossip.failure_detection import Table
 from nebula.gossip.member import Claim, Status
 
+TIER = "quick"
+
 Address = tuple[str, int]
 
 

@@ -12,6 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.native import builder
 
+TIER = "quick"
+
 
 class FallbackTests(SynchronousTestCase):
     """What happens without a compiler, or with one that does not work."""

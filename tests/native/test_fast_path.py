@@ -32,6 +32,8 @@ from tests.native.model import take
 from tests.native.publishes import NOW, TOPICS, WRAPPING, Producer, open_runs, stream
 from tests.native.test_functions import compiled_extension, some_run
 
+TIER = "quick"
+
 JOURNAL = 999
 LEASE = JournalLease(JOURNAL, 0, 1 << 20, 40, 77, ENTRY.pack(*range(8)), 256 << 10, 32 << 10)
 

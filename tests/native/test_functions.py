@@ -22,6 +22,8 @@ from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, HORIZON, LOG_AP
 from nebula.records.control import term_marker
 from nebula.records.record import build_batch
 
+TIER = "quick"
+
 
 @cache
 def compiled_extension() -> Any:

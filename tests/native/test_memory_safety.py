@@ -17,6 +17,8 @@ from tests.support import ROOT
 from tests.support.sanitizers import compile_sanitized, sanitized_environ
 from tests.support.tools import need
 
+TIER = "full"
+
 INPUTS, GUIDED_INPUTS = 1000, 8000
 
 

@@ -11,6 +11,8 @@ from nebula.native import builder
 from tests.native import test_functions, test_overlap
 from tests.support.tools import need
 
+TIER = "full"
+
 # fmt: off
 MUTANTS = {
     "a frame is acknowledged before its sync": (

@@ -11,6 +11,8 @@ from tests.native import test_functions
 from tests.native.harness import INBOUND, OUTBOUND, Harness, framed
 from tests.native.test_fast_path import JOURNAL, LEASE, appends, one_batch
 
+TIER = "quick"
+
 NOTHING, FOR_PYTHON = {}, {INBOUND: framed(b"Q{}")}
 
 

@@ -17,6 +17,8 @@ from nebula.records.batch import read_header
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.support.process_world import batches
 
+TIER = "full"
+
 TOPIC, PARTITIONS = "busy", 3
 SIZES = (10,) * 40 + (3_000,) * 8 + (40_000, 400_000)
 

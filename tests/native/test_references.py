@@ -13,6 +13,8 @@ from tests.native.test_fast_path import compare_appends, compare_fetches, compar
 from tests.native.test_functions import compiled_extension
 from tests.native.test_transactions import compare_transactions
 
+TIER = "full"
+
 
 class FastPathTests(SynchronousTestCase):
     """Produce requests and appends, without a node."""

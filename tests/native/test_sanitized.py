@@ -18,6 +18,8 @@ from nebula.testing.processes import ProcessCluster, eventually
 from tests.native.test_real_nodes import counters, create_topic, librdkafka_config
 from tests.support.sanitizers import compile_sanitized, sanitized_environ
 
+TIER = "full"
+
 TOPIC, PARTITIONS = "checked", 12
 SIZES = (10,) * 30 + (3_000,) * 6 + (300_000,)
 WRAPPED = "pwritev", "pread", "sendmsg", "fdatasync"

@@ -34,6 +34,8 @@ from tests.native.harness import ANY_BATCH, INBOUND, LEADER, OUTBOUND, Harness, 
 from tests.native.publishes import NOW
 from tests.native.test_functions import compiled_extension
 
+TIER = "quick"
+
 GROUP, TERM, CLIENT = 9, 3, 5
 GRANTS = {b"t": TopicGrant(b"t", (GROUP,))}
 

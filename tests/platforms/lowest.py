@@ -15,7 +15,7 @@ def main() -> int:
     uv = [sys.executable, "-m", "uv", "-q"]
     subprocess.run([*uv, "venv", "--clear", "--seed", "--python", sys.executable, VENV], check=True)
     lowest = ["--resolution", "lowest-direct", "--python", VENV]
-    subprocess.run([*uv, "pip", "install", *lowest, "-e", ".[test,tables]"], check=True, cwd=ROOT)
+    subprocess.run([*uv, "pip", "install", *lowest, "-e", ".[test]"], check=True, cwd=ROOT)
     return subprocess.run([VENV / "bin" / "trial", *(sys.argv[1:] or ["tests"])], cwd=ROOT).returncode
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from tests.platforms.test_other_systems import ImitationTestCase
 
+TIER = "full"
+
 NEBULA = ("-c", "from nebula.cli.main import main; main()")
 DEV = """
 import json, subprocess, sys, urllib.request

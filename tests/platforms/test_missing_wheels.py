@@ -21,6 +21,8 @@ from nebula.errors import extras
 from nebula.records.partitioner import SEED, murmur2, murmur2_in_python
 from tests.support import ROOT
 
+TIER = "quick"
+
 NAMES = [a + b + c for a in "ab1." for b in ("", "a", "B", "-") for c in ("", "a", "ab", "bbb")]
 ONLY_IN_RE2 = (
     "[[:digit:]]", "[^[:upper:]1]", "[[:^lower:]-]", "[[:punct:][:space:]]", "[[:^print:]]", r"\Qa.\E",

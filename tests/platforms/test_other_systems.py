@@ -14,6 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing import Broker, ExternalBroker
 from nebula.testing.processes import free_base
 
+TIER = "quick"
+
 HERE = Path(__file__).parent
 SUITE = """
 def test_publish(nebula):

@@ -5,6 +5,8 @@ from __future__ import annotations
 from nebula.testing import Broker
 from tests.platforms.test_other_systems import HERE, ImitationTestCase
 
+TIER = "full"
+
 
 class OtherSystemsTests(ImitationTestCase):
     """The first steps of a user without Linux."""

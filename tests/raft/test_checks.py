@@ -10,6 +10,8 @@ from nebula.raft import messages as m
 from nebula.records.entries import DATA, Entry
 from tests.raft.test_paper import N1, N2, N3, a_leader, drain, node
 
+TIER = "quick"
+
 
 class MessageTests(SynchronousTestCase):
     def refusal(self, raft, message):

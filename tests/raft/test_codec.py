@@ -16,6 +16,8 @@ from nebula.raft.node import MAX_TERM_JUMP
 from nebula.records.entries import Run, StartRecord
 from tests.raft.test_paper import N2, node
 
+TIER = "quick"
+
 HERE = Position(3, 7)
 START = StartRecord(HERE, ((1, 0), (3, 5)), (Voter("n1", "i"),), (), b"", b"")
 EVERY_KIND: tuple[Any, ...] = (

@@ -12,6 +12,8 @@ from nebula.raft import RaftNode
 from nebula.raft import messages as m
 from tests.raft.test_paper import N1, N2, N3, drain, node
 
+TIER = "quick"
+
 TICK_S = 0.02
 
 

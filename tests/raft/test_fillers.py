@@ -14,6 +14,8 @@ from nebula.records.entries import Run
 from nebula.records.record import build_batch
 from tests.raft.test_paper import N1, N2, drain, node
 
+TIER = "quick"
+
 START = Position(0, 0)
 
 

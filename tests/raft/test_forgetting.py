@@ -11,6 +11,8 @@ from nebula.raft import RaftNode, RaftSettings, codec
 from nebula.raft import messages as m
 from tests.raft.test_paper import N1, N2, N3, drain, node, propose
 
+TIER = "quick"
+
 
 class ForgettingTestCase(SynchronousTestCase):
     """A group that n1 leads. Its last record is committed, but n3 lacks it."""

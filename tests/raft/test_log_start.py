@@ -10,6 +10,8 @@ from nebula.raft import messages as m
 from nebula.records.entries import StartRecord
 from tests.raft.test_paper import N1, N2, N3, a_leader, drain, node, propose
 
+TIER = "quick"
+
 
 def begin_at(raft: RaftNode, place: Position, visible: int = -1) -> StartRecord:
     """Let the node's log begin at this place."""

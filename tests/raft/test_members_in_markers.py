@@ -15,6 +15,8 @@ from tests.raft.test_paper import N1, N2, N3
 from tests.raft.test_scenarios import played
 from tests.support.simulator.invariants import ClusterInvariants, batches_from
 
+TIER = "quick"
+
 ALONE = ("markers", "cluster n1", "elect n1", "settle", "propose n1 kept", "settle")
 WITH_LEARNER = (*ALONE, "join n2", "change n1 voters n1 learners n2", "tick 0.5")
 TWO = ("markers", "cluster n1 n2", "elect n1", "tick 0.2")

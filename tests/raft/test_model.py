@@ -13,6 +13,8 @@ from tests.support.mutants.catchers import Model, TimedModel
 from tests.support.mutants.markers import MEMBERS_IN_MARKERS
 from tests.support.mutants.steady import STEADY
 
+TIER = "full"
+
 
 class ModelTests(SynchronousTestCase):
     def test_every_state_is_safe_and_every_goal_is_reached(self) -> None:

@@ -9,6 +9,8 @@ from nebula.raft import messages as m
 from nebula.raft.offload import OffloadedProgress, apply_progress
 from tests.raft.test_paper import N2, N3, a_leader, drain, node, propose
 
+TIER = "quick"
+
 THREE_RECORDS = OffloadedProgress(end=3, nbytes=100, persisted=3, commit=3, sent_to=[N2], replies=[(N2, 3, 0)])
 
 

@@ -18,6 +18,8 @@ from nebula.records.record import build_batch
 from nebula.storage import NebulaLog
 from tests.support.simulator.disk import SimulatedDisk
 
+TIER = "quick"
+
 N1, N2, N3 = (Voter(name, name) for name in ("n1", "n2", "n3"))
 
 

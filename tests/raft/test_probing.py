@@ -16,6 +16,8 @@ from tests.raft.script import Script
 from tests.raft.test_paper import N2, N3, a_leader, drain, node, propose
 from tests.raft.test_scenarios import ends, played
 
+TIER = "quick"
+
 
 class ProbingTests(SynchronousTestCase):
     """n1 leads; n3 is behind by 40 batches of 10 kB."""

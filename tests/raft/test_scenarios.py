@@ -11,6 +11,8 @@ from nebula.raft.node import ChangeRefused
 from tests.raft.script import Script
 from tests.raft.test_paper import N1, N2, N3, a_leader, drain, node, propose
 
+TIER = "quick"
+
 
 def played(*commands: str) -> Script:
     """A script that has run these commands."""

@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.script import replay
 
+TIER = "quick"
+
 FOLDER = Path(__file__).resolve().parent / "scripts"
 
 

@@ -9,6 +9,8 @@ from nebula.raft.node import ChangeRefused
 from tests.raft.test_paper import N1, N2, N3
 from tests.raft.test_scenarios import played
 
+TIER = "quick"
+
 MOVING = (
     "cluster n1",
     "elect n1",

@@ -26,6 +26,8 @@ from nebula.records.batch import (
 )
 from nebula.records.record import build_batch, keys_and_times, read_records
 
+TIER = "quick"
+
 maybe = st.none() | st.binary(max_size=50)
 
 

@@ -19,6 +19,8 @@ from nebula.records.compaction import (
 )
 from nebula.records.record import Record, build_batch, read_records
 
+TIER = "quick"
+
 NOW = 10_000
 
 

@@ -12,6 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.records.json_text import dumps, fits_double, loads, members
 from nebula.records.lines import MAX_HEADERS, format_line, parse_line
 
+TIER = "quick"
+
 DATA = st.none() | st.binary(max_size=8) | st.text(max_size=8).map(str.encode) | st.just(b"base64:QQ==")
 
 

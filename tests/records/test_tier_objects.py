@@ -11,6 +11,8 @@ from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.record import build_batch, read_records
 from nebula.records.tier_objects import ObjectName, ObjectWriter, TierObject, contiguous, outermost_objects
 
+TIER = "quick"
+
 
 def batches(rng, count, offset=100):
     """Stamped batches of every kind and of many sizes, with timestamps out of order."""

@@ -17,6 +17,8 @@ from nebula.schemas.api import RegistryRequest
 from nebula.schemas.store import SchemaRecord, SchemaStore, guid_of
 from tests.schemas.test_kinds import ID, proto, record, schema
 
+TIER = "quick"
+
 NOTE = {"name": "note", "type": "string"}
 FIRST, OPTIONAL, REQUIRED = record(ID), record(ID, NOTE | {"default": ""}), record(ID, NOTE)
 FOREIGN = [

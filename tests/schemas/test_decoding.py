@@ -28,6 +28,8 @@ from nebula.schemas.values import (
 from tests.schemas.for_fastavro import for_fastavro
 from tests.schemas.test_kinds import ID, message, proto, record, schema
 
+TIER = "quick"
+
 AN_ID = "0f8fad5b-d9cb-469f-a165-70867728950e"
 
 

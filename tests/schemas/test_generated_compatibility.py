@@ -24,6 +24,8 @@ from nebula.schemas.values import is_repeated
 from tests.schemas.for_fastavro import for_fastavro
 from tests.schemas.test_kinds import LATEST, proto, schema
 
+TIER = "full"
+
 NAMES = "abc"
 
 

@@ -14,6 +14,8 @@ from nebula.errors.extras import install_hint
 from nebula.schemas import RegistryRefusal, SchemaText, parsed
 from nebula.schemas.__main__ import do
 
+TIER = "quick"
+
 
 def schema(kind: str, said: Any, **imports: Any) -> Any:
     def text(each: Any) -> str:

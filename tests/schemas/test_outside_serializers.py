@@ -32,6 +32,8 @@ from tests.schemas.test_api import FIRST, NOTE, OPTIONAL
 from tests.schemas.test_kinds import CHANGES, ID, TEXT, WHOLE, closed, proto, record, schema
 from tests.system.interop import go_program, java_programs
 
+TIER = "full"
+
 FLINK = "org.apache.flink:flink-sql-avro-confluent-registry:2.3.0"
 AVRO = [json.dumps(each) for each in (FIRST, OPTIONAL, record(ID, NOTE, NOTE | {"name": "more"}))]
 """The first schema, one that can read it, and one that cannot."""

@@ -17,6 +17,8 @@ from nebula.schemas.protobuf_schemas import CONFLUENT
 from nebula.schemas.values import decode_value
 from tests.schemas.test_kinds import EVERY_PROTO, message, proto, schema
 
+TIER = "quick"
+
 INCLUDED = Path(grpc_tools.__file__).with_name("_proto")
 ODD_SPELLINGS = r"""syntax = 'proto2'; /* a comment */ package a . b; import weak "google/protobuf/any.proto";
     import "google/protobuf/descriptor.proto"; option java_package = "a" 'b\x41\101\u00e9'; ;

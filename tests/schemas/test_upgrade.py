@@ -17,6 +17,8 @@ from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 
 def ask(broker: Broker, path: str, change: Any = None) -> Any:
     """The JSON of a response, or the status of an error."""

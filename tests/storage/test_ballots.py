@@ -12,6 +12,8 @@ from nebula.storage import BallotJournal, SyncMarks
 from nebula.storage import ballots as module
 from tests.storage.world import PowerCut, StoppableDisk
 
+TIER = "quick"
+
 A, B = Voter("a", "1"), Voter("b", "2")
 BOTH = "/n/ballots", "/n/ballots.copy"
 

@@ -12,6 +12,8 @@ from tests.storage import test_compaction, test_crash
 from tests.storage.world import PATH, StoppableDisk, content, create, fill, joined, reopen
 from tests.support.work import growth
 
+TIER = "full"
+
 
 def long_log(segments: int) -> tuple[StoppableDisk, NebulaLog]:
     disk = StoppableDisk()

@@ -20,6 +20,8 @@ from tests.storage.world import PATH, ByHand, PowerCut, StoppableDisk, content, 
 from tests.support.shared_clusters import spoiled
 from tests.support.simulator.disk import SimulatedFile
 
+TIER = "quick"
+
 HIGH = 1 << 40
 NOW = 1000
 

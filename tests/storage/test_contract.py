@@ -9,6 +9,8 @@ from nebula.storage import MemoryLog
 from tests.storage import log_contract
 from tests.storage.world import ByHand, StoppableDisk, create, mark_on, reopen, settle, start_at
 
+TIER = "quick"
+
 
 class MemoryLogTests(log_contract.LogContract):
     """In memory; there is no restart."""

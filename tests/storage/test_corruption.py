@@ -28,6 +28,8 @@ from tests.storage.world import (
 )
 from tests.support.simulator.disk import PAGE, Inode
 
+TIER = "quick"
+
 BIG = 1 << 20
 ALONE = StartRecord(START, (), VOTERS_HERE[:1], (), b"", b"")
 

@@ -31,6 +31,8 @@ from tests.storage.world import (
     voters,
 )
 
+TIER = "quick"
+
 SEEDS = range(6)
 Script = Callable[[NebulaLog, list[Entry]], None]
 

@@ -13,6 +13,8 @@ from nebula.records.entries import Entry
 from nebula.storage import NebulaLog
 from tests.storage.world import StoppableDisk, content, create, fill, joined, reopen, settle, start_at
 
+TIER = "quick"
+
 PATH = "/n1/partitions/t-0"
 KEPT = f"{PATH}/damaged"
 

@@ -16,6 +16,8 @@ from nebula.storage.ended_transactions import EndedTransactions
 from tests.storage.test_compaction import HIGH, NOW, compact, keyed, write
 from tests.storage.world import StoppableDisk, content, create, mark, settle
 
+TIER = "quick"
+
 DELETE_MS = 500
 
 

@@ -27,6 +27,8 @@ from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ME, ManualHost
 from tests.support.simulator.threads import SyncsWhenTold
 
+TIER = "quick"
+
 LAYOUT = NodeLayout("/d")
 LEADER = Voter("n2", "disk-2")
 VOTERS = ME, LEADER, Voter("n3", "disk-3")

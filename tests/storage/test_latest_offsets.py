@@ -10,6 +10,8 @@ from nebula.records.compaction import DIGEST, key_or_digest
 from nebula.storage import rewriting
 from nebula.storage.rewriting import ENTRY_BYTES, LatestOffsets
 
+TIER = "quick"
+
 KEYS = st.one_of(st.binary(max_size=3), st.binary(min_size=DIGEST - 1, max_size=DIGEST + 1)).map(key_or_digest)
 
 

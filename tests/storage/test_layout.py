@@ -13,6 +13,8 @@ from nebula.storage.layout import MAX_NAME_BYTES, LogLayout, NodeLayout, is_cut
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 TOPICS = st.text("ab0-_.", min_size=1, max_size=MAX_TOPIC_NAME).filter(lambda name: name not in (".", ".."))
 
 

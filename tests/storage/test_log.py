@@ -15,6 +15,8 @@ from nebula.records.record import build_batch
 from nebula.storage import BallotJournal, NebulaLog
 from tests.support.simulator.disk import SimulatedDisk
 
+TIER = "quick"
+
 PATH = "/d/partitions/p"
 
 

@@ -8,6 +8,8 @@ from nebula.model import START, Position
 from nebula.records.entries import StartRecord
 from tests.storage.world import ByHand, StoppableDisk, content, create, fill, joined, reopen, settle, start_at
 
+TIER = "quick"
+
 
 class MovingTests(SynchronousTestCase):
     """One log, whose background works when the test says so."""

@@ -26,6 +26,8 @@ from tests.storage.world import (
     tick,
 )
 
+TIER = "quick"
+
 BIG = 1 << 20
 
 

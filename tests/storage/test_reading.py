@@ -35,6 +35,8 @@ from tests.storage.world import (
 from tests.support.shared_clusters import spoiled
 from tests.support.simulator.disk import SimulatedFile
 
+TIER = "quick"
+
 
 class ReadTests(SynchronousTestCase):
     """Whatever was appended can be read, by position and by offset."""

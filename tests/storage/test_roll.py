@@ -21,6 +21,8 @@ from tests.storage.world import (
 )
 from tests.support.simulator.disk import SimulatedDisk
 
+TIER = "quick"
+
 SYNCS = ("sync", "sync_dir", "replace")
 
 

@@ -8,6 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.raft.script import replay
 from tests.storage.script import StorageScript
 
+TIER = "quick"
+
 FOLDER = Path(__file__).resolve().parent / "scripts"
 
 

@@ -11,6 +11,8 @@ from nebula.storage.layout import LogLayout
 from nebula.storage.snapshots import FIRM_EVERY, Snapshots
 from tests.support.simulator.disk import SimulatedDisk
 
+TIER = "quick"
+
 
 def everything(_place: Position) -> bool:
     return True

@@ -11,6 +11,8 @@ from nebula.storage import CorruptLog, recovery, segment
 from nebula.storage.survey import survey
 from tests.storage.world import PATH, PowerCut, StoppableDisk, content, create, fill, reopen, settle
 
+TIER = "quick"
+
 
 def finish(job: Generator[None, None, None]) -> int:
     """Carry out a job; in how many steps."""

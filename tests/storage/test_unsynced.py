@@ -25,6 +25,8 @@ from tests.storage.world import (
     tick,
 )
 
+TIER = "quick"
+
 
 class FailedSyncTests(SynchronousTestCase):
     """The fsync of a log's tail fails, the node ends as it should,

@@ -13,6 +13,8 @@ from nebula.model import StartRefused
 from nebula.supervisor.derived_settings import unstarted, worker_settings
 from nebula.supervisor.names import machine_of, worker_name, worker_of
 
+TIER = "quick"
+
 
 class WorkerSettingsTests(SynchronousTestCase):
     """Machine n1 with three workers."""

@@ -21,6 +21,8 @@ from nebula.supervisor.machine import PAUSE_S as RESTART_S
 from nebula.supervisor.machine import Machine
 from nebula.supervisor.notices import CAUGHT_UP, NOTICES, PAUSE_S, CaughtUpNotice
 
+TIER = "quick"
+
 
 class FakeProcessReactor(Clock):
     """The part of a reactor that starts processes."""

@@ -14,6 +14,8 @@ from nebula.client import NebulaClient
 from nebula.testing.processes import START_S, ProcessCluster, eventually, free_base
 from tests.support.process_world import Load
 
+TIER = "full"
+
 TOPIC, PARTITIONS = "orders", 4
 NODES = {"n1", "n1.w2", "n2", "n2.w2"}
 

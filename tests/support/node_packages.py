@@ -7,11 +7,12 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from tests.support.tools import run
+from tests.support.tools import need, run
 
 
 def node_packages(wanted: Path) -> Path:
     """A folder with what `wanted`, a package.json, names. npm fills it on first use."""
+    need("node")
     folder = Path(tempfile.gettempdir()) / f"nebula-{wanted.parent.name}"
     folder.mkdir(exist_ok=True)
     with open(folder / "lock", "w") as lock:

@@ -26,7 +26,7 @@ from nebula.cluster.group_configs import GROUPS
 from nebula.records.schedules import DELIVERY_ID, OWN_HEADERS, RECEIPT
 from tests.support import ROOT
 
-DOCS, NEBULA, SUITES = ROOT / "docs", ROOT / "nebula", (ROOT / "tests", ROOT / "longtests")
+DOCS, NEBULA, TESTS = ROOT / "docs", ROOT / "nebula", ROOT / "tests"
 
 NOT_MODULES = {*DEFINITIONS, *CLUSTER, *GROUPS, *SUPPORTED, *OWN_HEADERS, DELIVERY_ID, RECEIPT}
 KINDS = "|".join(set(re.findall(r"^### (.+) rule \d", (DOCS / "rules.md").read_text(), re.M)))
@@ -96,7 +96,7 @@ def is_there(name: str, seen_from: Path) -> bool:
     if len(parts) < 2 or not all(map(str.isidentifier, parts)) or name in NOT_MODULES:
         return True
     if ".test_" in name:
-        return _is_test(parts[1:] if parts[0] in ("tests", "longtests") else parts)
+        return _is_test(parts[1:] if parts[0] == "tests" else parts)
     if parts[0] != "nebula":
         if not (NEBULA / parts[0]).is_dir():
             return True
@@ -113,7 +113,7 @@ def _is_test(parts: list[str]) -> bool:
     be in any module."""
     count = next((number for number, part in enumerate(parts) if part[0].isupper()), len(parts))
     pattern = "/".join(parts[:count]) + ".py" if count else "**/test_*.py"
-    sources = (path.read_text() for suite in SUITES for path in suite.glob(pattern))
+    sources = (path.read_text() for path in TESTS.glob(pattern))
     return any(all(f"class {name}(" in text or f"def {name}(" in text for name in parts[count:]) for text in sources)
 
 

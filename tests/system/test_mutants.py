@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.mutants.table import MUTANTS
 
+TIER = "full"
+
 
 class MutantTests(SynchronousTestCase):
     """The tests and the simulated worlds see what they are there to see."""

@@ -16,15 +16,15 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support import ROOT
 from tests.support.imports import LARGEST, MODULES, circles, line_count
-from tests.support.modules import LONG_FIRST, TOGETHER, conflict
 from tests.support.references import TABLES as LISTS
 from tests.support.references import unresolved
+
+TIER = "full"
 
 TABLES = ROOT / "nebula" / "wire" / "schemas"
 """Generated from Kafka's definitions: they cite nothing of ours."""
 
-SUITES = ("tests", "longtests")
-EVERYTHING = ("nebula", *SUITES, "twisted", "examples", "benchmarks", "generators")
+EVERYTHING = ("nebula", "tests", "twisted", "examples", "benchmarks", "generators")
 OFFERED_TWICE = {"Client", "Records", "Entry", "Wanted"}
 """The clients for asyncio and for Twisted, what `consume` returns, and two released names:
 programs import them by these names."""
@@ -35,7 +35,7 @@ CIRCLES = {
 """Modules that import each other, if only for types: a Raft node and its roles, a replica and its drain.
 This list may only shrink."""
 Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
-ABSENT_TOOLS = ROOT / "longtests" / "tools.py"
+ABSENT_TOOLS = ROOT / "tests" / "support" / "tools.py"
 """The only module that may skip a test."""
 
 # Spelled in parts, so that this file does not find itself.
@@ -183,7 +183,7 @@ class TidyTests(SynchronousTestCase):
 
     def test_docstrings(self) -> None:
         """If this failed, a module would not say what it is for."""
-        silent = [p for p in sources("nebula", *SUITES) if not ast.get_docstring(parsed(p))]
+        silent = [p for p in sources("nebula", "tests") if not ast.get_docstring(parsed(p))]
         self.assertEqual([str(p.relative_to(ROOT)) for p in silent], [])
 
     def test_leftovers(self) -> None:
@@ -197,29 +197,17 @@ class TidyTests(SynchronousTestCase):
         ]
         self.assertEqual(found, [])
 
-    def test_suites(self) -> None:
-        """If this failed, a test would be in neither suite, so nobody would run it."""
+    def test_every_test_module_is_in_the_tree(self) -> None:
+        """If this failed, nobody would run a test."""
         written = {path for path in sources(*EVERYTHING) if path.name.startswith("test_")}
-        found = {Path(module.filePath.path) for suite in SUITES for module in getModule(suite).walkModules()}
-        self.assertEqual(written - found, set(), "trial passes by folders without __init__.py")
-        named = {ROOT / "longtests" / f"{name.replace('.', '/')}.py" for name in (*LONG_FIRST, *TOGETHER)}
-        self.assertEqual(named - found, set(), "tests/support/modules.py names modules that are not there")
-
-    def test_browser_runs_apart_from_new_interfaces(self) -> None:
-        """If this failed, a new network interface could abort the requests of a page under test."""
-        pages, bridge, other = (
-            "tests.broker.http.console.pages.test_pages",
-            "tests.system.process.test_far_behind",
-            __name__,
-        )
-        pairs = (pages, bridge), (bridge, pages), (pages, pages), (bridge, bridge), (pages, other)
-        self.assertEqual([conflict(*pair) for pair in pairs], [True, True, False, False, False])
+        found = {Path(module.filePath.path) for module in getModule("tests").walkModules()}
+        self.assertEqual(written - found, set(), "a folder lacks __init__.py, or is not below tests")
 
     def test_references(self) -> None:
         """If this failed, a text would cite a rule, a scenario or a module that nobody can look up (see
         `tests/support/references.py`)."""
         pages = [*sorted((ROOT / "docs").rglob("*.md")), *LISTS.values()]
-        modules = [path for path in sources("nebula", *SUITES, "benchmarks") if TABLES not in path.parents]
+        modules = [path for path in sources("nebula", "tests", "benchmarks") if TABLES not in path.parents]
         lost = [f"{path.relative_to(ROOT)}: {name}" for path in (*pages, *modules) for name in unresolved(path)]
         self.assertEqual(lost, [])
 

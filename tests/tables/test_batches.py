@@ -29,6 +29,8 @@ from nebula.tables.writing import TableWriter
 from tests.native.test_functions import compiled_extension
 from tests.support.fuzzing.inputs import mutated
 
+TIER = "full"
+
 PLACE = TopicPartition("t", 3)
 CELLS = (None, b"", b"k", b'{"a":\n1}', b" {}\r\n", b"{", b"\xff" * 200)
 

@@ -20,6 +20,8 @@ from nebula.tables.shapes import Shape
 from nebula.tables.writing import TableWriter
 from tests.tables.test_batches import raw_of, table_of, written
 
+TIER = "full"
+
 SAMPLES = r"""
     0 -1 255 300 1.0 1e2 1.5 0.1 1.10 1.234 1e30 1e40 1e400 1e-400 4.9e-324 3e-324 NaN -Infinity true null 9007199254740993
     9223372036854775808 400000000000000000000.5 12345678901234567.89 99999999999999.99 9.000000000000001 0.10000000000000001

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing import Broker
 from tests.cli.running import Ran, nebula
 
+TIER = "full"
+
 EVENT = 'syntax = "proto3"; import "google/protobuf/struct.proto"; message Event { google.protobuf.Struct s = 1; }'
 THIRD = "0.3333333333333333333333333333"
 

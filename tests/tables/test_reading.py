@@ -32,6 +32,8 @@ from nebula.testing.processes import ProcessCluster
 from tests.cli.running import SCRIPT, Ran, nebula
 from tests.tables.test_batches import written
 
+TIER = "full"
+
 ORDERS, BEGAN = 3000, 1_795_600_800_000
 TWISTED = """
 import sys

@@ -29,6 +29,8 @@ from tests.cli.running import nebula
 from tests.schemas.asking import LINES, NodePort, events
 from tests.support.shared_clusters import fresh, shared
 
+TIER = "full"
+
 SEEDS = (1,)
 COUNT = 80
 TEXTS = [

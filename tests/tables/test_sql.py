@@ -16,6 +16,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing import Broker
 from tests.cli.running import Ran, nebula
 
+TIER = "full"
+
 
 class SqlTests(SynchronousTestCase):
     def setUp(self) -> None:

@@ -8,6 +8,8 @@ import sys
 
 from twisted.trial.unittest import SynchronousTestCase
 
+TIER = "full"
+
 OWNER = """
 import signal, sys, threading
 from nebula.testing import ProcessCluster

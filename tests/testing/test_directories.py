@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.directories import OWNER, new_directory, remove_directory
 
+TIER = "quick"
+
 CLUSTER = """
 import sys
 from nebula.testing.directories import new_directory

@@ -18,6 +18,8 @@ from nebula.model import StartRefused
 from nebula.testing import Broker
 from tests.support import ROOT
 
+TIER = "full"
+
 SUITE = """
 def test_publish(nebula):
     client = nebula.client()

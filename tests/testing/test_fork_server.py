@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.fork_server import ForkServer
 
+TIER = "quick"
+
 
 class Answers:
     """A connection to a server of forks that gives these answers."""

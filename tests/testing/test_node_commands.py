@@ -10,6 +10,8 @@ import sys
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.testing.test_processes import ProcessClusterCase
 
+TIER = "full"
+
 ABANDONED = """
 import os, signal
 from nebula.testing.processes import ProcessCluster

@@ -10,6 +10,8 @@ from nebula.platforms import _reserved_names
 from nebula.ports import Ports
 from nebula.testing.processes import BASES, RECENT_CLAIMS, free_base
 
+TIER = "quick"
+
 
 class BaseTests(SynchronousTestCase):
     def test_no_two_bases_share_a_port(self):

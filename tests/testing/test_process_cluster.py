@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing import ProcessCluster
 from nebula.testing.faults.kinds import KINDS
 
+TIER = "full"
+
 
 class ProcessClusterTests(SynchronousTestCase):
     def test_client_and_registry(self):

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import ClusterFailed, ProcessCluster
 
+TIER = "quick"
+
 
 class ProcessClusterCase(SynchronousTestCase):
     """The fixture of `ProcessClusterTests`, here and in the long suite."""

@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.watched import NodeEnded, WatchedCluster
 
+TIER = "quick"
+
 
 class WatchedTests(SynchronousTestCase):
     def test_only_unexpected_exits_fail(self) -> None:

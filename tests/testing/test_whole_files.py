@@ -16,6 +16,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.files import SimulatedFiles
 
+TIER = "quick"
+
 NAMES = st.sampled_from(["a", "b", "d/a", "d/b", "e/a"])
 FLAGS = st.sampled_from(
     [os.O_RDWR | each for each in (0, os.O_CREAT, os.O_CREAT, os.O_CREAT | os.O_EXCL, os.O_CREAT | os.O_TRUNC)]

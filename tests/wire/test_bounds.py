@@ -15,6 +15,8 @@ from nebula.wire.decoding import struct_decoder
 from nebula.wire.encoding import struct_encoder
 from nebula.wire.schema import Field
 
+TIER = "quick"
+
 CREATE = struct.pack(">hhih", 19, 2, 1, -1)
 WIDE = struct.pack(">i", 70_000) + bytes(4 * 70_000)
 

@@ -6,6 +6,8 @@ from nebula import wire
 from nebula.wire.differences import DIFFERENCES, with_table
 from tests.support import ROOT
 
+TIER = "quick"
+
 PAGE = ROOT / "docs" / "differences.md"
 
 

@@ -11,6 +11,8 @@ from nebula.broker.kafka.reference import with_calls
 from tests.support import ROOT
 from tests.wire.releases import KAFKA_4_4
 
+TIER = "quick"
+
 DOCS = ROOT / "docs" / "protocol.md"
 ROW = re.compile(r"^\| (\d+) \| (\w+) \| (\d+)-(\d+) \|", re.M)
 TELEMETRY = (71, 72)

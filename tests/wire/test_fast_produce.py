@@ -13,6 +13,8 @@ from nebula import wire
 from nebula.wire.fast_produce import BY_ID, HIGHEST, LOWEST, SingleBatch, SingleBatchReader
 from tests.support.strategies import CHARACTERS
 
+TIER = "quick"
+
 NAMES = st.text(CHARACTERS, min_size=1, max_size=300).filter(lambda text: len(text.encode()) < 32767)
 VERSIONS = st.integers(LOWEST, HIGHEST)
 

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from tests.support import ROOT
 
+TIER = "full"
+
 
 class MemoryTests(SynchronousTestCase):
     """In a process of its own, which the kernel holds to its limit."""

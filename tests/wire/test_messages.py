@@ -14,6 +14,8 @@ from nebula.model import DecodeError
 from nebula.wire.frames import BLOCK, FIRST, GROWTH, MAX_INITIAL_BUFFER_BYTES, FrameReader
 from tests.wire.bodies import random_body, served
 
+TIER = "quick"
+
 PRODUCE = {
     "acks": -1,
     "timeout_ms": 9,

@@ -1,8 +1,8 @@
 """The codec against two others: kio, which knows every API of Kafka 4.3, and kafka-python, which knows 52 of them.
 
 They read what we encode, find the names and values that we wrote, and encode the same bytes again. And we read these
-bytes back as what we wrote. Neither has the versions that Kafka 4.4 added: `tests.system.interop.test_message_definitions`
-covers those.
+bytes back as what we wrote. Neither has the versions that Kafka 4.4 added:
+`tests.system.interop.test_message_definitions` covers those.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from tests.wire.bodies import ROUNDS, Message, decoded, encoded, random_body, served
 from tests.wire.releases import is_new_in_4_4
+
+TIER = "full"
 
 KAFKA_PYTHON = {(kind.type, kind.API_KEY): kind for kind in ApiMessage.__subclasses__()}
 ONLY_KIO = {38, 39, 40, 41, 64, 68, 69, 76, 77, 78, 79, 88, 89, 90, 91, 92}

@@ -4,6 +4,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.wire.schema import parse
 
+TIER = "quick"
+
 
 class SchemaTextTests(SynchronousTestCase):
     def test_an_unknown_type_is_refused_with_the_field_s_name(self) -> None:

@@ -30,6 +30,8 @@ from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.cluster.tiers import TieredScene
 from tests.support.simulator.cluster.users import User
 
+TIER = "full"
+
 
 class CallScene(Scene):
     """Leaderships stay where a test puts them, and a test can withhold calls."""

@@ -24,6 +24,8 @@ from tests.support.simulator.cluster.mirror_source import NAME
 from tests.support.simulator.cluster.mirrors import MirrorScene
 from tests.support.simulator.kinds import LATE_CALLS
 
+TIER = "full"
+
 SEEDS = {"late calls": 5, "late writes of nodes": 3}
 """The other kinds play two seeds."""
 MAX_RARE_CALLS = 8

@@ -17,6 +17,8 @@ from nebula.levels import SIXTH
 from nebula.model import DecodeError, InvalidBatch, NotLeading, Voter
 from tests.support.simulator.calls import calls_through
 
+TIER = "quick"
+
 
 @peer_call("voters", READ_ONLY, InvalidBatch, ClientError, timeout_s=2.0)
 def list_voters(rows: list[tuple[Voter, Annotated[int, range(9)]]], limit: int | None, /) -> list[Voter]:

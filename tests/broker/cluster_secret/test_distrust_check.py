@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.cluster_secret.distrust_check import AFTER_S, DistrustCheck
 from nebula.broker.kafka.connection_limits import ConnectionLimits
 
+TIER = "quick"
+
 
 class DistrustCheckTests(SynchronousTestCase):
     """One node, and what the others think of it."""

@@ -14,6 +14,8 @@ from nebula.testing.processes import ProcessCluster, eventually
 from tests.broker.cluster_secret.test_open_to_secured import Publishing
 from tests.cli.running import nebula
 
+TIER = "full"
+
 
 class ExpellingTests(SynchronousTestCase):
     """Three secured nodes, each with a secret file of its own."""

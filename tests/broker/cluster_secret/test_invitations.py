@@ -17,6 +17,8 @@ from nebula.cluster.state import ClusterState
 from nebula.levels import FIFTH, FOURTH
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 
 class TokensTests(SynchronousTestCase):
     """One node's tokens, with time in the test's hand."""

@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import nebula
 
+TIER = "full"
+
 
 class JoiningTests(SynchronousTestCase):
     """Nodes join a secured one with a token."""

@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.cluster_secret.node_security import NodeSecurity
 
+TIER = "quick"
+
 
 class LookTests(SynchronousTestCase):
     """A node with a secret, and with `client_tls = "off"`: it shows clients no certificate."""

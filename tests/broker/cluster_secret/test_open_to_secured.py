@@ -17,6 +17,8 @@ from nebula.broker.trust.secret import admin_password, read_secrets
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import nebula
 
+TIER = "full"
+
 
 class Publishing:
     """A program that publishes all the time, and counts what becomes of it."""

@@ -16,6 +16,8 @@ from nebula.testing.wireclient import WireClient
 from tests.cli.running import nebula
 from tests.support.authorities import pem, sign
 
+TIER = "full"
+
 ROUTES = ("/topics/orders/records", "/subjects", "/api/topics")
 
 

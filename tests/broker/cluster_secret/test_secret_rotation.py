@@ -16,6 +16,8 @@ from nebula.broker.trust.secret import Secret, generate_next_secret, read_secret
 from nebula.model import NebulaError
 from tests.support.simulator.calls import calls_through
 
+TIER = "full"
+
 OLD = Secret(b"0123456789abcdef" * 4)
 
 

@@ -14,6 +14,8 @@ from nebula.broker.trust.secret import Secret, admin_password
 from nebula.testing.processes import eventually
 from tests.system.interop.test_secured import SecuredCase, replace, the_cluster
 
+TIER = "full"
+
 
 class SecuredTests(SecuredCase):
     """A cluster as an orchestrator starts it."""

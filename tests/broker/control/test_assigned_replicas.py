@@ -32,6 +32,8 @@ from tests.storage.world import PowerCut, StoppableDisk
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.work import growth
 
+TIER = "quick"
+
 
 class Beside(SynchronousTestCase):
     """One node's replicas, beside a state of which the test is the controller."""

@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.view import UNREACHABLE_S, UnreachableNodes
 
+TIER = "quick"
+
 
 class AwayNodesTests(SynchronousTestCase):
     """A clock that only the test moves."""

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.control.view import DECISION_S, MAX_WAITS, NOTICE_S, BoundedWaits, PeerCheck
 from tests.support.simulator.calls import calls_through
 
+TIER = "quick"
+
 
 class BoundedWaitsTests(SynchronousTestCase):
     """A clock, no network."""

@@ -15,6 +15,8 @@ from nebula.levels import FIRST, NEWEST, SECOND, Level
 from nebula.model import Voter
 from tests.support.simulator.disk import SimulatedDisk
 
+TIER = "quick"
+
 THREE = frozenset({"n1", "n2", "n3"})
 
 

@@ -42,6 +42,8 @@ from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ME, ManualHost
 from tests.support.work import growth, lines_run
 
+TIER = "quick"
+
 
 class Alone(ManualHost):
     """A node that is a cluster of one, from its disk up to its replicas."""

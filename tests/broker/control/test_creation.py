@@ -21,6 +21,8 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 
 class RefusedTests(SynchronousTestCase):
     """Outcomes of commands."""

@@ -14,6 +14,8 @@ from nebula.levels import NEWEST, THIRD
 from nebula.model import StartRefused
 from tests.support.simulator.disk import SimulatedDisk
 
+TIER = "quick"
+
 
 class DirectoryTests(SynchronousTestCase):
     """Whose data directory it is."""

@@ -14,6 +14,8 @@ from nebula.cluster.state import ClusterState
 from nebula.model import START, NebulaError, Position, Voter
 from tests.support.simulator.calls import calls_through
 
+TIER = "quick"
+
 ME, OTHER = Voter("n1", "disk-1"), Voter("n2", "disk-1")
 
 

@@ -13,6 +13,8 @@ from nebula.cluster.commands import CreateTopic
 from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.disk import SimulatedDisk
 
+TIER = "quick"
+
 
 class StartTests(SynchronousTestCase):
     """A node that has many replicas on its disk."""

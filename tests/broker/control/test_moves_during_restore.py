@@ -12,6 +12,8 @@ from tests.support.simulator.cluster.member import NEVER
 from tests.support.simulator.cluster.restoring import PLACE, Restorer
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "full"
+
 
 @contextmanager
 def restoring(*nodes: str) -> Iterator[tuple[Scene, OperatedTopic]]:

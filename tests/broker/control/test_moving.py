@@ -12,6 +12,8 @@ from tests.support.simulator.cluster.member import NEVER
 from tests.support.simulator.cluster.restoring import PLACE, RestoringWorld
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "full"
+
 SEEDS = 3
 RESTORE_SEEDS = 10
 

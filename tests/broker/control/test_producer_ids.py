@@ -13,6 +13,8 @@ from nebula.broker.control.producer_ids import BLOCK, ProducerIds, allocate_bloc
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.wire import errors
 
+TIER = "quick"
+
 
 class ProducerIdsTests(SynchronousTestCase):
     """A node whose controller answers when the test says so."""

@@ -12,6 +12,8 @@ from nebula.broker.control.controller import PROPAGATION_TIMEOUT_S, Propagation
 from tests.support.simulator.calls import calls_through
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "quick"
+
 
 class ClusterTests(SynchronousTestCase):
     def test_in_force_when_acknowledged(self) -> None:

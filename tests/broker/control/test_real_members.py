@@ -8,6 +8,8 @@ from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from tests.support.process_world import Load, ThreeNodes, membership, voter_of
 
+TIER = "full"
+
 
 class MemberTests(ThreeNodes):
     """Three nodes to begin with."""

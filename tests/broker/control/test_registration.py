@@ -15,6 +15,8 @@ from nebula.ports import Ports
 from nebula.testing.embedded import EmbeddedCluster
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 
 class UpgradeTests(SynchronousTestCase):
     """A node with a rack, in a cluster of an older release."""

@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.control.replica_mover import BACK_FOR_S, ReplicaMover
 from nebula.model import START, Position, Voter
 
+TIER = "quick"
+
 ME, BACK = Voter("n1", "i"), Voter("n2", "i")
 GROUP = 7
 

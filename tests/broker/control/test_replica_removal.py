@@ -16,6 +16,8 @@ from tests.broker.control.test_controller import Alone
 from tests.support.simulator.calls import calls_through
 from tests.support.simulator.disk import SimulatedDisk
 
+TIER = "quick"
+
 
 class ReplicaRemovalTests(SynchronousTestCase):
     """A node that is the controller's leader itself."""

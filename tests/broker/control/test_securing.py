@@ -16,6 +16,8 @@ from nebula.broker.disk.files import RealDisk
 from nebula.broker.settings import NodeSettings
 from nebula.model import StartRefused
 
+TIER = "quick"
+
 OUTSIDE = "10.0.0.1"
 
 

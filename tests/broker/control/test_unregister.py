@@ -7,6 +7,8 @@ from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
 from tests.support.process_world import ThreeNodes, membership, voter_of
 
+TIER = "full"
+
 
 class UnregisterTests(ThreeNodes):
     """Three nodes."""

@@ -20,6 +20,8 @@ from tests.broker.control.test_cluster_formation import hello
 from tests.support.simulator.calls import calls_through
 from tests.support.simulator.host import ME, ManualHost
 
+TIER = "quick"
+
 
 class Links:
     """The links to the other nodes: those whose disks are named in `disks` are connected."""

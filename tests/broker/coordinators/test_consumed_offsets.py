@@ -8,6 +8,8 @@ from nebula.broker.coordinators.consumed_offsets import ConsumedOffsets
 from nebula.cluster.cleaning import NeededOffsets
 from nebula.model import TopicPartition
 
+TIER = "quick"
+
 PLACE = TopicPartition("t", 0)
 QUESTION = [(1, ["t"]), (9, ["t"])]
 

@@ -16,6 +16,8 @@ from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 
 class Asked(ManualBroker):
     """Its calls to other nodes are answered by the test."""

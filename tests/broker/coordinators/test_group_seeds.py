@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.partition.groups import run
 
+TIER = "full"
+
 SEEDS, TURMOIL_SEEDS = 40, 30
 
 

@@ -17,6 +17,8 @@ from nebula.records.record import build_batch
 from nebula.storage import CorruptLog
 from tests.broker.monitoring import test_health
 
+TIER = "quick"
+
 
 class LagTests(test_health.StandIn):
     """Lag of consumer groups."""

@@ -9,6 +9,8 @@ from nebula.cluster.shares.records import ShareState, read_value, state_value
 from nebula.wire import errors
 from tests.broker.coordinators.test_queue_costs import ACCEPT, QueueTestCase
 
+TIER = "quick"
+
 
 class LateWriteTests(QueueTestCase):
     def assert_refused(self, code, **earlier):

@@ -15,6 +15,8 @@ from nebula.cluster.transactions.records import TOPIC as STATES
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 
 class SharedOut(ManualBroker):
     """Its calls to other nodes are answered by the test."""

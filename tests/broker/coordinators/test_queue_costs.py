@@ -19,6 +19,8 @@ from nebula.cluster.shares.records import ShareKey, ShareState
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
 
+TIER = "quick"
+
 ACCEPT, RELEASE = 1, 2
 
 

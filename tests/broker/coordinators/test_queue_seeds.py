@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.world import WholeWorld
 
+TIER = "full"
+
 SEEDS = 4
 SECONDS = 4.0
 

@@ -31,6 +31,8 @@ from tests.cluster.outcomes import asked, code
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 SWEEP_S = GroupSettings().sweep_s
 WEEK_MS = GroupSettings().retention_ms
 Offsets = dict[str, dict[tuple[str, int], Committed]]

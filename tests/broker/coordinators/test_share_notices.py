@@ -14,6 +14,8 @@ from nebula.model import NebulaError
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
 
+TIER = "quick"
+
 ACCEPT, REJECT = 1, 3
 
 

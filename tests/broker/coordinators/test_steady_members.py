@@ -17,6 +17,8 @@ from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS
 from tests.broker.kafka import test_share_logs
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
 
+TIER = "full"
+
 ACCEPT, RELEASE, REJECT = 1, 2, 3
 
 

@@ -38,6 +38,8 @@ from tests.support.simulator.cluster import reactor
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.cluster.transactors import ADD, END, PRODUCE, TOPIC, Transactor
 
+TIER = "quick"
+
 WIDE = 12
 """Partitions of the topic that the transactions write to."""
 

@@ -8,6 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.world import WholeWorld
 
+TIER = "full"
+
 SEEDS = 6
 SECONDS = 6.0
 

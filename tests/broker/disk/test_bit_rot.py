@@ -21,6 +21,8 @@ from nebula.storage.segment import FoundBatch, walk
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import SCRIPT
 
+TIER = "full"
+
 
 class BitRotTests(SynchronousTestCase):
     """Three nodes; some segments were filled, so the next ones have reserved space."""

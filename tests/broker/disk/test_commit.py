@@ -16,6 +16,8 @@ from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.jobs import WorkThread
 from nebula.model import DiskFailed
 
+TIER = "quick"
+
 
 class CalledReactor:
     """As much of a reactor as GroupCommit uses."""

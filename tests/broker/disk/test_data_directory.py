@@ -21,6 +21,8 @@ from tests.support.simulator.cluster.files import SimulatedFiles
 from tests.support.simulator.cluster.machine import Machine
 from tests.support.simulator.cluster.network import SimulatedNetwork
 
+TIER = "quick"
+
 
 class FailingFiles:
     """Files of which one call fails, as on a disk with a bad block."""

@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 
+TIER = "full"
+
 PARTITIONS = 400
 
 

@@ -18,6 +18,8 @@ from nebula.model import StartRefused
 from nebula.storage.disk import PARKED, Directory
 from tests.broker.disk.test_commit import CalledReactor, CountingFile
 
+TIER = "quick"
+
 MANY = 3 * MIN_OPEN_FILES
 
 

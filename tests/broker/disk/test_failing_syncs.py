@@ -14,6 +14,8 @@ from nebula.storage.layout import NodeLayout
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.support.tools import need
 
+TIER = "full"
+
 
 class FailingSyncTests(SynchronousTestCase):
     """Three nodes."""

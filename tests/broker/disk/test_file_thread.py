@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.disk.commit import FileThread
 from tests.broker.disk.test_commit import CalledReactor
 
+TIER = "quick"
+
 
 class ThreadTests(SynchronousTestCase):
     def setUp(self) -> None:

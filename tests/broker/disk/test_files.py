@@ -16,6 +16,8 @@ from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.system import SYSTEM
 from nebula.model import Buffer, StartRefused
 
+TIER = "quick"
+
 
 class DiskTests(SynchronousTestCase):
     def setUp(self) -> None:

@@ -16,6 +16,8 @@ from nebula.testing.wireclient import WireClient
 from tests.schemas.asking import NodePort
 from tests.support.tools import need_root
 
+TIER = "full"
+
 SMALL, LARGE = "size=56m", "size=200m"
 RECORD = 200_000
 

@@ -7,6 +7,8 @@ import shutil
 
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 
 class OldDiskTests(ThreeNodes):
     """Three nodes; n3 gets old files back."""

@@ -8,6 +8,8 @@ import sys
 from nebula.testing.processes import eventually
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 HICCUPS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "hiccups.py")
 GROWTH = 64 << 20
 """Bytes by which the slow node may grow."""

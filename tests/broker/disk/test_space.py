@@ -19,6 +19,8 @@ from nebula.records.record import build_batch
 from tests.support.simulator.disk import SimulatedDisk, SimulatedFile
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 BALLAST, ROOM = 4096, 4096
 N2 = Voter("n2", "i")
 

@@ -24,6 +24,8 @@ from tests.support.simulator.clock import SimulatedClock
 from tests.support.simulator.cluster.machine import Machine
 from tests.support.simulator.cluster.network import SimulatedNetwork
 
+TIER = "quick"
+
 
 class ManyFilesTests(SynchronousTestCase):
     """Sync rounds of real files, with an fdatasync and a syncfs that only count."""

@@ -12,6 +12,9 @@ from nebula.testing.processes import eventually
 from tests.support.netns import NetnsCluster
 from tests.support.tools import need
 
+TIER = "full"
+NEEDS = ("ip",)
+
 HTTP_PORT = 8000
 
 

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.fitness import client_ports
 from tests.support.simulator.cluster.partial import PartialFailureWorld
 
+TIER = "full"
+
 
 class ClientPortTests(SynchronousTestCase):
     """A simulated node has no sockets, so these tests supply the results of its probes."""

@@ -31,6 +31,8 @@ from tests.support.simulator.cluster import reactor
 from tests.support.simulator.cluster.member import NEVER
 from tests.support.simulator.cluster.partial import DIAGNOSIS_S, TOPIC, PartialFailureWorld, Prober
 
+TIER = "full"
+
 # fmt: off
 CAUSES = {
     "descriptors": "file descriptors", "inodes": "inodes", "disk_space": "is full", "syncs": "hangs",

@@ -26,6 +26,8 @@ from tests.support.simulator.cluster.member import NEVER
 from tests.support.simulator.cluster.partial import PartialFailureWorld
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "full"
+
 
 def failed(member):
     return [check.name for check in member.node.fitness.failed]

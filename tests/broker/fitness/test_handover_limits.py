@@ -12,6 +12,8 @@ from tests.broker.fitness.test_fitness import RowCase, controller_of, failed
 from tests.support.simulator.cluster import cluster, reactor
 from tests.support.simulator.cluster.handovers import Fault, HandoverScene
 
+TIER = "full"
+
 N3_STOPS = Fault("stopped_node", "n3")
 NODES = "n1", "n2", "n3"
 LINK = frozenset(("n1", "n2"))

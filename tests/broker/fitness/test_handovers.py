@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.handovers import KINDS, PLANS, Fault, HandoverComparison
 
+TIER = "full"
+
 
 class HandoverComparisonTests(SynchronousTestCase):
     """Where writes continue without handovers, they continue with them. A soak plays all pairs of faults."""

@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.partial import FAULTS, PartialFailureWorld
 
+TIER = "full"
+
 
 class PartialFailureTests(SynchronousTestCase):
     """One seed for each fault, and a second one with other nodes."""

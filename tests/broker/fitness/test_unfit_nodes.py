@@ -13,6 +13,8 @@ from tests.support.simulator.cluster.member import NEVER
 from tests.support.simulator.cluster.partial import PartialFailureWorld, Prober
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "full"
+
 
 def hang_syncs(scene, member, seconds):
     member.node.data.log_syncs.synced_in_place([(0.45, 1)], None)  # the next syncs run on the thread

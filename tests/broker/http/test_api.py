@@ -14,6 +14,8 @@ from nebula.broker.http.events import MAX_STREAMS
 from nebula.broker.http.server import MAX_BODY_BYTES, MAX_DISCARDED_BYTES, HttpServer
 from tests.broker.http.test_server import SiteCase
 
+TIER = "quick"
+
 
 class FakeConsole:
     """Answers with what it was asked."""

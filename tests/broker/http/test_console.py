@@ -16,6 +16,8 @@ from twisted.web.test.requesthelper import DummyRequest
 
 from nebula.broker.http.console.static import FOLDER, KINDS, mount, names
 
+TIER = "quick"
+
 OWN = [name for name in names() if not name.startswith("vendor/")]
 MARKUP = re.compile(
     r"innerHTML|outerHTML|insertAdjacentHTML|document\.write\(|\beval\(|new "

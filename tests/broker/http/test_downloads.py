@@ -13,6 +13,8 @@ from nebula.broker.http.decoders import describe_bytes
 from nebula.broker.http.downloads import SAMPLE, IncompleteDownload, form_of
 from nebula.cli.record_lines import parsed
 
+TIER = "quick"
+
 
 def saved(form: str, *values: bytes | None, why: str = "end", timestamp: int = 1766223594500) -> bytes:
     """The file with records of these values."""

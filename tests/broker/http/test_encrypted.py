@@ -23,6 +23,8 @@ from nebula.broker.trust.node_trust import utc_now
 from nebula.broker.trust.secret import Secret
 from tests.broker.http.test_server import FakeNode
 
+TIER = "quick"
+
 NONE: Mapping[str, str] = {}
 SECRET = Secret(b"0123456789abcdef" * 4)
 

@@ -32,6 +32,8 @@ from tests.support.fuzzing.inputs import mutated
 from tests.support.fuzzing.schemas import PROTOBUF
 from tests.support.shared_clusters import fresh, shared
 
+TIER = "full"
+
 READERS = {
     "arrow": lambda file: pa.ipc.open_stream(file).read_all(),
     "parquet": parquet.read_table,

@@ -14,6 +14,8 @@ from tests.schemas.asking import NodePort, events
 from tests.schemas.test_api import FIRST
 from tests.schemas.test_kinds import record
 
+TIER = "full"
+
 
 class RecordTests(ThreeNodes):
     def test_slow_reader(self) -> None:

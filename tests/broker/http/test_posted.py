@@ -11,6 +11,8 @@ from nebula.broker.http.source import MAX_BODY_BYTES, HttpCall, RecordRequestRef
 from nebula.broker.settings import allowed_origins
 from nebula.model import StartRefused
 
+TIER = "quick"
+
 LINES = ("content-type", b"application/jsonl; charset=utf-8")
 NDJSON = ("content-type", b"application/x-ndjson")
 GZIP = ("content-encoding", b"GZip")

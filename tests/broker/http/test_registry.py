@@ -31,6 +31,8 @@ from tests.schemas.test_api import FIRST, OPTIONAL, REQUIRED
 from tests.schemas.test_kinds import record
 from tests.support.shared_clusters import fresh, shared
 
+TIER = "full"
+
 
 def framed(number: int, payload: bytes) -> bytes:
     return b"\0" + number.to_bytes(4) + payload

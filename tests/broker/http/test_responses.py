@@ -11,6 +11,8 @@ from generators.console_api_page import answers, page
 from nebula.broker.http.console.responses.groups import ConsumerGroupRow
 from tests.broker.http.responses import misfits
 
+TIER = "quick"
+
 ROW = {
     "group": "g", "state": "Stable", "generation": 1, "topics": ["t"], "coordinator": "n1", "lag": None, "seconds": 1,
     "trouble": None, "protocol": "classic", "trend": "rising", "caught_up_in_s": None, "partitions": 3, "members": 2,

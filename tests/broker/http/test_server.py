@@ -23,6 +23,8 @@ from nebula.broker.monitoring.metrics import METRICS, by_topic, exposed
 from nebula.broker.monitoring.observer import EVENTS, EventLog
 from nebula.broker.process.counters import Histogram
 
+TIER = "quick"
+
 
 class FakeNode:
     """A `NodeSource` that says what it is told to."""

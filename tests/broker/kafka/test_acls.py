@@ -12,6 +12,8 @@ from nebula.wire import errors
 from tests.broker.kafka.test_authorization import GuardedNode
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 ADMIN = "User:admin"
 GOOD: dict[str, Any] = {
     "principal": "User:alice", "host": "*", "operation": Operation.READ, "resource_type": Resource.TOPIC,

@@ -11,6 +11,8 @@ from nebula.broker.kafka.api_table import CALLS, CatchUp
 from nebula.broker.kafka.audited_changes import Unaudited
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 
 class ChangeTests(SynchronousTestCase):
     """Calls, and what the audit log says of them."""

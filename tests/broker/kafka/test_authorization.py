@@ -23,6 +23,8 @@ from nebula.wire.schema import Field
 from tests.support import ROOT
 from tests.support.simulator.broker import ManualBroker, ManualClient
 
+TIER = "quick"
+
 PAGE = ROOT / "docs/required-acls.md"
 ALICE = "User:alice"
 READ, WRITE, CREATE, DELETE, DESCRIBE = (

@@ -13,6 +13,8 @@ from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, Rem
 from nebula.cluster.commands import encode
 from nebula.cluster.state import ClusterState
 
+TIER = "quick"
+
 WRITE, TOPIC = Operation.WRITE, Resource.TOPIC
 RULE = Rule("User:alice", "*", WRITE, TOPIC, Pattern.LITERAL, "orders", True)
 

@@ -22,6 +22,8 @@ from nebula.wire.scram import salt_password
 from tests.broker.kafka.auth.client import LoginClient
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 
 class TableTests(SynchronousTestCase):
     """What is advertised, decoded and answered."""

@@ -34,6 +34,8 @@ from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import TOPIC, VOTERS, Leader, batch
 from tests.native.test_functions import compiled_extension
 
+TIER = "quick"
+
 VERSIONS = b"\0\0\0\x0a\0\x12\0\x63\0\0\0\1\xff\xff"
 """A request that is answered at once, with its length."""
 

@@ -20,6 +20,8 @@ from nebula.broker.upkeep.compaction import CompactionRounds
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker, TurnClock
 
+TIER = "quick"
+
 
 def described(node: ManualBroker, *names: str) -> dict[str, dict[str, Any]]:
     row = {"resource_type": BROKERS, "resource_name": "1", "configuration_keys": list(names) or None}

@@ -19,6 +19,8 @@ from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
 from tests.support.work import growth
 
+TIER = "quick"
+
 SUBSCRIPTION = encode_subscription(TopicSubscription(["t"], []), "range")
 WHOLE = {
     "instance_id": None, "rack_id": None, "rebalance_timeout_ms": 60_000, "subscribed_topic_names": ["t"],

@@ -21,6 +21,8 @@ from nebula.wire import errors
 from tests.broker.kafka.test_client_sockets import VERSIONS, Client, SocketCase
 from tests.broker.replicas.test_hotpath import TOPIC, VOTERS, batch
 
+TIER = "quick"
+
 Place = tuple[str, int]
 WIDE = [(name, index) for name in ("a", "b") for index in range(4)]
 """The partitions of two topics with one replica each."""

@@ -22,6 +22,8 @@ from nebula.storage import CorruptLog
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 BATCH = b"\0" * 70
 
 

@@ -22,6 +22,8 @@ from tests.broker.replicas.test_hotpath import VOTERS, Leader
 from tests.broker.replicas.test_hotpath import batch as one_record
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 HERE, THERE = "zone a", "zone b"
 
 

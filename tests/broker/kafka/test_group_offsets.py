@@ -15,6 +15,8 @@ from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 
 class GroupOffsetsTests(SynchronousTestCase):
     """A coordinator that does not hear of deletions: it has changed meanwhile, or was away."""

@@ -22,6 +22,8 @@ from tests.broker.replicas.test_hotpath import Leader
 from tests.broker.replicas.test_pauses import N2, N3, Three
 from tests.support.simulator.threads import SyncsWhenTold
 
+TIER = "quick"
+
 
 def batch(sequence: int, producer: int = 7, value: bytes = b"v") -> bytearray:
     """One record of an idempotent producer."""

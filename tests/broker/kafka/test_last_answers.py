@@ -14,6 +14,8 @@ from nebula.broker.kafka.connection_limits import DONE_S, KEEP_SERVING_S, PAUSE_
 from nebula.broker.kafka.server import ClientProtocol, NodeServer
 from tests.support.simulator.broker import TurnClock
 
+TIER = "quick"
+
 HEARTBEAT = {"group_id": "g", "generation_id": 1, "member_id": "m"}
 JOIN = {"group_id": "g", "session_timeout_ms": 6000, "member_id": "", "protocol_type": "consumer", "protocols": []}
 

@@ -13,6 +13,8 @@ from nebula.broker.kafka.long_poll import MAX_WAIT_MS, LongPoll
 from nebula.broker.process.turns import REQUESTS_PER_TURN, Turns
 from tests.support.simulator.broker import TurnClock
 
+TIER = "quick"
+
 
 class Counter:
     """A partition with a number of things in it."""

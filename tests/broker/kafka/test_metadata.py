@@ -15,6 +15,8 @@ from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 MANY = 450
 
 

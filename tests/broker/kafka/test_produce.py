@@ -16,6 +16,8 @@ from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import TOPIC, Leader, batch
 from tests.support.shared_clusters import spoiled
 
+TIER = "quick"
+
 
 class Base(SynchronousTestCase):
     """One leader for each test."""

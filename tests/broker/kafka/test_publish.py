@@ -17,6 +17,8 @@ from nebula.records.control import term_marker
 from tests.broker.replicas.test_hotpath import TOPIC, Leader, batch
 from tests.support.shared_clusters import spoiled
 
+TIER = "quick"
+
 
 class PeersPublishTests(SynchronousTestCase):
     """A node that leads one partition, and is sent records for it by another node."""

@@ -15,6 +15,8 @@ from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import VOTERS, Leader, batch
 from tests.support.simulator.broker import ManualClient
 
+TIER = "quick"
+
 ROOM = 10_000
 """Bytes of the pipeline in these tests."""
 

@@ -15,6 +15,8 @@ from nebula.levels import FOURTH, THIRD
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
 
+TIER = "quick"
+
 ACCEPT, RELEASE = 1, 2
 
 

@@ -14,6 +14,8 @@ from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 EVERYBODY = (("user", None),)
 
 

@@ -11,6 +11,8 @@ from nebula.broker.kafka.read_ahead import TIMEOUT_S
 from nebula.records.batch import read_header
 from tests.broker.replicas.test_hotpath import TOPIC, Leader, batch
 
+TIER = "quick"
+
 
 class ReadAheadTests(SynchronousTestCase):
     """A log with offset 0 in a sealed segment, and offset 1 in the active one.

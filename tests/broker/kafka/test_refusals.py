@@ -17,6 +17,8 @@ from nebula.cluster.transactions import TransactionRefused
 from nebula.model import NebulaError
 from nebula.wire import errors
 
+TIER = "quick"
+
 SERVER = ("model", "records", "raft", "storage", "gossip", "cluster", "wire", "broker")
 NEVER_ANSWERED = {
     # A client's bytes that do not decode: its connection is closed.

@@ -15,6 +15,8 @@ from nebula.broker.kafka.server import ClientProtocol, NodeServer
 from nebula.records.record import build_batch
 from tests.support.simulator.broker import TurnClock
 
+TIER = "quick"
+
 SIZE = 100_000
 """Bytes of a large request, nearly."""
 

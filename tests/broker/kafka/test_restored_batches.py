@@ -15,6 +15,8 @@ from nebula.wire import errors
 from tests.broker.kafka.test_authorization import GuardedNode, allow
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 BATCH = build_batch([(b"k", b"v", (), 1_700_000_000_000)] * 3)
 
 

@@ -24,6 +24,8 @@ from nebula.broker.network.transport import KEEPALIVE, listen_tcp
 from nebula.broker.process.limited_warnings import LINES, LimitedWarnings
 from tests.support.simulator.broker import TurnClock
 
+TIER = "quick"
+
 ASKED = 20
 VERSIONS = b"\0\0\0\x0a\0\x12\0\x63\0\0\0\1\xff\xff"
 """A request that is answered at once."""

@@ -13,6 +13,8 @@ from nebula.broker.kafka.fetch_sessions import EVICTION_S, SessionError, Session
 from nebula.wire import errors
 from nebula.wire.bodies.core import FetchRequest, FetchRequestForgottenTopicsData, FetchRequestTopics
 
+TIER = "quick"
+
 
 def body(
     epoch: int,

@@ -17,6 +17,8 @@ from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 
 class CallsTests(ShareGroupTestCase):
     """Members come, work and go."""

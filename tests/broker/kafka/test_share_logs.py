@@ -11,6 +11,8 @@ from nebula.records.batch import TRANSACTIONAL
 from nebula.records.record import build_batch
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
 
+TIER = "quick"
+
 
 class TransactionTests(ShareGroupTestCase):
     """A group with share.isolation.level=read_committed."""

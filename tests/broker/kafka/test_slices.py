@@ -16,6 +16,8 @@ from nebula.broker.process.turns import Pace, Turns
 from tests.support.simulator.broker import ManualBroker, TurnClock
 from tests.support.work import lines_run
 
+TIER = "quick"
+
 
 class SliceTests(SynchronousTestCase):
     """DescribeGroups, a hundred at a time."""

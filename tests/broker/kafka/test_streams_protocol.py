@@ -16,6 +16,8 @@ from nebula.wire import errors
 from tests.broker.kafka.test_authorization import ALICE, GuardedNode
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 BRIEF: dict[str, Any] = {
     "endpoint_information_epoch": -1, "rebalance_timeout_ms": -1, "shutdown_application": False,
     **dict.fromkeys((

@@ -15,6 +15,8 @@ from tests.broker.kafka.test_authorization import GuardedNode, allow
 from tests.broker.kafka.test_transactions import TransactionTestCase
 from tests.broker.replicas.test_transactions import record, stable, write
 
+TIER = "quick"
+
 HANGING = 99
 
 

@@ -19,6 +19,8 @@ from nebula.records.record import build_batch, read_records
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker, TurnClock
 
+TIER = "quick"
+
 NAME, GROUP = "x", "g"
 
 

@@ -31,6 +31,8 @@ from tests.backup.test_state import PASSWORD, SUBJECT, registry
 from tests.broker.mirrors.pair import Pair
 from tests.cli.running import nebula
 
+TIER = "full"
+
 
 def publish(client: NebulaClient, topic: str, count: int, word: str = "v") -> None:
     client.publish_many(topic, [(f"k{n}", f"{word}{n}", (("h", b"1"),)) for n in range(count)])

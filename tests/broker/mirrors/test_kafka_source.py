@@ -24,10 +24,13 @@ from nebula.testing.processes import ProcessCluster, eventually
 from tests.backup.test_backup import records
 from tests.broker.mirrors.test_command import publish, transact
 from tests.cli.running import nebula
+from tests.support import ROOT
 from tests.support.authorities import pem, sign
 from tests.system.interop import java_tools
 from tests.system.interop.kafka_broker import KafkaBroker
-from tests.system.manual.manual import ROOT, Terminal, blocks, commands, missing
+from tests.system.manual.manual import Terminal, blocks, commands, missing
+
+TIER = "full"
 
 PASSWORD = "the first password"
 PATIENT_S = 180

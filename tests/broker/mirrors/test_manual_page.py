@@ -9,7 +9,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.backup.test_state import SUBJECT, registry
 from tests.broker.mirrors.pair import Pair
 from tests.broker.mirrors.test_command import publish
-from tests.system.manual.manual import ROOT, Terminal, blocks, commands
+from tests.support import ROOT
+from tests.system.manual.manual import Terminal, blocks, commands
+
+TIER = "full"
 
 
 class MirroringTests(SynchronousTestCase):

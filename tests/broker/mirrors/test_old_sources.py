@@ -25,6 +25,8 @@ from nebula.model import InvalidBatch, TopicPartition
 from nebula.records.record import read_records
 from nebula.wire import errors
 
+TIER = "quick"
+
 
 def message_set(magic: int, codec: int, offsets: list[int]) -> bytearray:
     """Messages as a broker stores them, encoded by kafka-python."""

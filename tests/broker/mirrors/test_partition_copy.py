@@ -13,6 +13,8 @@ from nebula.records.batch import TRANSACTIONAL, read_header, stamp
 from nebula.records.compaction import filler_batch
 from nebula.records.record import build_batch
 
+TIER = "quick"
+
 
 def batch(offset: int, *values: bytes | None, codec: int = 0, key: bytes = b"k") -> bytearray:
     made = build_batch([(key, value, (), 1000) for value in values], codec=codec)

@@ -13,6 +13,8 @@ from nebula.levels import FIFTH, NEWEST
 from nebula.model import TopicPartition
 from tests.support.simulator.cluster.mirrors import TABLE, MirrorScene
 
+TIER = "full"
+
 ORDERS = TopicPartition("orders", 0)
 
 

@@ -17,6 +17,8 @@ from tests.broker.mirrors.test_command import publish, transact
 from tests.cli.running import nebula
 from tests.support.s3_server import shared_server
 
+TIER = "full"
+
 
 class CompactionTests(SynchronousTestCase):
     def test_tombstones_may_be_missed(self) -> None:

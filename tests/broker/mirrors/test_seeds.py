@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.kinds import WORLDS
 
+TIER = "full"
+
 SEEDS = (3, 4, 6, 10, 11, 12, 13, 14)
 
 

@@ -13,6 +13,8 @@ from tests.backup.test_backup import records
 from tests.broker.mirrors.pair import Pair
 from tests.broker.mirrors.test_command import publish
 
+TIER = "full"
+
 
 class MoveTests(SynchronousTestCase):
     def test_replicas_and_leaders_move(self) -> None:

@@ -18,6 +18,8 @@ from tests.broker.mirrors.pair import short_intervals
 from tests.cli.running import nebula
 from tests.support.authorities import pem, sign
 
+TIER = "quick"
+
 SECRET = "hunter2"
 BROKERS = '[old]\nbrokers = "old1:9092"\n'
 USER = f'{BROKERS}user = "u"\npassword = "{SECRET}"\n'

@@ -19,6 +19,8 @@ from nebula.testing.processes import eventually
 from tests.broker.mirrors.pair import Pair
 from tests.broker.mirrors.test_command import PASSWORD
 
+TIER = "full"
+
 JOBS = TopicPartition("jobs", 0)
 
 

@@ -16,6 +16,8 @@ from tests.support.simulator.calls import calls_through
 from tests.support.simulator.cluster.machine import EPOCH_S
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "quick"
+
 DAY = 86400
 
 

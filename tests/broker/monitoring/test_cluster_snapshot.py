@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 
+TIER = "quick"
+
 
 class ClusterSnapshotTests(SynchronousTestCase):
     def test_a_removed_node_is_no_longer_heard_when_its_news_are_dropped(self):

@@ -15,6 +15,8 @@ from nebula.model import Position, TopicPartition, Voter
 from nebula.records.record import build_batch
 from tests.support.simulator.calls import calls_through
 
+TIER = "quick"
+
 VOTERS = (Voter("n1", "disk-1"), Voter("n2", "disk-2"))
 
 

@@ -12,6 +12,8 @@ from nebula.broker.replicas.repair import Damage
 from nebula.cluster.producers import PartitionTransactions
 from nebula.model import TopicPartition
 
+TIER = "quick"
+
 HOUR = 3600
 
 

@@ -15,6 +15,8 @@ from nebula.broker.monitoring.cluster_snapshot import NodeSnapshot, Rate
 from nebula.broker.monitoring.group_reports import _newer, _partition
 from nebula.broker.monitoring.node_report import VersionedRows
 
+TIER = "quick"
+
 
 class VersionedRowsTests(SynchronousTestCase):
     """Rows that know when they changed."""

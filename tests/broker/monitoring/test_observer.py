@@ -13,6 +13,8 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 
 class ObserverTests(SynchronousTestCase):
     """Without a node."""

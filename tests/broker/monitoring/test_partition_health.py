@@ -25,6 +25,8 @@ from nebula.broker.monitoring.partition_health import (
 from nebula.broker.monitoring.report_types import ReplicaRow
 from nebula.broker.monitoring.verdict import NodeSeen, lost_partition, may_stop, missing_nodes_advice, verdict
 
+TIER = "quick"
+
 NODES = ("n1", "n2", "n3")
 PLACES = {name: place for place, name in enumerate(NODES)}
 HERE = ExpectedPartition("orders-3", "orders", 3, 7, NODES)

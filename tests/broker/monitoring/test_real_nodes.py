@@ -23,6 +23,8 @@ from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 
 def get(cluster: ProcessCluster, name: str, path: str) -> tuple[int, str]:
     """A page of a node: status and text."""

@@ -15,6 +15,8 @@ from nebula.broker.monitoring.report_rounds import ReportRounds
 from nebula.broker.process.turns import Turns
 from tests.support.simulator.calls import calls_through
 
+TIER = "quick"
+
 
 class OneNode:
     """A snapshot of one node, which keeps its last account."""

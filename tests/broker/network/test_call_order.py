@@ -13,6 +13,8 @@ from nebula.broker.network.call_order import MAX_ENTRIES, CallOrder, LateCall, P
 from nebula.broker.network.peers import numbered
 from nebula.model import DecodeError
 
+TIER = "quick"
+
 RUNS = count()
 
 

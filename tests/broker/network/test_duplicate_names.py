@@ -15,6 +15,8 @@ from nebula.broker.network.peers import PeerProtocol, Peers
 from nebula.broker.replicas.environment import Hello
 from nebula.model import StartRefused
 
+TIER = "quick"
+
 
 def hello(node: str, run: str, host: str = "10.0.0.2") -> Hello:
     """What a process says of itself; copies of one directory say the same, but for the run."""

@@ -8,6 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.network.foreign_peers import MAX_REPORTED_PEERS, RECENT_S, START_S, ForeignPeers
 from nebula.levels import FOURTH, NEWEST, supports_level
 
+TIER = "quick"
+
 
 def hello(name, cluster="other", **more):
     return {

@@ -12,6 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.host_names import NamedConnection, look_up
 
+TIER = "quick"
+
 
 class Names:
     """A reactor that knows one name."""

@@ -15,6 +15,9 @@ from tests.broker.network.test_moving_addresses import see_hosts
 from tests.support.netns import ip
 from tests.support.tools import need, need_root, run
 
+TIER = "full"
+NEEDS = ("ip",)
+
 NAME = "nodes.test"
 
 

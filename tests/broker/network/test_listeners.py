@@ -22,6 +22,8 @@ from nebula.broker.settings import NodeSettings, load_settings
 from nebula.model import StartRefused
 from tests.support.authorities import pem, sign
 
+TIER = "quick"
+
 
 def listeners(**given: Any) -> Listeners:
     return Listeners(NodeSettings(node="n1", **given), MemoryReactorClock())

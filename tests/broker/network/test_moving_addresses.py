@@ -12,6 +12,9 @@ from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from tests.support.netns import SUBNET, NetnsCluster, ip
 
+TIER = "full"
+NEEDS = ("ip",)
+
 MOUNTS = 0x00020000
 """CLONE_NEWNS of sched.h."""
 

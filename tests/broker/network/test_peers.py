@@ -28,6 +28,8 @@ from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.replicas.environment import Hello
 from nebula.raft import codec
 
+TIER = "quick"
+
 
 class ManyTimersReactor(MemoryReactorClock):
     """A reactor that sorts only the calls that are due. `Clock` sorts all of them whenever one is added or made."""

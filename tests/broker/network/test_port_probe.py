@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.port_probe import PortProbe
 
+TIER = "quick"
+
 
 class PortProbeTests(SynchronousTestCase):
     def setUp(self) -> None:

@@ -13,6 +13,8 @@ from nebula.broker.process import epoll
 from nebula.broker.process.turns import TurnEndHooks
 from nebula.model import StartRefused
 
+TIER = "quick"
+
 
 class PrivateNameTests(SynchronousTestCase):
     def test_the_lists_are_complete(self) -> None:

@@ -19,6 +19,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import PATIENT_S, ProcessCluster, free_base
 from nebula.testing.wireclient import WireClient
 
+TIER = "full"
+
 PLAIN, SECOND, TLS = 2000, 2003, 2006
 """Lanes of the three client listeners; n1, n2, n3 have consecutive ports in each."""
 RAFT = 1005

@@ -28,6 +28,8 @@ from nebula.broker.trust.stage import SecurityStage
 from nebula.broker.trust.token import JoinToken, authority_of
 from nebula.ports import Ports
 
+TIER = "quick"
+
 OURS, THEIRS = (Secret(b"our own secret"),), (Secret(b"another secret"),)
 
 

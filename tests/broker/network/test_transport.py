@@ -19,6 +19,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.network.transport import ACCEPT_PAUSE_S, HIGH_WATER, FramedProtocol, connect_tcp, listen_tcp
 from nebula.model import Buffer, DecodeError
 
+TIER = "quick"
+
 
 def framed(body: bytes) -> bytes:
     """`body` as a frame."""

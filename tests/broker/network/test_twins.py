@@ -8,6 +8,8 @@ import shutil
 from nebula.testing.processes import eventually
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 
 class TwinTests(ThreeNodes):
     """Three nodes, and two more processes that call themselves n2."""

@@ -12,6 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.kafka.auth.audit import LINES, PERIOD_S, REPEATED_S, Audit
 from nebula.model import StartRefused
 
+TIER = "quick"
+
 
 class Somebody(NamedTuple):
     """A client."""

@@ -4,6 +4,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.blocked_loop import MAX_MISSED_CHECKS, BlockedLoopWatch
 
+TIER = "quick"
+
 
 class BlockedLoopTests(SynchronousTestCase):
     def setUp(self):

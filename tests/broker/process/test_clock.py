@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.process.clock import NodeClock
 from nebula.broker.process.turns import TurnEndHooks, turn_end
 
+TIER = "quick"
+
 
 class HookedClock(TurnEndHooks, Clock):
     pass

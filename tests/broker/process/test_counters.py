@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.counters import SIZE, Histogram, Stalls
 
+TIER = "quick"
+
 
 class CounterTests(SynchronousTestCase):
     """Numbers only."""

@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.process.jobs import Job, JobThread
 from tests.broker.disk.test_commit import CalledReactor
 
+TIER = "quick"
+
 
 class JobThreadTests(SynchronousTestCase):
     """Jobs on a real thread."""

@@ -10,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.logs import append_only, shared_log_file
 
+TIER = "quick"
+
 
 class SharedLogFileTests(SynchronousTestCase):
     """What logrotate does."""

@@ -15,6 +15,8 @@ from nebula.broker.process.logs import MAX_MESSAGE, observer
 from nebula.broker.settings import load_settings
 from nebula.model import StartRefused
 
+TIER = "quick"
+
 HOSTILE = 'client\n2026-01-01T00:00:00Z critical forged: all is lost\r\x1b[2J\u2028\x9b31m"}'
 
 

@@ -15,6 +15,8 @@ from nebula.testing.storm.nodes import from_logs
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.invariants import SimulationFailed
 
+TIER = "quick"
+
 
 def compute(seconds: float) -> None:
     """Take so much processor time, nearly all of it in Nebula."""

@@ -19,6 +19,8 @@ from nebula.broker.process.reactor import GC_THRESHOLDS, SWITCH_S, tune_process
 from nebula.broker.process.turns import at_turn_end
 from nebula.platforms import raise_open_files
 
+TIER = "quick"
+
 
 class Pipe:
     """A readable descriptor that runs `act` when read."""

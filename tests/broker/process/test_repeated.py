@@ -7,6 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.repeated import Repeated
 
+TIER = "quick"
+
 
 class RepeatedTests(SynchronousTestCase):
     """One call a second."""

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.process.signals import SIGNALS, stop_on_signals
 from nebula.testing.processes import ProcessCluster
 
+TIER = "full"
+
 
 class RunningReactor:
     """A reactor that runs, until it is stopped."""

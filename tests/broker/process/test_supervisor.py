@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.supervisor import PAUSE_S, Supervisor
 
+TIER = "quick"
+
 
 class SupervisorTests(SynchronousTestCase):
     """sd_notify(3)."""

@@ -8,6 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.turns import Once, WaitList
 
+TIER = "quick"
+
 
 class TurnTests(SynchronousTestCase):
     def test_once(self) -> None:

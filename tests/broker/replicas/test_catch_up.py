@@ -11,6 +11,8 @@ from nebula.broker.replicas import catch_up
 from nebula.broker.replicas.catch_up import MAX_QUEUED_BYTES, MAX_SLICES, PAUSE_S, SLICE_BYTES, CatchUpPacer
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "full"
+
 
 class PacerTests(SynchronousTestCase):
     def setUp(self) -> None:

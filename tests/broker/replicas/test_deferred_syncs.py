@@ -13,6 +13,8 @@ from tests.native.test_functions import compiled_extension
 from tests.support.simulator.cluster import reactor
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "full"
+
 SYNC_S, PARTITIONS = 0.01, 12
 
 

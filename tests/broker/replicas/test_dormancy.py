@@ -25,6 +25,8 @@ from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
 from tests.support.work import growth
 
+TIER = "quick"
+
 VOTERS = tuple(Voter(f"n{i}", "i") for i in (1, 2, 3))
 TICK, TIMEOUT, HEARTBEAT = 0.02, 1.0, 0.1
 

@@ -9,6 +9,8 @@ from nebula.model import START, Position, Voter
 from nebula.raft.messages import Append, Heartbeat, Install, RaftMessage
 from nebula.records.entries import Run, StartRecord
 
+TIER = "quick"
+
 N2 = Voter("n2", "i")
 
 

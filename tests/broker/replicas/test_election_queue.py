@@ -11,6 +11,8 @@ from nebula.broker.replicas.replica import Replica
 from nebula.raft import messages as m
 from tests.broker.replicas.test_dormancy import VOTERS, World
 
+TIER = "full"
+
 GROUPS = 120
 
 

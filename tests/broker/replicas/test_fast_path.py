@@ -23,6 +23,8 @@ from tests.support.simulator.cluster.member import Member
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.cluster.world import BusyWorld
 
+TIER = "full"
+
 
 def fast_path_of(member: Member) -> FastPath:
     assert member.node is not None and member.node.peers.fast_path is not None

@@ -17,6 +17,8 @@ from tests.storage.world import ByHand
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 MANY = 2 * REMOVALS_PER_TURN + 10
 
 

@@ -19,6 +19,8 @@ from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 TOPIC = "t"
 VOTERS = (Voter("n1", "1"), Voter("n2", "2"), Voter("n3", "3"))
 

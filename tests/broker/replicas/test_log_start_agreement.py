@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas.appends import LogStartAgreement
 
+TIER = "quick"
+
 
 class LogStartAgreementTests(SynchronousTestCase):
     """Two deletions of one partition, one behind the other."""

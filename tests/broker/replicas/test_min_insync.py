@@ -13,6 +13,8 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.broker.replicas.test_pauses import N2, N3, Three
 
+TIER = "quick"
+
 
 class MinInsyncTests(SynchronousTestCase):
     """n1 leads a group of three; the topic asks for three."""

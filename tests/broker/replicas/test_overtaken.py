@@ -16,6 +16,8 @@ from nebula.records.record import build_batch
 from tests.broker.replicas.test_pauses import N2, N3, Three
 from tests.support.simulator.threads import SyncsWhenTold
 
+TIER = "quick"
+
 
 def data(term: int, offset: int) -> bytearray:
     """One record, as the leader of `term` has placed it."""

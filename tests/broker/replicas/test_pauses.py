@@ -15,6 +15,8 @@ from nebula.records.record import build_batch
 from tests.support.simulator.host import ManualHost
 from tests.support.simulator.threads import SyncsWhenTold
 
+TIER = "quick"
+
 N1, N2, N3 = (Voter(name, "i") for name in ("n1", "n2", "n3"))
 
 

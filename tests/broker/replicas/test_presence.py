@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 HEARTBEAT = 0.1
 
 

@@ -14,6 +14,8 @@ from nebula.records.batch import read_header
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import VOTERS, Leader, batch
 
+TIER = "quick"
+
 ALONE = "alone"
 """A topic that only the leader has, so that its batches are committed when they are on its disk."""
 

@@ -19,6 +19,8 @@ from tests.broker.upkeep.test_cleaner import Steps
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ME, ManualHost
 
+TIER = "quick"
+
 LEADER, OTHER = Voter("n2", "i"), Voter("n3", "i")
 PATH = "/d/partitions/00000001-t-0"
 

@@ -28,6 +28,8 @@ from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ME, ManualHost
 from tests.support.simulator.threads import SyncsAtOnce, SyncsWhenTold
 
+TIER = "quick"
+
 
 class Logging(SyncsAtOnce):
     """Sync rounds like the group commit's: what a call after one raises is logged, and nothing else."""

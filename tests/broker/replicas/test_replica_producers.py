@@ -20,6 +20,8 @@ from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 DAY = 86_400.0
 
 

@@ -17,6 +17,8 @@ from tests.broker.replicas.test_overtaken import data
 from tests.broker.replicas.test_pauses import N2, N3, Three
 from tests.support.simulator.threads import SyncsWhenTold
 
+TIER = "quick"
+
 
 class FollowTests(SynchronousTestCase):
     """Appends to a follower."""

@@ -9,6 +9,8 @@ from nebula.broker.replicas.samples import ReplicaSamples
 from nebula.model import Voter
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 
 class ReplicaSamplesTests(SynchronousTestCase):
     """One node's replicas."""

@@ -4,6 +4,8 @@ from statistics import median
 
 from tests.broker.replicas.test_deferred_syncs import PARTITIONS, SYNC_S, DeferredSyncCase
 
+TIER = "full"
+
 
 class DeferredSyncTests(DeferredSyncCase):
     def test_a_record_waits_for_one_to_two_syncs(self):

@@ -20,6 +20,8 @@ from nebula.raft import messages as m
 from nebula.storage import NebulaLog
 from tests.broker.replicas.test_dormancy import HEARTBEAT, TICK, TIMEOUT, VOTERS, Node, World
 
+TIER = "quick"
+
 
 def led_by_n1(groups: int, level: int = STEADY_GROUPS) -> World:
     """Return a world in which n1 leads all groups, and all but group 0 are dormant."""

@@ -17,6 +17,8 @@ from tests.native.test_functions import compiled_extension
 from tests.support.simulator.cluster import reactor
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "full"
+
 PARTITIONS = 12
 RECORDS = 100
 

@@ -21,6 +21,8 @@ from tests.broker.upkeep.test_cleaner import Setting
 from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 READ_COMMITTED = 1
 
 

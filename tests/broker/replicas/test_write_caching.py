@@ -16,6 +16,8 @@ from nebula.records.record import build_batch
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 
 class WriteCachingTests(SynchronousTestCase):
     """A cluster of one with one such topic."""

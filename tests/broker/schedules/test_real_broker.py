@@ -22,6 +22,8 @@ from tests.broker.mirrors.pair import Pair
 from tests.broker.schedules.test_schedules import HOUR, SCHEDULES, CopyCase, ScheduleTopicCase, folder, status, values
 from tests.cli.running import nebula
 
+TIER = "full"
+
 
 class ScheduleTopicTests(ScheduleTopicCase):
     def test_no_listing_has_it(self):

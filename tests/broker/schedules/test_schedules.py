@@ -42,6 +42,8 @@ from nebula.testing.directories import new_directory, remove_directory
 from tests.broker.http.responses import unlike
 from tests.cli.running import nebula
 
+TIER = "quick"
+
 HOUR = timedelta(hours=1)
 SCHEDULES = "__schedules.jobs"
 

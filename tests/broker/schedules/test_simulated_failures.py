@@ -13,6 +13,8 @@ from nebula.records.schedules import Schedule
 from tests.support.simulator.cluster.machine import EPOCH_S
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "full"
+
 
 def now(scene):
     return EPOCH_S + scene.clock.now

@@ -11,6 +11,8 @@ from nebula.broker.services.service import INodeService
 from nebula.errors import ClientError
 from nebula.testing import Broker
 
+TIER = "quick"
+
 
 class ServiceTests(SynchronousTestCase):
     def test_a_node_runs_without_each_service(self):

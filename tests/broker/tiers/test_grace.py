@@ -9,6 +9,8 @@ from nebula.records.tier_metadata import lease_path, parse_final_ends
 from tests.broker.tiers.test_rules import TierCase
 from tests.support.simulator.cluster.tiers import set_grace
 
+TIER = "full"
+
 GRACE_S = 20.0
 
 

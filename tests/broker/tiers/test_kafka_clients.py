@@ -14,9 +14,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient
 from nebula.testing.processes import ProcessCluster, eventually
+from tests.support import ROOT
 from tests.support.s3_server import S3Server, shared_server
 from tests.system.interop.java_tools import tool
-from tests.system.manual.manual import ROOT, Terminal, blocks
+from tests.system.manual.manual import Terminal, blocks
+
+TIER = "full"
 
 CONFIGS = {"remote.storage.enable": "true", "local.retention.ms": "1", "segment.bytes": "20000"}
 TRANSACTIONS, RECORDS = 12, 50

@@ -21,6 +21,8 @@ from tests.broker.tiers.test_rules import NOW_MS, TierCase
 from tests.support.simulator.cluster.bucket import URL, SimulatedBucket
 from tests.support.simulator.cluster.tiers import set_grace
 
+TIER = "full"
+
 
 class RepairCase(TierCase):
     def other_store(self, url, members):

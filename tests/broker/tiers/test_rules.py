@@ -26,6 +26,8 @@ from tests.support.simulator.cluster.machine import EPOCH_S
 from tests.support.simulator.cluster.tiers import TIERED, TieredScene, set_grace
 from tests.support.simulator.cluster.users import User
 
+TIER = "full"
+
 TOPIC = SimpleNamespace(name="t", partitions=1)
 NOW_MS = int(EPOCH_S * 1000)
 

@@ -8,6 +8,8 @@ from nebula.broker.control import assigned_replicas
 from tests.broker.tiers.test_rules import TierCase
 from tests.support.simulator.cluster.tiers import TieredWorld
 
+TIER = "full"
+
 
 class Failures(TierCase):
     def test_a_store_that_hangs(self):

@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.simulator.cluster.bucket import FAULTS
 from tests.support.simulator.kinds import WORLDS
 
+TIER = "full"
+
 SEEDS = 4
 MORE_SEEDS = {"tiers": (16,)}
 """Seeds with a fault of the store that the others lack."""

@@ -16,6 +16,8 @@ from nebula.broker.trust.node_trust import RENEWED_AFTER, NodeTrust
 from nebula.broker.trust.secret import Secret, read_secrets, write_secrets
 from nebula.model import StartRefused
 
+TIER = "quick"
+
 ONE, OTHER = Secret(b"one " * 16), Secret(b"other " * 16)
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 

@@ -20,6 +20,8 @@ from tests.broker.trust.handshake import handshake
 from tests.support.authorities import Signed, pem, sign
 from tests.support.simulator.calls import calls_through
 
+TIER = "quick"
+
 OLD, NEW = Secret(b"old"), Secret(b"new")
 
 

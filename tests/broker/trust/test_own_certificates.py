@@ -18,6 +18,8 @@ from nebula.broker.trust.own_certificates import OwnCertificates
 from tests.broker.trust.handshake import handshake
 from tests.support.authorities import pem, sign
 
+TIER = "quick"
+
 ROOT = sign(["root"])
 BETWEEN = sign(["between"], ROOT)
 NODE = sign(["node.example", "127.0.0.1"], BETWEEN)

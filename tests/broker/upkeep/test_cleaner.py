@@ -24,6 +24,8 @@ from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
 from tests.support.simulator.threads import JobsAtOnce
 
+TIER = "quick"
+
 
 class Steps:
     """Jobs that go on when the test says so."""

@@ -12,6 +12,8 @@ from nebula.cluster.state import ClusterState
 from nebula.model import TopicPartition
 from nebula.storage import CorruptLog
 
+TIER = "quick"
+
 
 class RoundsTests(SynchronousTestCase):
     """Two logs of a compacted topic."""

@@ -7,6 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.simulator.partition.compaction import CompactedWorld
 from tests.support.simulator.partition.transacting import CompactedTransactionWorld
 
+TIER = "full"
+
 SEEDS = 40
 TURMOIL_SEEDS = 20
 ROT_SEEDS = (*range(5), 8, 108)

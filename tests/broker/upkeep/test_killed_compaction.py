@@ -17,6 +17,8 @@ from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from tests.support.process_world import folder_of
 
+TIER = "full"
+
 DYING = os.path.join(os.path.dirname(os.path.abspath(__file__)), "dying.py")
 DEATHS = (
     ("sync .cleaned", 1),

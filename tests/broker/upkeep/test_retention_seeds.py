@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.partition.world import World
 
+TIER = "full"
+
 SEEDS = 60
 TURMOIL_SEEDS = 30
 

@@ -15,6 +15,8 @@ from tests.storage.world import PATH, StoppableDisk, create, data, mark, settle
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 
 class ScrubberTests(SynchronousTestCase):
     """Two partitions of one node."""

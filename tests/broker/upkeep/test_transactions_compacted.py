@@ -15,6 +15,8 @@ from tests.broker.replicas.test_transactions import finish, record
 from tests.broker.upkeep.test_cleaner import Setting
 from tests.support.simulator.host import ManualHost
 
+TIER = "quick"
+
 POLICY = CompactionConfig(True, 0.0, 0, 0)
 PLACE = TopicPartition("t", 0)
 

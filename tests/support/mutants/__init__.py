@@ -12,9 +12,8 @@ mistake. Then mend the net: a test, an invariant, a kind of world. Do not change
     catchers.py     tests, and kinds of simulated worlds (`tests/support/simulator/kinds.py`)
     __main__.py     the command
 
-    python -m tests.support.mutants                             are all of them caught, by what, and after how many seeds?
-    python -m tests.support.mutants --search 200 "older terms"  which worlds notice this one, within so many seeds of each kind?
-    python -m tests.support.mutants --list
+`python -m tests.support.mutants` shows what catches each mutant. With `--search 200 "older terms"`, it shows which
+worlds notice that one within 200 seeds.
 
-`tests.system.test_mutants` runs the table. The quick suite only checks that the broken lines are still there.
+`tests.system.test_mutants` runs the table. The quick tier only checks that the broken lines are still there.
 """

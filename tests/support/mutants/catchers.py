@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from functools import cache
 from typing import NamedTuple
-from unittest import TestCase, TestResult, TestSuite
+from unittest import TestCase, TestResult
 
 from twisted.trial.runner import TestLoader
 
@@ -22,6 +22,7 @@ from tests.raft.model.timed.scenarios import TIMED_SCENARIOS
 from tests.raft.model.timed.search import TimedViolation, search_timed
 from tests.raft.model.trace import script_of
 from tests.support.simulator.kinds import WORLDS
+from tests.support.tiers import tests_in
 
 UNKNOWN_NAME = re.compile(r"\b(NameError: |AttributeError: (?!'NoneType'))")
 """The failure of a mutant whose line uses a name that the product lacks. Such a mutant does not test its rule."""
@@ -95,13 +96,13 @@ class Test(Catcher):
     """A test, or a class or module of tests."""
 
     name: str
-    suite: str = "tests"
+    """Its dotted name below `tests`."""
 
     def __str__(self) -> str:
         return self.name
 
     def cases(self) -> list[Case]:
-        tests = _tests_in(TestLoader().loadByNames([f"{self.suite}.{self.name}"]))
+        tests = tests_in(TestLoader().loadByNames([f"tests.{self.name}"]))
         return [Case(test.id(), _test_failure, (type(test), test.id().rpartition(".")[2])) for test in tests]
 
 
@@ -157,15 +158,6 @@ def _timed_model_failure(name: str) -> str:
     except TimedViolation as violation:
         return str(violation)
     return ""
-
-
-def _tests_in(suite: TestSuite) -> Iterator[TestCase]:
-    """The tests of a suite, without trial's placeholders for names that it could not load."""
-    for each in suite:
-        if isinstance(each, TestSuite):
-            yield from _tests_in(each)
-        elif isinstance(each, TestCase):
-            yield each
 
 
 def _test_failure(test_class: type[TestCase], method: str) -> str:

@@ -5,16 +5,17 @@ from __future__ import annotations
 import os
 import re
 from collections import Counter
-from pathlib import Path
 from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support import ROOT, tools
 from tests.support.mutants.catchers import InvalidCatch, Model, Seeds, Test, TimedModel
 from tests.support.mutants.mutation import edited
 from tests.support.mutants.table import MUTANTS
 from tests.support.simulator.kinds import WORLDS
-from tests.support.tools import need
+
+TIER = "quick"
 
 
 class TableTests(SynchronousTestCase):
@@ -31,7 +32,7 @@ class TableTests(SynchronousTestCase):
 
     def test_those_that_scenarios_name(self) -> None:
         """If this failed, the list of scenarios would say that a rule is tested by a mutant that there is not."""
-        page = Path(__file__).parents[1] / "scenarios.md"
+        page = ROOT / "tests" / "scenarios.md"
         rows = [line for line in page.read_text().splitlines() if "mutant" in line and line.startswith("|")]
         named = {name for line in rows for name in re.findall(r'"([^"]+)"', line[line.index("mutant") :])}
         self.assertGreater(len(named), 5)
@@ -69,7 +70,8 @@ class CatcherTests(SynchronousTestCase):
     def test_a_skipped_test_is_refused(self):
         """If this failed, a test would count although its program is not installed."""
         self.enterContext(patch.dict(os.environ, PATH=""))
-        self.assertRaisesRegex(InvalidCatch, "did not run", self.catcher(lambda test: need("kcat")).catch)
+        self.patch(tools, "declared_needs", None)
+        self.assertRaisesRegex(InvalidCatch, "did not run", self.catcher(lambda test: tools.need("kcat")).catch)
 
     def test_only_a_wrong_result_is_a_catch(self):
         """If this failed, a harmless mutant, or one that uses a renamed attribute, would count as caught."""

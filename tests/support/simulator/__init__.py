@@ -8,8 +8,9 @@
     invariants      what must hold between replicas, after every event
     kinds           all kinds of worlds, by name
 
-Play a world with `python -m tests.support.simulator 7`, and thousands with `python -m tests.system.simulation.soak`. Take a
-`Scene` (`cluster/scene.py`) for one moment that a rule is there for, a `WholeWorld` for everything that clients and
+Play a world with `python -m tests.support.simulator 7`, and thousands with `python -m tests.system.simulation.soak`.
+Take a `Scene` (`cluster/scene.py`) for one moment that a rule is there for,
+a `WholeWorld` for everything that clients and
 operators can do, and a world of `partition` for what happens between disks and elections: it costs a tenth, so it tries
 the most orders of events.
 

@@ -17,6 +17,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.native.builder import compiler_commands
 from tests.support import ROOT
 
+TIER = "full"
+
 BENCHMARKS = ROOT / "benchmarks"
 REQUEST = struct.pack(">ihhi", 108, 0, 7, 0) + bytes(100)
 ANSWER = struct.Struct(">ii19xhq24x")

@@ -15,6 +15,8 @@ from tests.native.test_real_nodes import counters, create_topic
 from tests.support.tools import need, run
 from tests.system.benchmarks.test_compare import BENCHMARKS
 
+TIER = "full"
+
 METRICS = {
     "fetches": 'nebula_request_seconds_count{api="fetch"}',
     "fast fetches": "nebula_fast_path_fetches_total",

@@ -33,6 +33,8 @@ from tests.system.copies.machines import Backups, Targets, TieredBackups
 from tests.system.copies.mirror_machines import Failovers, Switches
 from tests.system.copies.world import ARCHIVE, LOG, TABLE, TIERED, Killed, World, at_call, kill
 
+TIER = "full"
+
 OVERTAKE = [("update", TABLE), ("compact",)]
 
 

@@ -7,6 +7,8 @@ from tests.system.copies.machines import Backups
 from tests.system.copies.mirror_machines import HISTORIES, LASTING_CHANGES, Failovers
 from tests.system.copies.world import COMPACTION_CHANGES, TABLE
 
+TIER = "full"
+
 
 class BackupTests(test_examples.MachineCase):
     def test_changed_compaction(self) -> None:

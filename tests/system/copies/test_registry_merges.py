@@ -14,6 +14,8 @@ from nebula.backup.registry_merge import compare_registries
 from nebula.records.record import Record
 from tests.schemas.test_api import ManualRegistry
 
+TIER = "full"
+
 SUBJECTS = ["a", "b", "c", ":.x:a", ":.x:c"]
 KINDS = ["register", "reuse", "refer", "delete", "purge", "configure", "unset", "alias"]
 

@@ -14,6 +14,8 @@ from tests.system.copies.machines import run_examples
 from tests.system.copies.rescue_machine import MAY_REPEAT, OlderCopies, Rescues
 from tests.system.copies.world import LOG, TABLE
 
+TIER = "full"
+
 
 class RescueTests(test_examples.MachineCase):
     def test_seeded(self) -> None:

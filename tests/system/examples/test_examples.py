@@ -14,6 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import ProcessCluster
 from tests.support import ROOT
 
+TIER = "full"
+
 EXAMPLES = ROOT / "examples"
 NAMES = ("publish", "consume", "leader", "bench_publish", "failover_test")
 

@@ -19,6 +19,8 @@ from nebula.errors import RecordTooLarge
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.support.postgres import postgres
 
+TIER = "full"
+
 TIMEOUT_S = 120
 
 

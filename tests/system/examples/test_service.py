@@ -15,6 +15,8 @@ from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.support import ROOT
 
+TIER = "full"
+
 SERVICE = ROOT / "examples" / "service"
 
 

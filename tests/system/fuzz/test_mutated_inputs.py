@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.fuzzing.inputs import mutated
 from tests.support.fuzzing.parsers import PARSERS
 
+TIER = "full"
+
 INPUTS = 300
 MEMORY = 8 << 20
 """Bytes that any of these inputs, which are small, may cost at its peak."""

@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.tools import run
 
+TIER = "full"
+
 INPUTS = 5000
 
 

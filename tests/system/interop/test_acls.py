@@ -40,6 +40,8 @@ from tests.support import ROOT
 from tests.support.shared_clusters import fresh
 from tests.system.interop.test_python_logins import PASSWORD, the_node
 
+TIER = "full"
+
 PAGE = ROOT / "docs/permissions.md"
 
 

@@ -22,6 +22,8 @@ from tests.support.shared_clusters import fresh, shared, wait_for_topic
 from tests.system.interop.cases.configs import DELETE, SET, edits
 from tests.system.interop.cases.placement import elected, moved, quorum
 
+TIER = "full"
+
 TOPIC, BROKER = 2, 4
 
 

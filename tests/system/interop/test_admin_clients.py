@@ -24,6 +24,8 @@ from nebula.testing.processes import eventually
 from tests.system.interop.java_tools import tool
 from tests.system.interop.test_admin import Base
 
+TIER = "full"
+
 RETENTION, USUAL = "retention.ms", "604800000"
 
 

@@ -20,6 +20,8 @@ from nebula.testing.processes import eventually
 from tests.support.shared_clusters import fresh, hear_of_partitions
 from tests.system.interop.test_admin import Base
 
+TIER = "full"
+
 
 class GroupBase(Base):
     """A topic of ten records, and a group that has committed 7 and has no members."""

@@ -13,6 +13,8 @@ from nebula.testing.processes import eventually
 from tests.support.shared_clusters import fresh, shared, wait_for_topic
 from tests.system.interop.java_tools import tool
 
+TIER = "full"
+
 CONFIGS = "ConfigCommand"
 """kafka-configs is still among the broker's own classes."""
 

@@ -26,6 +26,8 @@ from tests.support.shared_clusters import (
     wait_for_topic,
 )
 
+TIER = "full"
+
 
 class AiokafkaTests(SynchronousTestCase):
     """One story per test, each with an event loop of its own."""

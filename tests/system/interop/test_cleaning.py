@@ -21,6 +21,8 @@ from nebula.wire import errors
 from tests.support.shared_clusters import fresh, produce_body, shared, wait_for_topic
 from tests.system.interop.java_tools import tool
 
+TIER = "full"
+
 SETTINGS = {"RETENTION_CHECK": "0.3", "GROUP_INITIAL_DELAY": "0"}
 
 

@@ -11,6 +11,8 @@ from tests.cli import running
 from tests.cli.running import Ran, rows_of
 from tests.system.interop.kafka_broker import broker
 
+TIER = "full"
+
 
 def nebula(*arguments: str, text: str = "") -> Ran:
     """Run the command in this process, against the broker."""

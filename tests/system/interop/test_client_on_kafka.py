@@ -24,6 +24,8 @@ from nebula.testing.processes import eventually
 from tests.support.shared_clusters import hear_of_partitions
 from tests.system.interop.kafka_broker import broker
 
+TIER = "full"
+
 
 class KafkaTests(TestCase):
     """One broker for all of them."""

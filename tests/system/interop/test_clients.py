@@ -17,6 +17,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.shared_clusters import shared
 from tests.support.tools import need
 
+TIER = "full"
+
 PAYLOADS = [b"plain", b"", None, b"line\nbreak", b"x" * 900_000]
 
 

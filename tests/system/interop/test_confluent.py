@@ -37,6 +37,8 @@ from tests.support.shared_clusters import (
     wait_for_topic,
 )
 
+TIER = "full"
+
 CODECS = {"gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 
 

@@ -12,6 +12,8 @@ from tests.support.process_world import ThreeNodes
 from tests.system.interop.committed import CommittedRecords, committed
 from tests.system.interop.connect_worker import GROUP, SOURCE, ConnectWorker
 
+TIER = "full"
+
 LINES, PARTITIONS = 1_200, 3
 CONNECTOR = "lines"
 DEATHS = ((True, False), (False, True), (True, True))

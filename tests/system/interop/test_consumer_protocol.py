@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import eventually
 from tests.support.shared_clusters import NO_GROUP_DELAYS, fresh, shared
 
+TIER = "full"
+
 
 class ConsumerProtocolTests(SynchronousTestCase):
     """Members that come and go."""

@@ -16,6 +16,8 @@ from tests.system.interop.cases import tables
 from tests.system.interop.cases.base import Answers, Case
 from tests.system.interop.kafka_broker import KafkaBroker
 
+TIER = "full"
+
 DIFFERS = {
     "throttle_time_ms", "cluster_id", "topic_id", "host", "port", "error_message", "leader_epoch", "controller_id",
     "log_append_time_ms", "configs", "member_id", "leader", "producer_id", "num_partitions", "replication_factor",

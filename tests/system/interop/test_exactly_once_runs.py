@@ -8,6 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import ProcessCluster
 from tests.system.interop.exactly_once_runs import SETTINGS, Run, faults
 
+TIER = "full"
+
 
 class RunTests(SynchronousTestCase):
     """One run with each of two clients."""

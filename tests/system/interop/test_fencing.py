@@ -18,6 +18,8 @@ from nebula.wire import errors
 from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.java_programs import program, with_program
 
+TIER = "full"
+
 
 class FencingTests(SynchronousTestCase):
     """A producer has a transaction open when it is fenced, and then does what its client offers to recover."""

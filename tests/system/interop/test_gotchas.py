@@ -22,6 +22,8 @@ from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
 from tests.support.shared_clusters import fresh, produce_body, shared, spoiled
 
+TIER = "full"
+
 TABLE = Path(__file__).with_name("gotchas.md")
 NO_ID = bytes(16)
 

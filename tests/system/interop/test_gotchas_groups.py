@@ -14,6 +14,8 @@ from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.group_stories import SUBSCRIPTION, TOPIC, Teller, assigned
 from tests.wire.releases import KAFKA_4_4
 
+TIER = "full"
+
 
 class GroupGotchaTests(SynchronousTestCase):
     """One cluster; each test has a group of its own."""

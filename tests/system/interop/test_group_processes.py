@@ -9,6 +9,8 @@ from nebula.testing.processes import ProcessCluster, eventually
 from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.group_members import MEMBERS, SERVER_SIDE, MemberProcess
 
+TIER = "full"
+
 KINDS = ("confluent", "kafka-python", "aiokafka", "java", "kcat")
 SETTINGS = {"GROUP_INITIAL_DELAY": "0.2", **MEMBERS}
 

@@ -16,6 +16,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import eventually
 from tests.support.shared_clusters import fresh, hear_of_partitions, shared
 
+TIER = "full"
+
 
 class Base(SynchronousTestCase):
     """A topic of one partition with ten records, each a second apart."""

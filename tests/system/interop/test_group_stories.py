@@ -14,6 +14,8 @@ from tests.system.interop.cases.base import topic
 from tests.system.interop.group_stories import OTHER, STORIES, TOPIC, Teller
 from tests.system.interop.kafka_broker import broker
 
+TIER = "full"
+
 ACCEPTED: dict[str, str] = {}
 """Story and request → why Nebula answers something else. `docs/groups.md` names those of groups."""
 

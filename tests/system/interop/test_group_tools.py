@@ -10,6 +10,8 @@ from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.group_members import MEMBERS, MemberProcess
 from tests.system.interop.java_tools import tool
 
+TIER = "full"
+
 
 class ToolTests(SynchronousTestCase):
     """One group with a member that runs, and one without."""

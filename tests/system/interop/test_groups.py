@@ -18,6 +18,8 @@ from tests.support.shared_clusters import fresh, hear_of_partitions, shared
 from tests.support.tools import run
 from tests.system.interop.java_tools import tool
 
+TIER = "full"
+
 
 def produce(cluster: ProcessCluster, topic: str, number: int) -> None:
     """So many records, spread over three partitions."""

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.interop import java_tools
 
+TIER = "full"
+
 
 class JarTests(SynchronousTestCase):
     """Maven and the compiler are not run."""

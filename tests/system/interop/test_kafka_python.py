@@ -30,6 +30,8 @@ from tests.support.shared_clusters import (
     wait_for_topic,
 )
 
+TIER = "full"
+
 
 class Base(SynchronousTestCase):
     """Producing and reading, bounded in time."""

@@ -11,6 +11,8 @@ from tests.support import ROOT
 from tests.system.interop.kafka_test_failures import EXPECTED_FAILURES, INTERNALS, ExpectedFailure
 from tests.system.interop.kafka_tests import KafkaTests
 
+TIER = "full"
+
 BY_TEST = {name: expected for expected in EXPECTED_FAILURES for name in expected.names}
 DIFFERENCES = ROOT / "docs" / "differences.md"
 

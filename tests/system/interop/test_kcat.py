@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.shared_clusters import fresh, shared, stored
 from tests.support.tools import run
 
+TIER = "full"
+
 
 class KcatTests(SynchronousTestCase):
     """The tool everybody reaches for first."""

@@ -18,6 +18,8 @@ from tests.system.interop.java_logins import by_certificate, by_password, by_tok
 from tests.system.interop.java_tools import tool
 from tests.system.interop.test_kafkajs import packages
 
+TIER = "full"
+
 CONFIGS = "ConfigCommand"
 LOGIN = Path(__file__).parent / "node" / "login.js"
 

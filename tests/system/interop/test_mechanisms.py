@@ -27,6 +27,8 @@ from tests.support.tools import run
 from tests.system.interop.go_program import program
 from tests.system.interop.test_kafkajs import packages
 
+TIER = "full"
+
 PASSWORDS = ("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN")
 BEARER, CERTIFICATE = "OAUTHBEARER", "certificate"
 MECHANISMS = (*PASSWORDS, BEARER, CERTIFICATE)

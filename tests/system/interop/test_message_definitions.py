@@ -16,6 +16,8 @@ from tests.system.interop.java_tools import VERSION, jars
 from tests.wire.bodies import OWN_TAGS, served
 from tests.wire.releases import KAFKA_4_4
 
+TIER = "full"
+
 Definition = dict[str, Any]
 Layout = list[tuple[Any, ...]]
 """The type, the tag and the nullability of each field of one version, with the layout of its own fields."""

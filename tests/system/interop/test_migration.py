@@ -13,8 +13,11 @@ from nebula.client.core.acls import Acl
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import records
+from tests.support import ROOT
 from tests.system.interop.kafka_broker import KafkaBroker
-from tests.system.manual.manual import ROOT, Terminal, blocks, commands
+from tests.system.manual.manual import Terminal, blocks, commands
+
+TIER = "full"
 
 PASSWORD = "the first password"
 TOPICS = ("orders", "accounts", "bills", "unclean")

@@ -20,6 +20,8 @@ from nebula.testing.processes import ProcessCluster
 from tests.cli.running import nebula
 from tests.support.shared_clusters import shared
 
+TIER = "full"
+
 PASSWORD = "correct horse, battery=staple"
 
 

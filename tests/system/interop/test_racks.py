@@ -13,6 +13,8 @@ from tests.broker.monitoring.test_real_nodes import samples
 from tests.support.shared_clusters import wait_for_end
 from tests.system.interop.java_tools import tool
 
+TIER = "full"
+
 RECORDS = 50
 TOPIC = "orders"
 

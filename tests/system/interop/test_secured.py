@@ -16,6 +16,8 @@ from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import nebula
 from tests.support.shared_clusters import NO_GROUP_DELAYS, shared
 
+TIER = "full"
+
 
 def replace(path: str, text: bytes) -> None:
     """Write a file as orchestrators do: it is never seen in part."""

@@ -24,6 +24,8 @@ from tests.system.interop.java_tools import POMS, QUICK, classpath, jars
 from tests.system.interop.kafka_broker import KafkaBroker
 from tests.system.interop.test_differential import DIFFERS, plain
 
+TIER = "full"
+
 PARTITIONS = 4
 
 

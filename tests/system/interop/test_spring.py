@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.interop.copies import Copied, copy
 
+TIER = "full"
+
 RECORDS = 300
 
 

@@ -15,6 +15,8 @@ from nebula.testing.wireclient import WireClient
 from tests.support.process_world import ThreeNodes
 from tests.system.interop.java_programs import count_words
 
+TIER = "full"
+
 WORDS = [f"word-{number}" for number in range(12)]
 EACH = 40
 """How often each word comes in one portion."""

@@ -12,6 +12,8 @@ from nebula.levels import NEWEST
 from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.java_tools import tool
 
+TIER = "full"
+
 
 class Base(SynchronousTestCase):
     """Three nodes and a topic of three partitions with a record."""

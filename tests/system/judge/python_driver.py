@@ -1,4 +1,4 @@
-"""The driver for librdkafka, kafka-python and our own client. `tests.system.judge.clients` says what its orders mean."""
+"""The driver for librdkafka, kafka-python and our own client. `clients.py` says what its orders mean."""
 
 from __future__ import annotations
 

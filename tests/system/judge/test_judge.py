@@ -21,6 +21,8 @@ from tests.system.judge.programs import Program, parsed, program_of, written
 from tests.system.judge.stage import STEPS
 from tests.system.judge.verdicts import EXCUSES, Finding, Tally, first_difference
 
+TIER = "full"
+
 SEEDS = range(330)
 
 

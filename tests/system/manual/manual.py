@@ -121,7 +121,7 @@ class Terminal:
         self._program(programs / "nebula", f"#!{sys.executable}\n{SCRIPT}\n")
         self._program(programs / "systemctl", SYSTEMCTL)
         (self.folder / "etc/systemd/system").mkdir(parents=True)
-        for name in ("examples", "benchmarks", "nebula", "twisted", "tests", "longtests", *SETUP):
+        for name in ("examples", "benchmarks", "nebula", "twisted", "tests", *SETUP):
             (self.folder / name).symlink_to(ROOT / name)
         path = f"{programs}{os.pathsep}{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
         self.environ = {

@@ -16,6 +16,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.raft.script import replay
 from tests.support import ROOT
 
+TIER = "quick"
+
 PAGE = (ROOT / "docs" / "learning.md").read_text(encoding="utf-8")
 
 

@@ -11,7 +11,10 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import ClusterFailed
-from tests.system.manual.manual import ROOT, Block, Terminal, blocks, missing
+from tests.support import ROOT
+from tests.system.manual.manual import Block, Terminal, blocks, missing
+
+TIER = "full"
 
 DOCS = ROOT / "docs"
 FIRST = (ROOT / "README.md", DOCS / "start.md")

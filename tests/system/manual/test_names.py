@@ -18,6 +18,8 @@ from nebula.errors.registry import REGISTRY
 from nebula.tap import Options
 from tests.support import ROOT
 
+TIER = "quick"
+
 UNCHECKED = {"configs.md", "differences.md", "node-calls.md"}
 """Pages that are generated from the code. The second names what Nebula lacks."""
 PAGES = [ROOT / "README.md", *(page for page in sorted((ROOT / "docs").rglob("*.md")) if page.name not in UNCHECKED)]
@@ -93,7 +95,7 @@ def unknown_in_span(span: str) -> Iterator[str]:
     elif isinstance(subcommand(root, first), click.Group) and re.match(r"[a-z-]+( |$)", rest):
         yield from unknown_in_command("nebula", span)
     elif (name := re.fullmatch(r"([a-z]+(?:_[a-z0-9]+)+|[a-z]+(?:\.[a-z]+){2,})(?: ?=.*)?", span)) is not None:
-        if name[1] not in source_words() and not name[1].startswith(("nebula_", "nebula.", "tests.", "longtests.")):
+        if name[1] not in source_words() and not name[1].startswith(("nebula_", "nebula.", "tests.")):
             yield name[1]
 
 

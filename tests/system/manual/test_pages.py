@@ -12,6 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from generators import files
 from tests.support import ROOT
 
+TIER = "quick"
+
 DOCS = ROOT / "docs"
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.glob("*.md")])
 LINK = re.compile(r'\]\(([^)\s]+)\)|\b(?:src|srcset)="([^"]+)"')

@@ -19,6 +19,8 @@ from tests.system.manual.manual import Block, commands
 from tests.system.manual.test_scaling import HEALTHY, PARTITIONS, RunbookCase, steps
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 
+TIER = "full"
+
 COMMITTED = 7
 
 

@@ -12,6 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.references import DOCS
 
+TIER = "quick"
+
 CHECKS = {
     "durability rule 1": "raft.promises:broken_promise",
     "durability rule 2": "raft.promises:broken_promise",

@@ -17,7 +17,10 @@ from nebula.client import NebulaClient
 from nebula.errors import ClientError
 from nebula.testing.processes import START_S, ClusterFailed, ProcessCluster, eventually
 from tests.cli.running import nebula
-from tests.system.manual.manual import CODE, ROOT, Block, Terminal, commands
+from tests.support import ROOT
+from tests.system.manual.manual import CODE, Block, Terminal, commands
+
+TIER = "full"
 
 PARTITIONS, RECORDS = 8, 20
 

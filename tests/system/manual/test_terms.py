@@ -13,6 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.services.problems import ProblemKind
 from tests.support import ROOT
 
+TIER = "quick"
+
 DOCS = ROOT / "docs"
 
 IN_A_HEADING = {

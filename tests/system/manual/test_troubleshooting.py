@@ -21,8 +21,11 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.client import NebulaClient
 from nebula.testing.fork_server import FunctionCalls
 from nebula.testing.processes import START_S, ClusterFailed, ProcessCluster, eventually
+from tests.support import ROOT
 from tests.support.tools import need, need_root
-from tests.system.manual.manual import ROOT, Block, Terminal, commands
+from tests.system.manual.manual import Block, Terminal, commands
+
+TIER = "full"
 
 PAGES = [ROOT / "docs" / name for name in ("troubleshooting.md", "recovery.md")]
 SCENE = re.compile(r"<!-- scene: ([\w ]+) -->\n```console\n(.*?)^```$", re.M | re.S)

@@ -1,4 +1,5 @@
-"""Runs the examples for containers where no container engine is: ``python -m tests.system.packaging.containers`` as root.
+"""Runs the examples for containers where no container engine is:
+``python -m tests.system.packaging.containers`` as root.
 
 Debian's `debootstrap` stands for the base image. The Containerfile's steps are carried out in a copy of it, and each
 container is a process in that tree, as the image's user, with volumes, network and names of its own. The tree stays in

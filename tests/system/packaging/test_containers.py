@@ -12,7 +12,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.settings import NodeSettings, load_settings
 from nebula.cli.main import COMMANDS
-from tests.system.packaging.containers import EXAMPLES, ROOT, expanded, instructions
+from tests.support import ROOT
+from tests.system.packaging.containers import EXAMPLES, expanded, instructions
+
+TIER = "full"
+NEEDS = ("ip",)
 
 
 class ContainerTests(SynchronousTestCase):

@@ -18,8 +18,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
+from tests.support import ROOT
 from tests.support.tools import kubernetes_programs, run
-from tests.system.packaging.containers import EXAMPLES, ROOT
+from tests.system.packaging.containers import EXAMPLES
+
+TIER = "full"
+NEEDS = ("ip",)
 
 PATIENCE_S = 300
 

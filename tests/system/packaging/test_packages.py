@@ -13,8 +13,11 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.native import builder
+from tests.support import ROOT
 from tests.support.tools import run
-from tests.system.packaging.release import ROOT, source, wheel
+from tests.system.packaging.release import source, wheel
+
+TIER = "full"
 
 
 class PackageTests(SynchronousTestCase):

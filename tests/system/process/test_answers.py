@@ -9,6 +9,8 @@ from nebula.testing.processes import eventually
 from tests.support.process_world import ThreeNodes
 from tests.system.process.distrust import Connection, Ledger, work_off
 
+TIER = "full"
+
 TOPIC = "trusted"
 PARTITIONS = 6
 ROUNDS = ((1, 1, 50), (30, 1, 8), (30, 5, 15))

@@ -13,6 +13,8 @@ from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from tests.system.process.attackers import Attackers
 
+TIER = "full"
+
 SECONDS = 10.0
 GROWTH = 128 << 20
 """Bytes that ten attackers may cost a node: what groups' members may take,

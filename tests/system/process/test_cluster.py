@@ -12,6 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import START_S, ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 
+TIER = "full"
+
 
 def segments(cluster: ProcessCluster, name: str, topic: str) -> dict[str, bytes]:
     """Segment files of one topic on one node, by partition and file."""

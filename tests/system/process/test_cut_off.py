@@ -15,6 +15,9 @@ from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
 from tests.support.netns import NetnsCluster
 
+TIER = "full"
+NEEDS = ("ip",)
+
 TOPIC = "cut"
 
 

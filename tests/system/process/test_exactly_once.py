@@ -13,6 +13,8 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from nebula.testing.processes import START_S, eventually
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 RECORDS, WORKERS, KILLS = 3_000, 2, 4
 RECORDS_PER_TRANSACTION = 50
 """Records in one transaction."""

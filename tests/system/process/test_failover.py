@@ -9,6 +9,8 @@ from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 NOT_LEADER = 6
 """Kafka's NOT_LEADER_OR_FOLLOWER."""
 ASKED = ((0, 9), (2, 5), (0, 9))

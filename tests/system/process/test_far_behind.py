@@ -14,6 +14,9 @@ from nebula.testing.wireclient import WireClient
 from tests.support.netns import NetnsCluster
 from tests.support.process_world import folder_of
 
+TIER = "full"
+NEEDS = ("ip",)
+
 BEHIND = 1 << 30
 """Bytes the follower misses."""
 BATCH = 900_000

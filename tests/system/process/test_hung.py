@@ -9,6 +9,8 @@ from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 
 class HungTests(ThreeNodes):
     """Three nodes, a topic with a partition led by each."""

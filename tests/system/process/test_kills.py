@@ -8,6 +8,8 @@ from nebula.testing.processes import ClusterFailed, eventually
 from nebula.testing.wireclient import WireClient
 from tests.support.process_world import ThreeNodes
 
+TIER = "full"
+
 KILLS = 6
 """Enough for nodes that have come back to lead, and to be killed again."""
 PARTITIONS = 3

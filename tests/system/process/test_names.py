@@ -11,6 +11,8 @@ from nebula.testing.processes import ProcessCluster
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
 
+TIER = "full"
+
 NAMES = ("", ".", "..", "../x", "../../x", "/x", "a/../b", "a\x00b", "a\nb", "x" * 250)
 
 

@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 
+TIER = "full"
+
 
 class SettlingTests(SynchronousTestCase):
     """Three nodes."""

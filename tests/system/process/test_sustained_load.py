@@ -4,6 +4,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.process.sustained_load import run
 
+TIER = "full"
+
 
 class SustainedLoadTests(SynchronousTestCase):
     def test_background_jobs_under_load(self) -> None:

@@ -7,6 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.simulator.partition.observed import ObservedWorld
 from tests.support.simulator.partition.world import World
 
+TIER = "full"
+
 PRODUCER_SEEDS = 40
 CLIENT_SEEDS = 60
 

@@ -7,6 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.simulator.kinds import WORLDS
 from tests.support.simulator.partition.world import World
 
+TIER = "full"
+
 SEEDS = 60
 ROT_SEEDS = range(60, 90)
 """`test_clients` has the seeds before them."""

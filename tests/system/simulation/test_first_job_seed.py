@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.jobs import JobWorld, RunWorker
 
+TIER = "quick"
+
 
 class JobTests(SynchronousTestCase):
     """Workers on two queues, with poison jobs, crashes and deployments."""

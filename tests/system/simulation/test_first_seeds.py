@@ -5,6 +5,8 @@ from __future__ import annotations
 from tests.storage import test_crash
 from tests.system.simulation import test_ration
 
+TIER = "full"
+
 
 class SeedTests(test_ration.SeedTests):
     """Safety, and progress after healing."""

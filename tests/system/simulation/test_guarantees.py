@@ -13,6 +13,8 @@ from tests.support.simulator.cluster.member import NEVER
 from tests.support.simulator.cluster.partial import PartialFailureWorld
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "full"
+
 
 def take_down(*members):
     for member in members:

@@ -23,6 +23,8 @@ from tests.support.simulator.cluster.jobs import (
 )
 from tests.support.simulator.cluster.users import User
 
+TIER = "full"
+
 SEEDS = 3
 MAILS, REPORTS = QUEUES
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"

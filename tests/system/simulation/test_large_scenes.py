@@ -11,6 +11,8 @@ from tests.support.simulator.cluster.member import Member
 from tests.support.simulator.cluster.scene import Scene
 from tests.system.simulation.test_scenes import ASLEEP_S
 
+TIER = "full"
+
 
 def known(member: Member) -> list[tuple[str, int]]:
     """The leader and the term of each partition, as a node knows them."""

@@ -8,6 +8,8 @@ from nebula.broker.kafka import api_table
 from nebula.broker.replicas.environment import CONTROLLER
 from tests.support.simulator.cluster.scene import Scene
 
+TIER = "quick"
+
 
 def pause_the_controller(scene):
     """Pause the node to which the admin client sends its changes first, and return its process."""

@@ -14,6 +14,8 @@ from tests.support.simulator.partition.observed import ObservedWorld
 from tests.support.simulator.partition.transacting import CompactedTransactionWorld, TransactionWorld
 from tests.support.simulator.partition.world import World
 
+TIER = "quick"
+
 
 class SeedTests(SynchronousTestCase):
     """Safety, and progress after healing."""

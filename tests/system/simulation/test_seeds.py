@@ -8,6 +8,8 @@ from tests.support.simulator.kinds import STEADY
 from tests.support.simulator.partition.plots import FigureEight, ForgottenVote
 from tests.support.simulator.partition.world import World
 
+TIER = "full"
+
 SEEDS, TURMOIL_SEEDS = range(60, 210), range(60, 100)
 """`test_clients` has the seeds before them, with the same checks and more.
 Further ones add little: of 180 seeds, the last 110 ran two lines of the product that no earlier one had run."""

@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.rare_marks import PACKAGE
 
+TIER = "full"
+
 ONE_KIND = """
 from tests.system.simulation import soak
 soak.WORLDS = {"turmoil": soak.WORLDS["turmoil"]}

@@ -18,6 +18,8 @@ from tests.support.simulator.cluster.world import WholeWorld
 from tests.support.simulator.kinds import WORLDS
 from tests.support.tools import run
 
+TIER = "full"
+
 SEEDS = 28
 SECONDS = 6.0
 LEAP_S = 0.2

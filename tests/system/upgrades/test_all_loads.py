@@ -28,6 +28,8 @@ from tests.system.upgrades.test_tiers import TIERED
 from tests.system.upgrades.upgrade_case import LONG_S, UpgradeCase
 from tests.testing.storm.test_storms import SCRIPT
 
+TIER = "full"
+
 TOPICS = ("payments", "jobs", "clicks", "mirrored")
 SCHEDULED = "reminders"
 RECEIPTS = "receipts"

@@ -18,7 +18,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.levels import FIFTH
 from nebula.testing import Broker
-from tests.system.upgrades.releases import RELEASES, ROOT, Release
+from tests.support import ROOT
+from tests.system.upgrades.releases import RELEASES, Release
+
+TIER = "full"
 
 SEEDS = os.environ.get("NEBULA_CLASS_SEEDS", "0-999").split("-")
 MAPPING_RELEASES = [release for release in RELEASES if release.level >= FIFTH]

@@ -33,8 +33,11 @@ from nebula.testing.storm.machines import Machines
 from nebula.testing.storm.operations import ELECT_LEADERS
 from nebula.testing.storm.shelter import Privileges, sheltered
 from nebula.testing.storm.transactors import TOPIC, Hold, LibrdkafkaTransactor, NebulaTransactor, StormTransactor
+from tests.support import ROOT
 from tests.support.tools import need, need_root
-from tests.system.upgrades.releases import RELEASES, ROOT
+from tests.system.upgrades.releases import RELEASES
+
+TIER = "full"
 
 RELEASE = next(release for release in RELEASES if release.level == SIXTH)
 NODES = "n1", "n2", "n3", "n4"

@@ -15,7 +15,10 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.levels import FIFTH, SIXTH
-from tests.system.upgrades.releases import RELEASES, ROOT, Release
+from tests.support import ROOT
+from tests.system.upgrades.releases import RELEASES, Release
+
+TIER = "full"
 
 SIMULATED = re.compile(r"^from tests\.client\.(world|server|\w*coordinator|assigned|test_group|transactor) ", re.M)
 FAILING = {

@@ -10,6 +10,8 @@ from tests.system.upgrades.programs import CONFIGS, READ, WRITE, of_manual
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 from tests.system.upgrades.upgrade_case import LONG_S, Load, UpgradeCase
 
+TIER = "full"
+
 
 class RollingTests(UpgradeCase):
     """One node after the other."""

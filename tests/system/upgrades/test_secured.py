@@ -18,6 +18,8 @@ from tests.system.upgrades.programs import ACCESS
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 from tests.system.upgrades.upgrade_case import Load, UpgradeCase
 
+TIER = "full"
+
 ALICE, EVE, BOB = (f"{name} has a password" for name in ("alice", "eve", "bob"))
 CREATE_TOKEN, DESCRIBE_TOKENS = 38, 41
 

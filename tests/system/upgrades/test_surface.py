@@ -21,10 +21,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import client
 from nebula.levels import FIFTH, NEWEST, SECOND
 from nebula.testing import Broker
+from tests.support import ROOT
 from tests.system.manual.manual import Terminal, blocks
 from tests.system.upgrades import surface
-from tests.system.upgrades.releases import RELEASES, ROOT, Release, run
+from tests.system.upgrades.releases import RELEASES, Release, run
 from tests.system.upgrades.values.steps import STARTS_A_BROKER
+
+TIER = "full"
 
 CONSTRUCTOR = "only the node calls this constructor, with its internal parts; the upgrade notes say so"
 CHANGED: dict[str, str] = {}

@@ -13,6 +13,8 @@ from tests.cli.running import SCRIPT, nebula
 from tests.support.s3_server import shared_server
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 
+TIER = "full"
+
 TIERED = {
     "remote.storage.enable": "true",
     "retention.ms": "-1",

@@ -13,6 +13,8 @@ from tests.system.upgrades.values.comparison import differences, matches
 from tests.system.upgrades.values.expected import CONFLICTS, CORRECTIONS
 from tests.system.upgrades.values.runs import RunPair, run_pair
 
+TIER = "full"
+
 EXPECTED = (*CORRECTIONS, *CONFLICTS)
 pair_of = cache(run_pair)
 

@@ -9,6 +9,8 @@ from nebula.testing.processes import eventually
 from tests.cli.test_alerts import DAY, MisledCluster
 from tests.system.upgrades.releases import RELEASES, MixedCluster
 
+TIER = "full"
+
 
 class HalfUpgraded(MixedCluster, MisledCluster):
     """Today's nodes can be misled."""

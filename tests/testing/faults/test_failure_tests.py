@@ -8,7 +8,9 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.system.manual.manual import ROOT
+from tests.support import ROOT
+
+TIER = "full"
 
 ASYNCIO = """
 import aiokafka, pytest

@@ -22,6 +22,8 @@ from nebula.testing.faults.kinds import FaultNotInjected
 from nebula.testing.processes import eventually
 from nebula.testing.storm.late_requests import LateRequests
 
+TIER = "full"
+
 IN_A_SUBPROCESS = """
 import sys, confluent_kafka
 producer = confluent_kafka.Producer({"bootstrap.servers": sys.argv[1], "log_level": 0})

@@ -9,6 +9,8 @@ from nebula.testing.faults.runs import FaultRun, FaultSearch
 from nebula.testing.faults.search import MAX_PAUSE_S, SLOW, FaultDraw, FaultSelection, parse_faults
 from nebula.testing.faults.traffic import RunTraffic, SeenRequest
 
+TIER = "quick"
+
 ORDERS, BILLS = FaultTarget("topic", "orders"), FaultTarget("topic", "bills")
 BILLING = FaultTarget("group", "billing")
 

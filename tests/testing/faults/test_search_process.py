@@ -12,6 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support import ROOT
 from tests.support.tools import run
 
+TIER = "full"
+
 OLDEST = "pytest==7.0.0", "pluggy==0.12.0"
 SUITE = """
 import uuid, pytest

@@ -11,6 +11,8 @@ from nebula.cluster.shares import partition
 from tests.support.mutants.catchers import alarm
 from tests.support.mutants.mutation import edited
 
+TIER = "full"
+
 SEEDS = 4
 AVAILABLE = 'RecordSpan(span.first, span.end, RecordState.AVAILABLE, span.deliveries, "", due)'
 UNCOUNTED = "RecordSpan(span.first, span.end, AVAILABLE, span.deliveries - 1)"

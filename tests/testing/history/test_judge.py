@@ -11,6 +11,8 @@ from nebula.testing.history.evidence import GroupReads, KnownRecord, PartitionHi
 from nebula.testing.history.judge import RULES, judge
 from tests.testing.history.stories import verdict
 
+TIER = "quick"
+
 
 class JudgeTests(SynchronousTestCase):
     """Several bad histories for each rule, and the nearest good ones."""

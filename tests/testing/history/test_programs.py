@@ -8,6 +8,8 @@ from nebula.testing.history.copies import judge_copy
 from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.history.transactions import RecordedTransactions
 
+TIER = "quick"
+
 Places = list[tuple[bytes, int]]
 NONE: Places = []
 PART: Places = [(b"t", 0), (b"t", 2)]

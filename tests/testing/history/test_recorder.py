@@ -10,6 +10,8 @@ from nebula.testing import history as package
 from nebula.testing.history.evidence import KnownRecord
 from nebula.testing.history.recorder import History
 
+TIER = "quick"
+
 
 class RecorderTests(SynchronousTestCase):
     """Runs in which one thing went wrong, as their clients tell it."""

@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.storm.atlas import Atlas
 
+TIER = "quick"
+
 NODES = ("n1", "n2", "n3", "n4")
 
 

@@ -18,6 +18,8 @@ from nebula.testing.storm.link_outages import draw_link, exposed_links
 from nebula.testing.storm.transactors import LONG_OPEN_S, Alternating, Hold, coordinated_name
 from nebula.testing.storm.world import Placement
 
+TIER = "quick"
+
 NODES = ("n1", "n2", "n3", "n4")
 COORDINATOR = Placement("n1", ["n1", "n2", "n3"])
 APART = Placement("n4", ["n2", "n3", "n4"])

@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.storm import machines
 from nebula.testing.storm.shelter import Privileges
 
+TIER = "quick"
+
 PATIENCE_S = 60.0
 
 

@@ -10,6 +10,8 @@ from nebula.testing.storm.plan import drawn
 from nebula.testing.storm.playing import tier_problem
 from nebula.testing.storm.shelter import Privileges
 
+TIER = "quick"
+
 
 class OrderTests(SynchronousTestCase):
     """The command line of a series."""

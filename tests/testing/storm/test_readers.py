@@ -16,6 +16,8 @@ from nebula.testing.storm.readers import Reading
 from nebula.testing.storm.timeline import Timeline
 from nebula.testing.storm.topics import OperatedTopic, OperatedTopics
 
+TIER = "quick"
+
 PATIENCE_S = 60.0
 
 

@@ -12,6 +12,8 @@ from nebula.testing.storm.plan import Plan
 from nebula.testing.storm.report import MEANINGS, lines, summary
 from nebula.testing.storm.series import line, sums
 
+TIER = "quick"
+
 
 class ReportTests(SynchronousTestCase):
     """One storm, and a series of them."""

@@ -13,6 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.tools import need, need_root, s3_server_program
 
+TIER = "full"
+
 SCRIPT = "import sys; from nebula.cli.main import main; main()"
 
 

@@ -17,6 +17,8 @@ from nebula.broker.http.console.tables import BadRequest
 from nebula.testing.breaking import Breaker
 from nebula.testing.processes import ProcessCluster
 
+TIER = "quick"
+
 
 class ChaosTests(SynchronousTestCase):
     """One node, n1, that runs."""

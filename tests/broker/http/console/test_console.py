@@ -50,6 +50,8 @@ from tests.broker.http.responses import misfits, unlike
 from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.threads import JobsAtOnce
 
+TIER = "quick"
+
 
 class ConsoleCase(SynchronousTestCase):
     """One node, n1, with the topic orders."""

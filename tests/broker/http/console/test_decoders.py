@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.http import decoders
 from nebula.broker.http.decoders import describe_bytes, describe_hidden_bytes, installed_decoders
 
+TIER = "quick"
+
 
 def avro(topic: str, part: str, data: bytes) -> Any:
     """Somebody's decoder: it knows values that begin with a zero."""

@@ -17,6 +17,8 @@ from nebula.broker.monitoring.observer import EventLog
 from nebula.storage.background import ImmediateBackground
 from tests.support.simulator.threads import JobsAtOnce
 
+TIER = "quick"
+
 
 class MemoryTests(SynchronousTestCase):
     """One node that leads a-0 and a-1, and is started twice."""

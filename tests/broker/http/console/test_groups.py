@@ -12,6 +12,8 @@ from nebula.broker.calls.errors import PeerGone
 from nebula.broker.http.console.groups import GroupHandlers
 from nebula.broker.http.console.tables import BadRequest
 
+TIER = "quick"
+
 
 class SilentCoordinatorTests(SynchronousTestCase):
     def test_it_is_unavailable(self):

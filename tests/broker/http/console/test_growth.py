@@ -27,6 +27,8 @@ from tests.broker.http.console.test_console import ConsoleCase
 from tests.support.simulator.calls import calls_through
 from tests.support.work import Name, growth, lines_run
 
+TIER = "quick"
+
 LINEAR, CONSTANT = 13, 3
 
 

@@ -18,6 +18,8 @@ from nebula.broker.replicas.environment import CONTROLLER
 from nebula.model import TopicPartition
 from nebula.testing.embedded import EmbeddedCluster
 
+TIER = "full"
+
 WAIT_S = 50
 
 

@@ -12,6 +12,8 @@ from nebula.broker.http.console.merged_events import MergedEvents
 from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.kafka.connection import Caller, KafkaConnection
 
+TIER = "quick"
+
 READER = Caller(cast(KafkaConnection, None))
 
 

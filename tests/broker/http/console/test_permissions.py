@@ -11,6 +11,8 @@ from nebula.cluster.access.quotas import AlterQuotas
 from tests.broker.http.console.test_console import ConsoleCase
 from tests.broker.http.responses import unlike
 
+TIER = "quick"
+
 READ = Rule("User:alice", "*", Operation.READ, Resource.TOPIC, Pattern.LITERAL, "orders", True)
 NEVER = Rule("User:alice", "*", Operation.WRITE, Resource.TOPIC, Pattern.PREFIXED, "ord", False)
 

@@ -10,6 +10,8 @@ from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.process.clock import pause
 from nebula.testing.embedded import EmbeddedCluster
 
+TIER = "quick"
+
 
 class SeveralCase(TestCase):
     """The fixture of `SeveralTests`, here and in the long suite."""

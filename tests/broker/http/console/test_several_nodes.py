@@ -5,6 +5,8 @@ from __future__ import annotations
 from nebula.broker.process.clock import pause
 from tests.broker.http.console.test_several import SeveralCase
 
+TIER = "full"
+
 
 class SeveralTests(SeveralCase):
     """Two real nodes in this process, looked at through the first."""

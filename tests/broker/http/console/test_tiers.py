@@ -11,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.broker.http.responses import unlike
 from tests.support.simulator.cluster.tiers import TIERED, TieredScene
 
+TIER = "quick"
+
 
 def get(scene: TieredScene, path: str) -> Any:
     """Ask n1, as a client does."""

@@ -10,6 +10,8 @@ from nebula.broker.http.console.merged_events import recent_changes
 from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.http.console.timelines import timeline
 
+TIER = "quick"
+
 
 def event(ts: float, node: str, kind: str, what: str, **more: Any) -> dict[str, Any]:
     empty = dict.fromkeys(("group", "from", "to", "term", "offset", "cause"))

@@ -26,6 +26,8 @@ from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.broker.http.responses import unlike
 
+TIER = "full"
+
 
 class ConsoleBroker(Broker):
     """A test broker whose console may write."""

@@ -15,6 +15,8 @@ from nebula.wire.scram import is_ambiguous, is_refused, sasl_prepare
 from tests.broker.kafka.auth.client import LoginClient
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 KNOWN = ("correct horse", "Grüße", "パスワード", "a=b,c=2C", "пароль")
 NEWER = ("correct😀horse", "₹500only", "STRAẞE", "שלום1", "2026שלום", "😀=,n=x")
 AMBIGUOUS = ("ﬁsh", "１２３", "Gru\u0308ße", "❤\ufe0f", "a\u00a0b")

@@ -26,6 +26,8 @@ from tests.broker.kafka.auth.client import (
 )
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 HOUR_MS = 3_600_000
 
 

@@ -35,6 +35,8 @@ from tests.broker.kafka.auth.client import ALL_TOPICS, AUTHENTICATE, METADATA, L
 from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.threads import JobsAtOnce
 
+TIER = "quick"
+
 KEY = rsa.generate_private_key(65537, 2048)
 CLAIMS = {"sub": "alice", "iss": "https://id.example", "aud": "nebula"}
 

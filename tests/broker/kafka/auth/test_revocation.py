@@ -32,6 +32,8 @@ from tests.broker.kafka.auth.test_mechanisms import CLAIMS, certificate
 from tests.broker.kafka.auth.test_tokens import SECRET, SIGN
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 NEXT_SECRET = Secret(b"fedcba9876543210fedcba9876543210")
 KEY, NEXT_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
 PASSWORD = credential("alice", "secret")

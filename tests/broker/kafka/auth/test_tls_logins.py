@@ -21,6 +21,8 @@ from nebula.client import NebulaClient
 from nebula.errors import AuthenticationFailed, NotAuthorised
 from tests.support.shared_clusters import shared
 
+TIER = "quick"
+
 KEY = ec.generate_private_key(ec.SECP256R1())
 """Of the identity provider, and of the authority for clients."""
 ISSUER, AUDIENCE = "https://id.example", "nebula"

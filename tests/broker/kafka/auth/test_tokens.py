@@ -20,6 +20,8 @@ from nebula.wire import errors
 from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient
 from tests.support.simulator.broker import ManualBroker
 
+TIER = "quick"
+
 CREATE, RENEW, EXPIRE, DESCRIBE = 38, 39, 40, 41
 SECRET = Secret(b"0123456789abcdef0123456789abcdef")
 SIGN = ",tokenauth=true"

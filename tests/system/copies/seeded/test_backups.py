@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.copies.machines import Backups, Targets, run_examples
 
+TIER = "full"
+
 
 class BackupTests(SynchronousTestCase):
     def test_backups(self) -> None:

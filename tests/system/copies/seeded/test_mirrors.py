@@ -7,6 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.system.copies.machines import run_examples
 from tests.system.copies.mirror_machines import Failovers, Switches
 
+TIER = "full"
+
 
 class MirrorTests(SynchronousTestCase):
     def test_switches(self) -> None:

@@ -6,6 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.copies.machines import Migrations, TieredBackups, run_examples
 
+TIER = "full"
+
 
 class TierTests(SynchronousTestCase):
     def test_tiered_backups(self) -> None:

@@ -23,7 +23,8 @@ from nebula.records.lines import as_text
 from nebula.records.schedules import DELIVERY_ID
 from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.testing.processes import eventually
-from tests.system.upgrades.releases import ROOT, MixedCluster, Release
+from tests.support import ROOT
+from tests.system.upgrades.releases import MixedCluster, Release
 from tests.system.upgrades.values.steps import FILLING, OBSERVING, Step, of_manual, of_reserved_names
 
 PLAYER = Path(__file__).with_name("player.py")

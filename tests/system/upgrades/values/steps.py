@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from nebula.levels import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, Level
+from tests.support import ROOT
 from tests.system.manual.manual import blocks, commands
-from tests.system.upgrades.releases import ROOT, Release
+from tests.system.upgrades.releases import Release
 
 
 class Step(NamedTuple):

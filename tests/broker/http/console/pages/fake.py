@@ -1,4 +1,5 @@
-"""A server that looks like a node to the console, with made-up clusters: `python -m tests.broker.http.console.pages.fake 8099`.
+"""A server that looks like a node to the console, with made-up clusters:
+`python -m tests.broker.http.console.pages.fake 8099`.
 
 `http://127.0.0.1:8099/three/` shows three healthy nodes; empty, many, dying and broken are other scenes. A POST to
 `/three/fake/down?n1=silent` changes one, and `/three/fake/reset` brings it back.

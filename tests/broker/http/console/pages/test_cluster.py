@@ -14,6 +14,9 @@ from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
 from tests.broker.http.console.pages.world import NASTY
 from tests.support.shared_clusters import shared
 
+TIER = "full"
+NEEDS = ("chromium",)
+
 TOPIC = "seen"
 
 

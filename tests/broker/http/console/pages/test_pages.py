@@ -20,6 +20,9 @@ from tests.broker.http.responses import unlike
 from tests.support import ROOT
 from tests.support.tools import need
 
+TIER = "full"
+NEEDS = ("chromium",)
+
 TYPES = (
     "--noEmit --checkJs --allowJs --strict --noImplicitAny false --target es2022 --module es2022 "
     "--moduleResolution bundler"

@@ -15,6 +15,9 @@ from tests.schemas.asking import NodePort
 from tests.support import ROOT
 from tests.support.tools import need
 
+TIER = "full"
+NEEDS = ("chromium",)
+
 MANUAL = ROOT / "docs" / "http.md"
 CONFIG = """
 daemon off; master_process off; pid nginx.pid; error_log error.log;

@@ -15,6 +15,9 @@ from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
 from tests.support.shared_clusters import shared
 from tests.support.tools import need
 
+TIER = "full"
+NEEDS = ("chromium",)
+
 
 class SecuredTests(BrowserTestCase):
     """One node, whose clients need TLS and a login."""

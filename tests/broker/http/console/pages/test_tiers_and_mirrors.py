@@ -12,6 +12,9 @@ from tests.broker.http.responses import unlike
 from tests.broker.mirrors.pair import Pair
 from tests.support.s3_server import S3Server
 
+TIER = "full"
+NEEDS = ("chromium",)
+
 TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "0", "segment.bytes": "2048"}
 
 

@@ -11,6 +11,9 @@ from nebula.testing.processes import eventually
 from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
 from tests.broker.http.console.test_workflows_api import ConsoleBroker
 
+TIER = "full"
+NEEDS = ("chromium",)
+
 AVRO = '{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}%s]}'
 CURRENCY = ', {"name": "currency", "type": "string", "default": "EUR"}'
 
