@@ -13,7 +13,7 @@ Nodes of several releases work together while a cluster is upgraded one node at 
 Code that depends on a level has a named constant below, and checks `ClusterView.finalized(NAME)`,
 or `ClusterState.finalized` where there is no view.
 
-All additions to one release share its level. The first addition after that release raises `NEWEST`.
+All additions to one release share its level. `NEWEST` is raised right after each release.
 """
 
 from __future__ import annotations
@@ -40,7 +40,9 @@ SIXTH: Level = 6
 """Version 0.4.0."""
 SEVENTH: Level = 7
 """Version 0.5.0."""
-NEWEST: Level = SEVENTH
+EIGHTH: Level = 8
+"""Version 0.6.0."""
+NEWEST: Level = EIGHTH
 """The highest level that this release supports."""
 CONSUMER_PROTOCOL: Level = THIRD
 """Groups with server-side assignment (KIP-848, KIP-1071), and per-group configs."""

@@ -15,7 +15,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import NamedTuple
 
-from nebula.levels import FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, Level
+from nebula.levels import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, Level
 from nebula.testing.processes import ClusterFailed, ProcessCluster
 from tests.support import ROOT
 
@@ -43,6 +43,7 @@ RELEASES = (
     Release("0c14fc6f", FOURTH),
     Release("31015ad4", FIFTH),
     Release("9f7c0977", SIXTH),
+    Release("7adb52a2", SEVENTH),
 )
 
 
