@@ -257,7 +257,14 @@ class AllLoadsTests(UpgradeCase):
     def test_from_the_sixth_release_and_back(self) -> None:
         """If this failed, an upgrade from 0.4.0 or its rollback would lose or repeat records, schedules,
         votes or a mirror's state, lose a Celery task, or end an open transaction."""
-        release = next(each for each in RELEASES if each.level == SCHEDULES)
+        self.upgrade_with_rollback(next(each for each in RELEASES if each.level == SCHEDULES))
+
+    def test_from_the_latest_release_and_back(self) -> None:
+        """If this failed, an upgrade from the latest release or its rollback would harm a feature that is in use."""
+        self.upgrade_with_rollback(RELEASES[-1])
+
+    def upgrade_with_rollback(self, release: Release) -> None:
+        """Upgrade all nodes, roll them back, upgrade them again, and finalize."""
         self.start(release)
         self.source.client().reset_group("readers", "mirrored", 0)
         run(release, SCHEDULE, self.cluster.bootstrap, SCHEDULED)

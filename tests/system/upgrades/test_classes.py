@@ -24,19 +24,19 @@ from tests.system.upgrades.releases import RELEASES, Release
 TIER = "full"
 
 SEEDS = os.environ.get("NEBULA_CLASS_SEEDS", "0-999").split("-")
-MAPPING_RELEASES = [release for release in RELEASES if release.level >= FIFTH]
-"""The releases that read records into classes."""
+EARLIER_RELEASES = [release for release in RELEASES[:-1] if release.level >= FIFTH]
+"""The releases before the latest that read records into classes."""
 Outcomes = dict[str, dict[str, Any]]
 
 
 @cache
-def outcomes() -> dict[Release | None, Outcomes]:
+def outcomes(*releases: Release) -> dict[Release | None, Outcomes]:
     """The outcomes of each release, and under None those of the checkout.
     One registry gives them all the same schema IDs."""
     found = {}
     with Broker() as broker:
         program = [sys.executable, "-P", Path(__file__).with_name("classes.py"), broker.bootstrap, broker.registry_url]
-        for release in (*MAPPING_RELEASES, None):
+        for release in (*releases, None):
             environ = {**os.environ, "PYTHONPATH": release.path if release else str(ROOT)}
             done = subprocess.run([*program, *SEEDS], env=environ, capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stderr[-3000:]
@@ -60,24 +60,32 @@ def is_guess(title: str, outcome: dict[str, Any]) -> bool:
 
 
 class ClassTests(SynchronousTestCase):
-    def test_right_results_stay(self) -> None:
-        """If this failed, a program would read or write a value differently after an upgrade, or fail,
-        although it was right."""
-        for release in MAPPING_RELEASES:
-            old = outcomes()[release]
-            if found := breaks(old, outcomes()[None]):
+    def compare(self, *releases: Release) -> None:
+        for release in releases:
+            old = outcomes(*releases)[release]
+            if found := breaks(old, outcomes(*releases)[None]):
                 self.fail(f"{len(found)} differences from {release.commit}:\n" + "\n".join(sorted(found, key=len)[:20]))
             self.assertGreater(sum(each["right"] for each in old.values()), len(old) / 4)
 
+    def test_results_of_the_latest_release_stay(self) -> None:
+        """If this failed, a program would read or write a value differently after an upgrade, or fail,
+        although it was right."""
+        self.compare(RELEASES[-1])
+
+    def test_results_of_earlier_releases_stay(self) -> None:
+        """If this failed, a program would read or write a value differently after an upgrade that skips releases."""
+        self.compare(*EARLIER_RELEASES)
+
     def test_the_result_of_pydantic_stands(self) -> None:
         """If this failed, a model would read another producer's JSON otherwise than with `model_validate`."""
-        cases = {title: each for title, each in outcomes()[None].items() if title.startswith("pydantic-")}
+        today = outcomes(RELEASES[-1])[None]
+        cases = {title: each for title, each in today.items() if title.startswith("pydantic-")}
         self.assertEqual({title: each["found"] for title, each in cases.items() if not each["right"]}, {})
-        self.assertGreater(len(cases), len(outcomes()[None]) / 50)
+        self.assertGreater(len(cases), len(today) / 50)
 
     def test_known_breaks_are_found(self) -> None:
         """If this failed, the generated cases would miss a kind of program that 0.4.0 is known to have broken."""
-        found = breaks(*(outcomes()[release] for release in MAPPING_RELEASES[:2]))
+        found = breaks(*(outcomes(*EARLIER_RELEASES)[release] for release in EARLIER_RELEASES[:2]))
         for words in (
             ("float validator", "TypeError: unsupported operand"),
             ("foreign-", "alias of another name", "is  {'right': False, 'found': ["),

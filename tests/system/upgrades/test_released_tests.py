@@ -56,6 +56,10 @@ class ReleasedTests(SynchronousTestCase):
         passed = re.search(r"successes=(\d+)", done.stdout)
         self.assertGreater(int(passed[1]) if passed else 0, 80, done.stdout[-3000:] + done.stderr[-3000:])
 
+    def test_latest_release(self) -> None:
+        """If this failed, the client would no longer do what the tests of the latest release require of it."""
+        self.check(RELEASES[-1])
+
     def test_sixth_release(self) -> None:
         """If this failed, the client would no longer do what the tests of 0.4.0 require of it."""
         self.check(RELEASES[5])

@@ -84,3 +84,7 @@ class RollingTests(UpgradeCase):
     def test_from_the_sixth_release(self) -> None:
         """If this failed, a cluster of 0.4.0 could not be upgraded one node at a time."""
         self.upgrade(RELEASES[5])
+
+    def test_from_the_latest_release(self) -> None:
+        """If this failed, a cluster of the latest release could not be upgraded one node at a time."""
+        self.upgrade(RELEASES[-1])

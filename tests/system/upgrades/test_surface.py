@@ -9,7 +9,6 @@ import os
 import pickle
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatchcase
 from functools import cache
 from importlib import import_module
@@ -19,7 +18,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import client
-from nebula.levels import FIFTH, NEWEST, SECOND
+from nebula.levels import FIFTH, NEWEST, SECOND, THIRD
 from nebula.testing import Broker
 from tests.support import ROOT
 from tests.system.manual.manual import Terminal, blocks
@@ -31,7 +30,8 @@ TIER = "full"
 
 CONSTRUCTOR = "only the node calls this constructor, with its internal parts; the upgrade notes say so"
 CHANGED: dict[str, str] = {}
-"""Facts that are not as in 0.4.0, as patterns, and why no program is harmed or which wrong result was corrected."""
+"""Facts that are not as in the latest release, as patterns,
+and why no program is harmed or which wrong result was corrected."""
 CHANGED_UNTIL_FIFTH = {
     "*Client(brokers): default": "None stands for the same address",
     "*.Subscription.c*(timeout): default": (
@@ -81,6 +81,7 @@ EXCUSES = ((NEWEST, CHANGED), (FIFTH, CHANGED_UNTIL_FIFTH), (SECOND, CHANGED_EAR
 """Each table, and the level of the last release to which it applies."""
 
 
+@cache
 def surface_of(release: Release | None) -> dict[str, Any]:
     """None is today's."""
     environ = {**os.environ, "PYTHONPATH": release.path if release else str(ROOT)}
@@ -90,13 +91,6 @@ def surface_of(release: Release | None) -> dict[str, Any]:
     )
     assert done.returncode == 0, done.stderr[-3000:]
     return json.loads(done.stdout)
-
-
-@cache
-def surfaces() -> list[dict[str, Any]]:
-    """Today's surface, then that of each release."""
-    with ThreadPoolExecutor(3) as pool:
-        return list(pool.map(surface_of, (None, *RELEASES)))
 
 
 def differences(old: dict[str, Any], new: dict[str, Any]) -> dict[str, str]:
@@ -114,32 +108,34 @@ def differences(old: dict[str, Any], new: dict[str, Any]) -> dict[str, str]:
     return found
 
 
-class SurfaceTests(SynchronousTestCase):
-    """Each release beside today's code."""
+class SurfaceChecks:
+    """The tests that compare each of `releases` with today's code."""
+
+    releases: tuple[Release, ...]
+
+    def surfaces(self) -> list[dict[str, Any]]:
+        """Today's surface, then that of each release."""
+        return [surface_of(release) for release in (None, *self.releases)]
 
     def test_all_that_is_public(self) -> None:
         """If this failed, a program or script of an earlier release would stop, or do something else,
         after an upgrade."""
-        today, *released = (each["facts"] for each in surfaces())
-        unexplained, used = {}, set()
-        for release, old in zip(RELEASES, released, strict=True):
+        unexplained = {}
+        for release in self.releases:
+            old = surface_of(release)["facts"]
             patterns = [pattern for until, table in EXCUSES if release.level <= until for pattern in table]
-            for key, text in differences(old, today).items():
-                matching = {each for each in patterns if fnmatchcase(key, each)}
-                used |= matching
-                if not matching:
+            for key, text in differences(old, surface_of(None)["facts"]).items():
+                if not any(fnmatchcase(key, each) for each in patterns):
                     unexplained[key] = f"{key} {text} (release {release.commit})"
+            self.assertGreater(len(old), 3000 if release.level >= SECOND else 0)
+            self.assertEqual(set(surface.ARCHITECTURE) - {key.rpartition(".")[2] for key in old}, set())
         if unexplained:
             self.fail("\n".join(unexplained.values()))
-        self.assertEqual([each for _until, table in EXCUSES for each in table if each not in used], [])
-        self.assertGreater(min(map(len, released[1:])), 3000)
-        for facts in released:
-            self.assertEqual(set(surface.ARCHITECTURE) - {key.rpartition(".")[2] for key in facts}, set())
 
     def test_result_types(self) -> None:
         """If this failed, a type that a method returns would not be exported,
         or not be importable where a release defined it."""
-        for homes in (each["homes"] for each in surfaces()):
+        for homes in (each["homes"] for each in self.surfaces()):
             self.assertLessEqual({"Message", "Node", "TopicInfo", "MemberInfo", "TopicPartition"}, set(homes))
             for name, module in homes.items():
                 cls = getattr(import_module(module), name)
@@ -148,7 +144,7 @@ class SurfaceTests(SynchronousTestCase):
     def test_pickles(self) -> None:
         """If this failed, a result, setting or exception that an earlier release pickled would not load,
         or have wrong fields."""
-        for pickles in (each["pickles"] for each in surfaces()):
+        for pickles in (each["pickles"] for each in self.surfaces()):
             self.assertGreater(len(pickles), 50)
             for data, names in pickles:
                 loaded = pickle.loads(base64.b64decode(data))
@@ -164,9 +160,42 @@ class SurfaceTests(SynchronousTestCase):
             with ours.consume("jobs", group="g", protocol="share", timeout=60) as jobs:
                 next(jobs)
                 jobs.commit()
-            for release in RELEASES[2:]:
+            for release in (each for each in self.releases if each.level >= THIRD):
                 self.assertEqual(sum(json.loads(run(release, program, broker.bootstrap))), 1)
 
+    def test_programs_that_start_brokers(self) -> None:
+        """If this failed, a test that somebody has copied from an earlier manual would not run any more.
+        `test_values` runs the others."""
+        pages = (page for release in self.releases for page in sorted(Path(release.path).glob("docs/**/*.md")))
+        programs = dict.fromkeys(
+            block
+            for page in pages
+            for block in blocks(page.read_text())
+            if block.kind == "python" and STARTS_A_BROKER.search(block.text)
+        )
+        self.assertGreater(len(programs), len(self.releases) // 2)
+        terminal = Terminal(Path(self.mktemp()))
+        for block in programs:
+            terminal.play(block)
+
+
+class LatestSurfaceTests(SurfaceChecks, SynchronousTestCase):
+    releases = (RELEASES[-1],)
+
+
+class EarlierSurfaceTests(SurfaceChecks, SynchronousTestCase):
+    releases = RELEASES[:-1]
+
+    def test_all_excuses_are_used(self) -> None:
+        """If this failed, a pattern that explains no difference could hide a future one."""
+        today = surface_of(None)["facts"]
+        for until, table in EXCUSES:
+            released = (surface_of(release)["facts"] for release in RELEASES if release.level <= until)
+            keys = {key for old in released for key in differences(old, today)}
+            self.assertEqual([each for each in table if not any(fnmatchcase(key, each) for key in keys)], [])
+
+
+class DifferenceTests(SynchronousTestCase):
     def test_what_counts_as_a_difference(self) -> None:
         """If this failed, the comparison would let a break pass, or refuse an addition."""
         old = {"f": "there", "f(a)": "there", "f(a): default": 1, "f(b) is needed": True}
@@ -175,18 +204,3 @@ class SurfaceTests(SynchronousTestCase):
             differences(old, new),
             {"f(a)": "is missing", "f(a): default": "was 1, and is 2", "f(c) is needed": "is new"},
         )
-
-    def test_programs_that_start_brokers(self) -> None:
-        """If this failed, a test that somebody has copied from an earlier manual would not run any more.
-        `test_values` runs the others."""
-        pages = (page for release in RELEASES for page in sorted(Path(release.path).glob("docs/**/*.md")))
-        programs = dict.fromkeys(
-            block
-            for page in pages
-            for block in blocks(page.read_text())
-            if block.kind == "python" and STARTS_A_BROKER.search(block.text)
-        )
-        self.assertGreater(len(programs), 3)
-        terminal = Terminal(Path(self.mktemp()))
-        for block in programs:
-            terminal.play(block)

@@ -50,11 +50,9 @@ class ValueTests(SynchronousTestCase):
         self.assertGreater(len(pair_of(release).released), 50)
 
     def test_all_entries_are_used(self) -> None:
-        """If this failed, a step would not be compared with the latest release,
-        or a correction would excuse more than was wrong."""
+        """If this failed, a correction would excuse more than was wrong."""
         with ThreadPoolExecutor(3) as pool:  # this test is the first, and the runs often wait
-            latest, *_earlier = pool.map(pair_of, RELEASES[::-1])
-        self.assertEqual(latest.unsupported, {})
+            list(pool.map(pair_of, RELEASES[::-1]))
         paths = {release.level: found_differences(pair_of(release)) for release in RELEASES}
         unused = [each for each in EXPECTED if not any(matches(path, [each.pattern]) for path in paths[each.until])]
         self.assertEqual(unused, [])
@@ -63,6 +61,12 @@ class ValueTests(SynchronousTestCase):
         """If this failed, a new level would be in development while no test compares the checkout with
         the latest release."""
         self.assertEqual([release.level for release in RELEASES if release.level < NEWEST], list(range(FIRST, NEWEST)))
+
+    def test_latest_release(self) -> None:
+        """If this failed, a script or program would get other results after an upgrade from the latest release,
+        or a step would not be compared with that release."""
+        self.compare(RELEASES[-1])
+        self.assertEqual(pair_of(RELEASES[-1]).unsupported, {})
 
     def test_sixth_release(self) -> None:
         """If this failed, a script or program would get other results after an upgrade from 0.4.0."""
