@@ -17,6 +17,7 @@ from nebula.wire import errors
 from tests.client.coordinator import Coordinator
 from tests.client.world import LATENCY, FakeLink, World
 from tests.cluster.outcomes import asked
+from tests.support.apis import Api
 
 
 class AssigningCoordinator(Coordinator):
@@ -100,7 +101,7 @@ class AssigningCoordinator(Coordinator):
     def request(self, link: FakeLink, request: wire.Request) -> bool:
         if request.api_key in BY_TOPIC_ID and request.version >= BY_TOPIC_ID[request.api_key]:
             return self._by_topic_id(link, request)
-        if request.api_key != 68:
+        if request.api_key != Api.ConsumerGroupHeartbeat:
             return super().request(link, request)
         body, owned = request.body, request.body["topic_partitions"]
         self.calls.append((68, body))

@@ -12,6 +12,7 @@ from nebula.cluster.groups.group_error import OnSaved
 from nebula.wire import errors
 from tests.client.world import FakeLink, World
 from tests.cluster.outcomes import asked, refusal
+from tests.support.apis import Api
 
 KEYS = (8, 9, 10, 11, 12, 13, 14)
 
@@ -71,14 +72,14 @@ class Coordinator:
             return False
         body, now = request.body, self.world.loop.now
         self.calls.append((request.api_key, body))
-        if request.api_key == 10:
+        if request.api_key == Api.FindCoordinator:
             address = self.world.nodes[self.node]
             link.answer(request, {"error_code": 0, "node_id": self.node, "host": address.host, "port": address.port})
             return True
         group = self.group(body["group_id"])
-        if request.api_key == 11:
+        if request.api_key == Api.JoinGroup:
             asked(group.join, self._ask(request), now, lambda joined: link.answer(request, _joined(joined)))
-        elif request.api_key == 14:
+        elif request.api_key == Api.SyncGroup:
             parts = {row["member_id"]: bytes(row["assignment"]) for row in body["assignments"]}
             kind = body["protocol_type"], body["protocol_name"]
             asked(
@@ -91,10 +92,10 @@ class Coordinator:
                 now,
                 lambda synced: link.answer(request, _synced(synced)),
             )
-        elif request.api_key == 12:
+        elif request.api_key == Api.Heartbeat:
             code = refusal(group.heartbeat, body["member_id"], body["group_instance_id"], body["generation_id"], now)
             link.answer(request, {"error_code": code})
-        elif request.api_key == 13:
+        elif request.api_key == Api.LeaveGroup:
             for row in body["members"]:
                 refusal(group.leave, row["member_id"], row["group_instance_id"], now)
             link.answer(request, {"error_code": 0, "members": []})
@@ -128,18 +129,18 @@ class Coordinator:
 
     def _offsets(self, request: wire.Request, group: Group) -> dict[str, Any]:
         body = request.body
-        code = self._commit_code(body, request.version) if request.api_key == 8 else 0
+        code = self._commit_code(body, request.version) if request.api_key == Api.OffsetCommit else 0
         topics = []
         for topic in body["topics"]:
             rows = []
-            for part in topic["partitions"] if request.api_key == 8 else topic["partition_indexes"]:
-                number = part["partition_index"] if request.api_key == 8 else part
+            for part in topic["partitions"] if request.api_key == Api.OffsetCommit else topic["partition_indexes"]:
+                number = part["partition_index"] if request.api_key == Api.OffsetCommit else part
                 key = group.name, topic["name"], number
-                if request.api_key == 8 and not code:
+                if request.api_key == Api.OffsetCommit and not code:
                     self.offsets[key] = part["committed_offset"]
                     self.offset_metadata[key] = part["committed_metadata"]
                 offset = self.offsets.get(key, -1)
-                if request.api_key == 9 and body["require_stable"] and self.unstable(key):
+                if request.api_key == Api.OffsetFetch and body["require_stable"] and self.unstable(key):
                     code = errors.UNSTABLE_OFFSET_COMMIT
                 text = self.offset_metadata.get(key, "")
                 rows.append(

@@ -13,6 +13,7 @@ from nebula.cluster.shares.partition import MAX_DELAY_MS
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.world import FakeLink, World
+from tests.support.apis import Api
 
 SETTINGS = ShareSettings(lock_s=6.0)
 
@@ -48,15 +49,15 @@ class SharingLeaders(AssigningCoordinator):
         self.world.loop.at(self.world.loop.now + 0.05, self._look)
 
     def request(self, link: FakeLink, request: wire.Request) -> bool:
-        if request.api_key == 76:
+        if request.api_key == Api.ShareGroupHeartbeat:
             self.calls.append((76, request.body))
             link.answer(request, self._beat(request.body))
-        elif request.api_key == 90:
+        elif request.api_key == Api.DescribeShareGroupOffsets:
             link.answer(request, {"groups": [{"group_id": "g", "topics": [], "error_code": 0, "error_message": None}]})
-        elif request.api_key in (78, 79):
+        elif request.api_key in (Api.ShareFetch, Api.ShareAcknowledge):
             self.calls.append((request.api_key, request.body))
             answer = self._shared(link, request.api_key, request.body)
-            empty = request.api_key == 78 and not any(
+            empty = request.api_key == Api.ShareFetch and not any(
                 row["acquired_records"] for topic in answer["responses"] for row in topic["partitions"]
             )
             link.answer(request, answer, 0.2 if empty and not answer.get("last_try") else 0.001)
@@ -80,7 +81,7 @@ class SharingLeaders(AssigningCoordinator):
     def _shared(self, link: FakeLink, api_key: int, body: dict[str, Any]) -> dict[str, Any]:
         node = link.address.port - 9000
         key, now = (body["member_id"], node), self.world.loop.now
-        if api_key == 78 and body["share_session_epoch"] == 0:  # a new session replaces the old one
+        if api_key == Api.ShareFetch and body["share_session_epoch"] == 0:  # a new session replaces the old one
             self.epochs[key], self.named[key] = 0, set()
         if body["share_session_epoch"] != self.epochs.get(key, 0):
             return {"error_code": errors.INVALID_SHARE_SESSION_EPOCH, "error_message": None, "responses": []}
@@ -106,7 +107,7 @@ class SharingLeaders(AssigningCoordinator):
                     left = 0 if portion.last_try else left - sum(end - low for low, end, _count in given)
             if given or number in codes:
                 rows.append({
-                    "partition_index": number, "error_code": 0 if api_key == 78 else codes.get(number, 0),
+                    "partition_index": number, "error_code": 0 if api_key == Api.ShareFetch else codes.get(number, 0),
                     "error_message": None, "acknowledge_error_code": codes.get(number, 0),
                     "acknowledge_error_message": None, "current_leader": {"leader_id": -1, "leader_epoch": -1},
                     "records": b"".join(log.read(at) for at in range(given[0][0], given[-1][1], 2)) if given else b"",

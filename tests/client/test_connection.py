@@ -15,6 +15,7 @@ from nebula.client.core.connection import Connection
 from nebula.client.core.network import Address
 from nebula.errors.client import PlainTextExpected
 from tests.client.world import FakeLink, World
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -125,7 +126,7 @@ class VersionTests(SynchronousTestCase):
         world = World()
 
         def old(link: FakeLink, request: wire.Request) -> bool:
-            if request.api_key == 18 and request.version > 0:
+            if request.api_key == Api.ApiVersions and request.version > 0:
                 frame = b"\x00\x23\x00\x00\x00\x00"
                 link._receive((len(frame) + 4).to_bytes(4, "big") + request.correlation_id.to_bytes(4, "big") + frame)
                 return True
@@ -141,7 +142,7 @@ class VersionTests(SynchronousTestCase):
         world = World()
         world.answers[18] = lambda _request: {
             "error_code": 0,
-            "api_keys": [{"api_key": 3, "min_version": 99, "max_version": 120}],
+            "api_keys": [{"api_key": Api.Metadata, "min_version": 99, "max_version": 120}],
         }
         connection = Connection(world.loop, world, WHERE, world.core.settings)
         world.result(connection.ready)

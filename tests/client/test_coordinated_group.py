@@ -14,6 +14,7 @@ from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.world import World
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -138,7 +139,7 @@ class CoordinatedGroupTests(SynchronousTestCase):
         real, lose = self.server.request, [1]
 
         def losing(link: Any, request: Any) -> bool:
-            if request.api_key != 68 or not lose[0]:
+            if request.api_key != Api.ConsumerGroupHeartbeat or not lose[0]:
                 return real(link, request)
             answer = link.answer
             link.answer = lambda *_given: link.end()  # the coordinator has acted, and the connection breaks
@@ -235,7 +236,7 @@ class CoordinatedGroupTests(SynchronousTestCase):
         real = self.server.request
 
         def older(link: Any, request: Any) -> bool:
-            if request.api_key != 68:
+            if request.api_key != Api.ConsumerGroupHeartbeat:
                 return real(link, request)
             link.answer(request, {"error_code": errors.UNSUPPORTED_VERSION, "error_message": "Finish the upgrade."})
             return True

@@ -14,6 +14,7 @@ from nebula.client.deferred import Client
 from nebula.errors.client import BufferFull, ClientClosed, ConnectionLost, ConnectionRefused
 from nebula.wire.frames import FrameReader
 from tests.client.world import World
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -48,7 +49,7 @@ class Memory:
                     self.answer(protocol, wire.decode_request(frame))
 
     def answer(self, protocol: Any, request: wire.Request) -> None:
-        self.produced += request.api_key == 0
+        self.produced += request.api_key == Api.Produce
         if not self.deaf:
             body = self.world.body(1, request)
             chunks = wire.encode_response(request.api_key, request.version, request.correlation_id, body)

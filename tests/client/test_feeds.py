@@ -20,6 +20,7 @@ from tests.client.coordinator import Coordinator
 from tests.client.sharing_leaders import SharingLeaders
 from tests.client.test_group import BEAT
 from tests.client.world import Log, World
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -126,7 +127,7 @@ class GroupFeedTests(Simulated):
         until, serve = self.world.loop.now + 4.0, self.world.on_request
 
         def refuse(link, request):
-            if request.api_key != 8 or self.world.loop.now > until:
+            if request.api_key != Api.OffsetCommit or self.world.loop.now > until:
                 return serve(link, request)
             rows = [{"partition_index": 0, "error_code": errors.NOT_COORDINATOR}]
             link.answer(request, {"topics": [{"name": "stars", "partitions": rows}]})

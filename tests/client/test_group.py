@@ -20,6 +20,7 @@ from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
 from tests.client.world import Log, World
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -137,7 +138,7 @@ class GroupTests(SynchronousTestCase):
             world.result(waiting)
             waiting = world.loop.spawn(first.records(10, None))
             world.run(0.1)
-        commits = [body for api_key, body in server.calls if api_key == 8]
+        commits = [body for api_key, body in server.calls if api_key == Api.OffsetCommit]
         self.assertLessEqual(len(commits), world.loop.now - began + 1)
 
     def test_commit_and_resume(self) -> None:
@@ -235,7 +236,11 @@ class GroupTests(SynchronousTestCase):
         real, held = server.request, []
 
         def holding(link: Any, request: Any) -> bool:  # OffsetFetch shares the connection of OffsetCommit
-            return held.append((link, request)) is None if request.api_key in (8, 9) else real(link, request)
+            return (
+                held.append((link, request)) is None
+                if request.api_key in (Api.OffsetCommit, Api.OffsetFetch)
+                else real(link, request)
+            )
 
         world.on_request = holding
         commit = world.loop.spawn(first.commit(world.core.deadline(None)))
@@ -260,7 +265,7 @@ class GroupTests(SynchronousTestCase):
         real, busy = server.request, [True]
 
         def moving(link: Any, request: Any) -> bool:
-            if request.api_key != 8 or not busy[0]:
+            if request.api_key != Api.OffsetCommit or not busy[0]:
                 return real(link, request)
             rows = [{"partition_index": 0, "error_code": errors.NOT_COORDINATOR}]
             link.answer(request, {"topics": [{"name": "stars", "partitions": rows}]})
@@ -284,7 +289,7 @@ class GroupTests(SynchronousTestCase):
         refuse, real = [3], server.request
 
         def moving(link: Any, request: Any) -> bool:
-            if request.api_key in (8, 12) and refuse[0]:
+            if request.api_key in (Api.OffsetCommit, Api.Heartbeat) and refuse[0]:
                 refuse[0] -= 1
                 if refuse[0] == 2:
                     link.end()
@@ -307,7 +312,7 @@ class GroupTests(SynchronousTestCase):
         real = server.request
 
         def nobody(link: Any, request: Any) -> bool:
-            if request.api_key == 10:
+            if request.api_key == Api.FindCoordinator:
                 link.answer(request, {"error_code": 15, "node_id": -1, "host": "", "port": -1})
                 return True
             return real(link, request)

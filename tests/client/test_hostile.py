@@ -23,11 +23,12 @@ from nebula.client.deferred import Client
 from nebula.errors import ClientClosed, ClientError, DeliveryUnknown, TimedOut
 from nebula.wire.client import MAX_FRAME
 from tests.client.server import Mischief, Server
+from tests.support.apis import Api
 
 TIER = "full"
 
 LENGTH = struct.Struct(">i")
-API_VERSIONS = 18
+API_VERSIONS = Api.ApiVersions
 QUICK: dict[str, Any] = {"first_contact": 0.6, "timeout": 1.0, "request_timeout": 0.3, "retry_max": 0.05}
 """So that what can never work is given up soon."""
 

@@ -12,6 +12,7 @@ from nebula import wire
 from nebula.client.core import connection
 from nebula.wire import errors
 from tests.client.world import Body, FakeLink, World
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -30,14 +31,14 @@ class Guarded(World):
         self.on_request = self._guard
 
     def _guard(self, link: FakeLink, request: wire.Request) -> bool:
-        if request.api_key == 17:
+        if request.api_key == Api.SaslHandshake:
             self._logins[link] = self._mechanism.make_server(lambda user: self._info if user == "alice" else None)
             known = request.body["mechanism"] == "SCRAM-SHA-256"
             code = 0 if known else errors.UNSUPPORTED_SASL_MECHANISM
             link.answer(request, {"error_code": code, "mechanisms": ["SCRAM-SHA-256"]})
-        elif request.api_key == 36:
+        elif request.api_key == Api.SaslAuthenticate:
             link.answer(request, self._token(link, bytes(request.body["auth_bytes"]).decode()))
-        elif request.api_key != 18 and link not in self.welcome:
+        elif request.api_key != Api.ApiVersions and link not in self.welcome:
             link.end()
         else:
             return False
@@ -87,7 +88,7 @@ class LoginTests(SynchronousTestCase):
         probed: set[object] = set()
 
         def lose_the_first_request(link: FakeLink, request: wire.Request) -> bool:
-            if request.api_key == 17:
+            if request.api_key == Api.SaslHandshake:
                 probed.add(link.address)
             if link.address in probed:
                 certified.welcome[link] = 1

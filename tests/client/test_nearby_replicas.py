@@ -11,6 +11,7 @@ from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.client.test_consumer import consumer, drain, filled
 from tests.client.world import FakeLink, World
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -23,7 +24,7 @@ def nearby(world: World, refusal: int = 0, named: int = NEARBY) -> None:
     log = world.logs["stars", 0]
 
     def fetched(link: FakeLink, request: wire.Request) -> bool:
-        if request.api_key != 1:
+        if request.api_key != Api.Fetch:
             return False
         number, body = link.address.port - 9000, request.body
         row: dict[str, Any] = {"partition_index": 0, "error_code": 0, "high_watermark": log.end, "records": b""}
@@ -46,7 +47,7 @@ def nearby(world: World, refusal: int = 0, named: int = NEARBY) -> None:
 
 def readers(world: World) -> list[int]:
     """The nodes that were asked for records."""
-    return [number for number, request in world.requests if request.api_key == 1]
+    return [number for number, request in world.requests if request.api_key == Api.Fetch]
 
 
 class NearbyReplicasTests(SynchronousTestCase):

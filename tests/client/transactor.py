@@ -12,6 +12,7 @@ from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.client.coordinator import Coordinator
 from tests.client.world import Body, World
+from tests.support.apis import Api
 
 
 class Transactor:
@@ -37,8 +38,10 @@ class Transactor:
     def body(self, number: int, request: wire.Request) -> Body:
         """What a node answers."""
         key, body = request.api_key, request.body
-        transactional = key in (24, 25, 26, 28) or (key in (0, 22) and body["transactional_id"] is not None)
-        if key == 10:
+        transactional = key in (Api.AddPartitionsToTxn, Api.AddOffsetsToTxn, Api.EndTxn, Api.TxnOffsetCommit) or (
+            key in (Api.Produce, Api.InitProducerId) and body["transactional_id"] is not None
+        )
+        if key == Api.FindCoordinator:
             address = self.world.nodes[1]
             return {"error_code": 0, "node_id": 1, "host": address.host, "port": address.port}
         if not transactional:
@@ -46,12 +49,12 @@ class Transactor:
         self.calls.append(key)
         self._version = request.version
         made = {
-            0: self._produce,
-            22: self._begin,
-            24: self._add,
-            25: self._add_offsets,
-            26: self._end,
-            28: self._commit_offsets,
+            Api.Produce: self._produce,
+            Api.InitProducerId: self._begin,
+            Api.AddPartitionsToTxn: self._add,
+            Api.AddOffsetsToTxn: self._add_offsets,
+            Api.EndTxn: self._end,
+            Api.TxnOffsetCommit: self._commit_offsets,
         }[key]
         if self.refuse.get(key):
             return made(number, body, self.refuse[key].pop(0))

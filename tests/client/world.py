@@ -20,6 +20,7 @@ from nebula.records.batch import read_header
 from nebula.records.record import read_records
 from nebula.wire import errors
 from nebula.wire.frames import FrameReader
+from tests.support.apis import Api
 
 Body = dict[str, Any]
 LATENCY = 0.001
@@ -208,7 +209,7 @@ class World:
         if self.on_request(link, request):
             return
         body = self.body(number, request)
-        empty = request.api_key == 1 and not any(
+        empty = request.api_key == Api.Fetch and not any(
             row["records"] or row["error_code"] for topic in body["responses"] for row in topic["partitions"]
         )
         link.answer(request, body, request.body["max_wait_ms"] / 1000 if empty else LATENCY)  # a long poll
@@ -218,9 +219,16 @@ class World:
         if request.api_key in self.answers:
             return self.answers[request.api_key](request)
         made: dict[int, Callable[[int, Body], Body]] = {
-            0: self._produce, 1: self._fetch, 2: self._list_offsets, 3: self._metadata, 17: self._no_logins,
-            18: self._versions, 22: self._producer_id, 32: self._configs, 60: self._described,
-        }  # fmt: skip
+            Api.Produce: self._produce,
+            Api.Fetch: self._fetch,
+            Api.ListOffsets: self._list_offsets,
+            Api.Metadata: self._metadata,
+            Api.SaslHandshake: self._no_logins,
+            Api.ApiVersions: self._versions,
+            Api.InitProducerId: self._producer_id,
+            Api.DescribeConfigs: self._configs,
+            Api.DescribeCluster: self._described,
+        }
         return made[request.api_key](number, request.body)
 
     def _versions(self, _number: int, _body: Body) -> Body:

@@ -12,6 +12,7 @@ from nebula.records.control import term_marker
 from nebula.records.record import build_batch
 from tests.native.harness import Harness
 from tests.native.publishes import NOW
+from tests.support.apis import Api
 
 TOPIC_ID = bytes(range(16))
 PARTITIONS, BATCHES, COMMIT = 3, 6, 5
@@ -47,7 +48,7 @@ def fetch_request(rng: random.Random) -> bytes:
     }
     if version >= 7 and rng.random() < 0.5:
         body |= {"session_id": 5, "session_epoch": 1, "forgotten_topics_data": [topic | {"partitions": [PARTITIONS]}]}
-    return b"".join(map(bytes, wire.encode_request(1, version, 3, "c", body)))
+    return b"".join(map(bytes, wire.encode_request(Api.Fetch, version, 3, "c", body)))
 
 
 def check_fetch(extension: Any, data: bytes, corrupt_at: int | None = None) -> bool:
@@ -85,7 +86,7 @@ def _consumer(extension: Any, by_id: bool, session_id: int, corrupt_at: int | No
 
 def _check_response(request: wire.Request, response: bytes) -> None:
     offsets = {row["partition"]: row["fetch_offset"] for each in request.body["topics"] for row in each["partitions"]}
-    correlation_id, body = wire.decode_response(1, request.version, memoryview(response)[4:])
+    correlation_id, body = wire.decode_response(Api.Fetch, request.version, memoryview(response)[4:])
     assert correlation_id == request.correlation_id
     for row in (row for topic in body["responses"] for row in topic["partitions"]):
         committed, records = STORED[offsets.get(row["partition_index"], COMMIT) : COMMIT], bytes(row["records"])

@@ -10,6 +10,7 @@ from crc32c import crc32c
 from nebula.model import Buffer, Offset, Term
 from nebula.native.reference import BATCH, IN_TRANSACTION, PRODUCER, SEQUENCES, Producers, note_batch
 from nebula.records.batch import BEGINNING, CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAX_RECORDS, PER_BYTE
+from tests.support.apis import Api
 
 _INT, _SHORT = struct.Struct(">i"), struct.Struct(">h")
 
@@ -87,7 +88,7 @@ def _read(frame: memoryview, topics: Topics) -> tuple[int, int, list[tuple[bytes
     :raises struct.error, IndexError: the frame is cut short.
     """
     key, version = _SHORT.unpack_from(frame)[0], _SHORT.unpack_from(frame, 2)[0]
-    if key != 0 or not LOWEST <= version <= HIGHEST:
+    if key != Api.Produce or not LOWEST <= version <= HIGHEST:
         return None
     compact = version >= FLEXIBLE
     at = 10 + max(0, _SHORT.unpack_from(frame, 8)[0])  # behind the client's id

@@ -8,6 +8,7 @@ from typing import Any
 from nebula import wire
 from nebula.native.reference import note_batch
 from nebula.records.record import build_batch
+from tests.support.apis import Api
 
 TOPICS = {"alerts": 3, "orders": 70, "sensor-readings": 2}
 """Topics, and how many partitions they have."""
@@ -80,7 +81,7 @@ class Producer:
         acks = rng.choice((0, 1)) if rng.random() < self._odd else -1
         body = {"transactional_id": None, "acks": acks, "timeout_ms": 9, "topic_data": data}
         client = rng.choice(("", "c" * 30))
-        return b"".join(map(bytes, wire.encode_request(0, version, rng.getrandbits(31), client, body)))
+        return b"".join(map(bytes, wire.encode_request(Api.Produce, version, rng.getrandbits(31), client, body)))
 
 
 def stream(rng: random.Random) -> bytearray:

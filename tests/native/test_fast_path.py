@@ -31,6 +31,7 @@ from tests.native.harness import ANY_BATCH, INBOUND, OUTBOUND, Harness, framed, 
 from tests.native.model import take
 from tests.native.publishes import NOW, TOPICS, WRAPPING, Producer, open_runs, stream
 from tests.native.test_functions import compiled_extension, some_run
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -146,10 +147,12 @@ class FastPathTests(SynchronousTestCase):
             harness.attach(group, 1, 0, ANY_BATCH)
         parts = [{"index": index, "records": build_batch([(None, b"v", (), NOW)])} for index in range(700)]
         body = {"transactional_id": None, "acks": -1, "topic_data": [{"name": "t", "partition_data": parts}]}
-        request = b"".join(map(bytes, wire.encode_request(0, 9, 1, "c", body)))
+        request = b"".join(map(bytes, wire.encode_request(Api.Produce, 9, 1, "c", body)))
         harness.connect(0, grants={b"t": TopicGrant(b"t", tuple(range(700)))}, identity=request[12:17])
         self.assertEqual((harness.run([{0: request}], LEASE).leftovers, harness.synced), ([], [JOURNAL]))
-        rows = wire.decode_response(0, 9, memoryview(harness.sent[0])[4:])[1]["responses"][0]["partition_responses"]
+        rows = wire.decode_response(Api.Produce, 9, memoryview(harness.sent[0])[4:])[1]["responses"][0][
+            "partition_responses"
+        ]
         self.assertEqual([(row["index"], row["error_code"]) for row in rows], [(index, 0) for index in range(700)])
 
     def test_the_models_answers(self) -> None:
@@ -160,7 +163,7 @@ class FastPathTests(SynchronousTestCase):
             producer, runs = Producer(-1), open_runs(random.Random(0), 0.0)
             frames = b"".join(producer.request(rng, version) for _ in range(20))
             at, answers = take(frames, runs)  # type: ignore[arg-type]
-            bodies = [wire.decode_response(0, version, memoryview(each)[4:])[1] for each in answers]
+            bodies = [wire.decode_response(Api.Produce, version, memoryview(each)[4:])[1] for each in answers]
             told = [row for body in bodies for topic in body["responses"] for row in topic["partition_responses"]]
             stored = [
                 (run.log_start, header.base_offset)

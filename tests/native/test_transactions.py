@@ -33,6 +33,7 @@ from nebula.records.record import build_batch
 from tests.native.harness import ANY_BATCH, INBOUND, LEADER, OUTBOUND, Harness, framed, raft_frame
 from tests.native.publishes import NOW
 from tests.native.test_functions import compiled_extension
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -46,7 +47,7 @@ def request(api: int, version: int, body: dict[str, Any]) -> bytes:
 
 def produce_request(batch: bytes, name: str = "a") -> bytes:
     topics = [{"name": "t", "partition_data": [{"index": 0, "records": bytes(batch)}]}]
-    return request(0, 7, {"transactional_id": name, "acks": -1, "timeout_ms": 1000, "topic_data": topics})
+    return request(Api.Produce, 7, {"transactional_id": name, "acks": -1, "timeout_ms": 1000, "topic_data": topics})
 
 
 def produce(harness: Harness, batch: bytes, name: str = "a", **limits: Any) -> bool:
@@ -135,11 +136,13 @@ class Comparison:
         topics = [{"topic": "t", "partitions": [{"partition": 0, "fetch_offset": offset, "partition_max_bytes": 1}]}]
         body = {"max_wait_ms": 0, "min_bytes": 1, "max_bytes": 1 << 20, "isolation_level": 1, "topics": topics}
         harness.sent[CLIENT] = b""
-        harness.run([{CLIENT: request(1, 11, body)}])
+        harness.run([{CLIENT: request(Api.Fetch, 11, body)}])
         stable, is_served = transactions.first_unstable(self.commit), bool(harness.release(CLIENT).fetches)
         assert is_served == (offset >= min(stable, transactions.aborted.end))
         if is_served:
-            row = wire.decode_response(1, 11, memoryview(harness.sent[CLIENT])[4:])[1]["responses"][0]["partitions"][0]
+            row = wire.decode_response(Api.Fetch, 11, memoryview(harness.sent[CLIENT])[4:])[1]["responses"][0][
+                "partitions"
+            ][0]
             assert (row["last_stable_offset"], bool(row["records"])) == (stable, offset < stable)
         return is_served
 

@@ -14,6 +14,7 @@ from nebula.model import DecodeError
 from nebula.wire.decoding import struct_decoder
 from nebula.wire.encoding import struct_encoder
 from nebula.wire.schema import Field
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -48,16 +49,16 @@ class BoundsTests(SynchronousTestCase):
     def test_long_strings(self) -> None:
         """If this failed, a group with a name of 32,768 bytes could be made, and neither stored nor deleted."""
         body = {"group_id": "g" * 32_767, "member_id": "", "protocol_type": "", "protocols": []}
-        (frame,) = wire.encode_request(11, 9, 1, "c", body)
+        (frame,) = wire.encode_request(Api.JoinGroup, 9, 1, "c", body)
         self.assertEqual(wire.decode_request(memoryview(frame)[4:]).body["group_id"], body["group_id"])
-        (frame,) = wire.encode_request(11, 9, 1, "c", {**body, "group_id": "g" * 32_768})
+        (frame,) = wire.encode_request(Api.JoinGroup, 9, 1, "c", {**body, "group_id": "g" * 32_768})
         with self.assertRaises(DecodeError):
             wire.decode_request(memoryview(frame)[4:])
 
     def test_versions_beyond_the_tables(self) -> None:
         """If this failed, a new version would silently be encoded without its new fields."""
         newer = [(api_key, high + 1) for api_key, (_low, high) in wire.SERVED.items()]
-        for api_key, version in ((0, 2), (1, 3), (99, 0), *newer):
+        for api_key, version in ((Api.Produce, 2), (Api.Fetch, 3), (99, 0), *newer):
             with self.assertRaises(wire.UnsupportedVersion):
                 wire._codec("request", api_key, version)
             with self.assertRaises(wire.UnsupportedVersion):
@@ -75,9 +76,9 @@ class BoundsTests(SynchronousTestCase):
 class SourceTests(SynchronousTestCase):
     def test_numbers_left_out_or_none_are_their_defaults(self) -> None:
         """Broken: an answer that leaves a number out, or has None there, would not be sent at all."""
-        full = wire.encode_response(0, 9, 1, answer(base_offset=-1, error_code=0))
-        self.assertEqual(wire.encode_response(0, 9, 1, answer(base_offset=None)), full)
-        self.assertEqual(wire.encode_response(0, 9, 1, answer()), full)
+        full = wire.encode_response(Api.Produce, 9, 1, answer(base_offset=-1, error_code=0))
+        self.assertEqual(wire.encode_response(Api.Produce, 9, 1, answer(base_offset=None)), full)
+        self.assertEqual(wire.encode_response(Api.Produce, 9, 1, answer()), full)
 
     def test_a_struct_that_may_be_null(self) -> None:
         """Broken: the byte before a nullable struct would be taken for its first field."""

@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.wire.fast_produce import BY_ID, HIGHEST, LOWEST, SingleBatch, SingleBatchReader
+from tests.support.apis import Api
 from tests.support.strategies import CHARACTERS
 
 TIER = "quick"
@@ -38,7 +39,9 @@ def body(topic: str, partition: int, records: Any, acks: int = -1) -> dict[str, 
 def frame(version: int, correlation_id: int, client_id: str, request: dict[str, Any]) -> memoryview:
     """Its bytes, without their length."""
     return memoryview(
-        bytearray(b"".join(map(bytes, wire.encode_request(0, version, correlation_id, client_id, request))))[4:]
+        bytearray(b"".join(map(bytes, wire.encode_request(Api.Produce, version, correlation_id, client_id, request))))[
+            4:
+        ]
     )
 
 
@@ -78,7 +81,7 @@ class SingleTests(SynchronousTestCase):
         row = {"index": 3, "error_code": 0, "base_offset": offset, "log_start_offset": 7}
         rows = [{"name": topic, "topic_id": id_of(topic), "partition_responses": [row]}]
         answer = {"responses": rows, "throttle_time_ms": 0}
-        expected = b"".join(map(bytes, wire.encode_response(0, version, correlation_id, answer)))
+        expected = b"".join(map(bytes, wire.encode_response(Api.Produce, version, correlation_id, answer)))
         self.assertEqual(single.layout.encode(correlation_id, 3, offset, 7), expected)
 
     def test_leaves_the_unusual_alone(self) -> None:

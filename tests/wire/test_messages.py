@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.model import DecodeError
 from nebula.wire.frames import BLOCK, FIRST, GROWTH, MAX_INITIAL_BUFFER_BYTES, FrameReader
+from tests.support.apis import Api
 from tests.wire.bodies import random_body, served
 
 TIER = "quick"
@@ -40,7 +41,7 @@ class RoundTripTests(SynchronousTestCase):
 
     def test_records_are_not_copied(self) -> None:
         """If this failed, every published byte would be copied while decoding."""
-        frame = bytearray(b"".join(wire.encode_request(0, 9, 5, "me", PRODUCE)))
+        frame = bytearray(b"".join(wire.encode_request(Api.Produce, 9, 5, "me", PRODUCE)))
         body = wire.decode_request(memoryview(frame)[4:]).body
         records = body["topic_data"][0]["partition_data"][0]["records"]
         self.assertIs(records.obj, frame)

@@ -17,13 +17,31 @@ from kio.serial import entity_reader, entity_writer
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
+from tests.support.apis import Api
 from tests.wire.bodies import ROUNDS, Message, decoded, encoded, random_body, served
 from tests.wire.releases import is_new_in_4_4
 
 TIER = "full"
 
 KAFKA_PYTHON = {(kind.type, kind.API_KEY): kind for kind in ApiMessage.__subclasses__()}
-ONLY_KIO = {38, 39, 40, 41, 64, 68, 69, 76, 77, 78, 79, 88, 89, 90, 91, 92}
+ONLY_KIO = {
+    Api.CreateDelegationToken,
+    Api.RenewDelegationToken,
+    Api.ExpireDelegationToken,
+    Api.DescribeDelegationToken,
+    Api.UnregisterBroker,
+    Api.ConsumerGroupHeartbeat,
+    Api.ConsumerGroupDescribe,
+    Api.ShareGroupHeartbeat,
+    Api.ShareGroupDescribe,
+    Api.ShareFetch,
+    Api.ShareAcknowledge,
+    Api.StreamsGroupHeartbeat,
+    Api.StreamsGroupDescribe,
+    Api.DescribeShareGroupOffsets,
+    Api.AlterShareGroupOffsets,
+    Api.DeleteShareGroupOffsets,
+}
 """Calls that kafka-python does not have."""
 RENAMED = {
     "cluster_authorized_operations": "authorized_operations",

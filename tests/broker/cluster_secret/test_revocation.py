@@ -14,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from tests.cli.running import nebula
+from tests.support.apis import Api
 from tests.support.authorities import pem, sign
 
 TIER = "full"
@@ -50,7 +51,7 @@ class RevocationTests(SynchronousTestCase):
         self.assertEqual(nebula("login", f"{cluster.directory}/secret", "-b", cluster.bootstrap).code, 0)
         self.assertEqual(nebula("topic", "create", "orders").code, 0)
         connected = self.enterContext(cluster.client("n1"))
-        token = connected.call(38, 2, {"renewers": [], "max_lifetime_ms": -1})
+        token = connected.call(Api.CreateDelegationToken, 2, {"renewers": [], "max_lifetime_ms": -1})
         credentials = cluster.login, (token["token_id"], b64encode(token["hmac"]).decode())
         self.assertEqual([self.statuses(*each) for each in credentials], [{200}, {200}])
         self.assertEqual(nebula("secret", "rotate", "--yes").code, 0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
+from tests.support.apis import Api
 from tests.support.process_world import ThreeNodes, membership, voter_of
 
 TIER = "full"
@@ -21,16 +22,20 @@ class UnregisterTests(ThreeNodes):
         with WireClient(cluster.client_address("n1")) as client:
             ids = {row["port"]: row["node_id"] for row in client.metadata([])["brokers"]}
             wanted = {"broker_id": ids[cluster.client_address("n3")[1]]}
-            self.assertEqual(client.call(64, 0, wanted)["error_code"], errors.INVALID_REQUEST, "it is up")
+            self.assertEqual(
+                client.call(Api.UnregisterBroker, 0, wanted)["error_code"], errors.INVALID_REQUEST, "it is up"
+            )
             cluster.kill("n3")
 
             def refused() -> bool:
-                return "replicas of 1 topics" in str(client.call(64, 0, wanted)["error_message"])
+                return "replicas of 1 topics" in str(client.call(Api.UnregisterBroker, 0, wanted)["error_message"])
 
             eventually("n3 is known to be down, and needed", refused)
-            client.call(20, 5, {"topic_names": ["held"], "timeout_ms": 5000})
-            eventually("n3 unregistered", lambda: client.call(64, 0, wanted)["error_code"] == 0)
-            self.assertEqual(client.call(64, 0, wanted)["error_code"], errors.BROKER_ID_NOT_REGISTERED)
+            client.call(Api.DeleteTopics, 5, {"topic_names": ["held"], "timeout_ms": 5000})
+            eventually("n3 unregistered", lambda: client.call(Api.UnregisterBroker, 0, wanted)["error_code"] == 0)
+            self.assertEqual(
+                client.call(Api.UnregisterBroker, 0, wanted)["error_code"], errors.BROKER_ID_NOT_REGISTERED
+            )
             self.assertEqual(len(client.metadata([])["brokers"]), 2)
             two = {voter_of(cluster, "n1"), voter_of(cluster, "n2")}
             eventually("group 0 has two voters", lambda: membership(cluster, "n1", "-controller") == (two, set()))

@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 
 TIER = "full"
 
@@ -20,7 +21,7 @@ class FewDescriptorTests(SynchronousTestCase):
 
     def created(self, client: WireClient) -> bool:
         row = {"name": "many", "num_partitions": PARTITIONS, "replication_factor": 1, "assignments": [], "configs": []}
-        answer = client.call(19, 5, {"topics": [row], "timeout_ms": 30_000, "validate_only": False})
+        answer = client.call(Api.CreateTopics, 5, {"topics": [row], "timeout_ms": 30_000, "validate_only": False})
         return answer["topics"][0]["error_code"] in (0, 36)
 
     def led(self, client: WireClient) -> bool:

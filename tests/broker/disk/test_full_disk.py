@@ -14,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from tests.schemas.asking import NodePort
+from tests.support.apis import Api
 from tests.support.tools import need_root
 
 TIER = "full"
@@ -83,7 +84,7 @@ class NewTopicTests(SmallDisks):
         take_the_rest(disk, other)
         topic = {"name": "t", "num_partitions": 30, "replication_factor": 1, "assignments": [], "configs": []}
         with WireClient(self.cluster.client_address("n1")) as client:
-            client.call(19, 5, {"topics": [topic], "timeout_ms": 1000, "validate_only": False})
+            client.call(Api.CreateTopics, 5, {"topics": [topic], "timeout_ms": 1000, "validate_only": False})
         eventually("the node finds its disk full", lambda: "NEB-1306" in self.cluster.log("n1"))
         os.unlink(other)
         for partition in range(30):

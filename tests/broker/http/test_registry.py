@@ -29,6 +29,7 @@ from tests.cli.running import nebula
 from tests.schemas.asking import LINES, NodePort, events
 from tests.schemas.test_api import FIRST, OPTIONAL, REQUIRED
 from tests.schemas.test_kinds import record
+from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, shared
 
 TIER = "full"
@@ -247,7 +248,9 @@ class LoginTests(SynchronousTestCase):
             assert cluster.login is not None
             admin, bob = port(*cluster.login), port("bob", "a password of bob's")
             with cluster.client("n1") as wire:
-                made = eventually("a token", lambda: wire.call(38, 2, {"renewers": [], "max_lifetime_ms": -1}))
+                made = eventually(
+                    "a token", lambda: wire.call(Api.CreateDelegationToken, 2, {"renewers": [], "max_lifetime_ms": -1})
+                )
             delegated = port(made["token_id"], base64.b64encode(made["hmac"]).decode())
             bearers = [NodePort(cluster, "n1", authorization=f"Bearer {token(seconds=each)}") for each in (600, -5)]
             for who, status in (

@@ -21,6 +21,7 @@ from nebula.records.record import build_batch
 from nebula.wire import LOWEST, errors
 from nebula.wire.schema import Field
 from tests.support import ROOT
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker, ManualClient
 
 TIER = "quick"
@@ -283,10 +284,10 @@ class PublishTests(SynchronousTestCase):
     def publish(self, topic: str = "orders") -> set[int]:
         data = [{"index": 0, "records": build_batch([(None, b"x", (), 1000)])}]
         body = {"acks": -1, "timeout_ms": 1000, "topic_data": [{"name": topic, "partition_data": data}]}
-        frame = b"".join(map(bytes, wire.encode_request(0, 9, 1, "c", body)))[4:]
+        frame = b"".join(map(bytes, wire.encode_request(Api.Produce, 9, 1, "c", body)))[4:]
         self.client.frame_received(memoryview(bytearray(frame)))
         self.node.run()
-        return {*codes(wire.decode_response(0, 9, memoryview(self.client.answers.pop()))[1])}
+        return {*codes(wire.decode_response(Api.Produce, 9, memoryview(self.client.answers.pop()))[1])}
 
     def test_judged_again_when_a_rule_changes(self) -> None:
         """Broken: who lost the right to write a topic goes on writing it for as long as the connection lasts."""

@@ -20,6 +20,7 @@ from nebula.levels import FOURTH, SECOND, THIRD
 from nebula.wire import errors
 from nebula.wire.scram import salt_password
 from tests.broker.kafka.auth.client import LoginClient
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 
 TIER = "quick"
@@ -36,7 +37,7 @@ class TableTests(SynchronousTestCase):
         """If this failed, the metrics of two calls would have one name."""
         names = [call.name for call in CALLS.values()]
         self.assertEqual(len(names), len(set(names)))
-        self.assertEqual(CALLS[74].name, "list_config_resources")
+        self.assertEqual(CALLS[Api.ListConfigResources].name, "list_config_resources")
 
     def test_rows_are_where_the_table_says(self) -> None:
         """If this failed, rows would pass the gate unjudged,

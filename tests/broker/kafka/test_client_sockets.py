@@ -33,6 +33,7 @@ from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import TOPIC, VOTERS, Leader, batch
 from tests.native.test_functions import compiled_extension
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -61,14 +62,14 @@ class Client:
         parts = [{"index": 0, "records": records or bytes(batch(bytes(size)))}]
         data = [{"name": topic, "partition_data": parts} for topic in topics]
         body = {"transactional_id": transaction, "acks": -1, "timeout_ms": 30_000, "topic_data": data}
-        return b"".join(map(bytes, wire.encode_request(0, 9, self.number, "c", body)))
+        return b"".join(map(bytes, wire.encode_request(Api.Produce, 9, self.number, "c", body)))
 
     def answers(self, come: bytes = b"") -> list[int]:
         """The serial numbers of the answers that have come."""
         data, found = memoryview(come + self.come()), []
         while data:
             size = 4 + int.from_bytes(data[:4], "big")
-            serial, body = wire.decode_response(0, 9, data[4:size])
+            serial, body = wire.decode_response(Api.Produce, 9, data[4:size])
             rows: list[dict[str, Any]] = [each["partition_responses"][0] for each in body["responses"]]
             found.append(serial)
             self.offsets.append(rows[0]["base_offset"])

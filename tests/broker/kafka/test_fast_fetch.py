@@ -20,6 +20,7 @@ from nebula.records.control import TransactionEnd, end_batch
 from nebula.wire import errors
 from tests.broker.kafka.test_client_sockets import VERSIONS, Client, SocketCase
 from tests.broker.replicas.test_hotpath import TOPIC, VOTERS, batch
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -64,7 +65,7 @@ class Consumer:
         }
         if self.epoch >= 0:
             self.known, self.epoch = dict(offsets), self.epoch + 1
-        request = wire.encode_request(1, self.version, 7, "c", body | self.fields | fields)
+        request = wire.encode_request(Api.Fetch, self.version, 7, "c", body | self.fields | fields)
         self.client.socket.sendall(b"".join(map(bytes, request)))
         self.case.turn(2)
 
@@ -78,7 +79,7 @@ class Consumer:
         while len(data) < 4 + int.from_bytes(data[:4], "big"):
             self.case.turn()
             data += self.client.come()
-        body = wire.decode_response(1, self.version, memoryview(data)[4:])[1]
+        body = wire.decode_response(Api.Fetch, self.version, memoryview(data)[4:])[1]
         assert not body.get("error_code"), body
         self.session_id = body.get("session_id", 0)
         names = {topic_id: name for name, topic_id in self.ids.items()}
@@ -130,7 +131,7 @@ class FastFetchTests(SocketCase):
         """If this failed, a consumer would get something else from the fast path than from Python,
         in some version or session."""
         rng, served = random.Random(1), 0
-        for version in range(4, wire.SERVED[1][1] + 1):
+        for version in range(4, wire.SERVED[Api.Fetch][1] + 1):
             options = {"session": version >= 7 and version % 2 == 1, "isolation_level": int(version % 3 == 0)}
             fast, slow = Consumer(self, version, **options), Consumer(self, version, **options)
             offsets = {at: self.leader.replicas.by_name[TopicPartition(*at)].high_watermark // 2 for at in WIDE}
@@ -213,7 +214,7 @@ class FastFetchTests(SocketCase):
             self.append(self.here)
             self.leader.run()
             data = consumer.client.come()
-            response = wire.decode_response(1, 12, memoryview(data)[4 : 4 + int.from_bytes(data[:4], "big")])[1]
+            response = wire.decode_response(Api.Fetch, 12, memoryview(data)[4 : 4 + int.from_bytes(data[:4], "big")])[1]
             self.assertEqual(ends(response["responses"][0]["partitions"][0]), [offset + 1])
             self.assertEqual(self.leader.broker.fetches.sessions.size, 1 + offset)
 

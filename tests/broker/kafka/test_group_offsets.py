@@ -13,6 +13,7 @@ from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.wire import errors
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 
 TIER = "quick"
@@ -77,7 +78,9 @@ class GroupOffsetsTests(SynchronousTestCase):
                 "generation_id_or_member_epoch": -1,
                 "topics": [{"name": "many", "partitions": parts}],
             }
-            self.node.client.frame_received(memoryview(b"".join(wire.encode_request(8, 7, offset, "c", body)))[4:])
+            self.node.client.frame_received(
+                memoryview(b"".join(wire.encode_request(Api.OffsetCommit, 7, offset, "c", body)))[4:]
+            )
         turns = 0
         while len(self.node.client.answers) < 2 and turns < 100:
             self.node.clock.turn()

@@ -20,6 +20,7 @@ from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import Leader
 from tests.broker.replicas.test_pauses import N2, N3, Three
+from tests.support.apis import Api
 from tests.support.simulator.threads import SyncsWhenTold
 
 TIER = "quick"
@@ -138,7 +139,7 @@ class ConnectionTests(SynchronousTestCase):
         self.leader.run()
         self.leader.acknowledge()
         answers = self.leader.client.answers[before:]
-        bodies = [wire.decode_response(0, 7, memoryview(answer))[1] for answer in answers]
+        bodies = [wire.decode_response(Api.Produce, 7, memoryview(answer))[1] for answer in answers]
         return [body["responses"][0]["partition_responses"][0]["error_code"] for body in bodies]
 
     def refused(self, sequence: int, **more: Any) -> None:

@@ -13,6 +13,7 @@ from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.model import TopicPartition
 from nebula.wire import errors
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 
 TIER = "quick"
@@ -47,8 +48,8 @@ class MetadataTests(SynchronousTestCase):
             meanwhile()
         for _ in range(99):
             self.clock.advance(0.001)
-        raw = b"".join(map(bytes, wire.encode_response(3, version, 1, self.successResultOf(outcome))))
-        return wire.decode_response(3, version, memoryview(raw)[4:])[1]
+        raw = b"".join(map(bytes, wire.encode_response(Api.Metadata, version, 1, self.successResultOf(outcome))))
+        return wire.decode_response(Api.Metadata, version, memoryview(raw)[4:])[1]
 
     def test_all(self) -> None:
         """Broken: a client of a large cluster misses topics, or stops the node while it is told of them."""
@@ -138,8 +139,8 @@ class MetadataTests(SynchronousTestCase):
             other = self.begin(9, [{"name": "t000"}])
             self.assertEqual(self.successResultOf(other)["topics"].number, 1)
         self.assertGreater(turns, 5000 * PARTITION // Pace.SLICE)
-        raw = b"".join(map(bytes, wire.encode_response(3, 9, 1, self.successResultOf(first))))
-        rows_there = wire.decode_response(3, 9, memoryview(raw)[4:])[1]["topics"][0]["partitions"]
+        raw = b"".join(map(bytes, wire.encode_response(Api.Metadata, 9, 1, self.successResultOf(first))))
+        rows_there = wire.decode_response(Api.Metadata, 9, memoryview(raw)[4:])[1]["topics"][0]["partitions"]
         self.assertEqual([row["partition_index"] for row in rows_there], list(range(5000)))
 
     def test_ten_thousand_unknown(self) -> None:

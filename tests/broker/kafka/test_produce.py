@@ -14,6 +14,7 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import TOPIC, Leader, batch
+from tests.support.apis import Api
 from tests.support.shared_clusters import spoiled
 
 TIER = "quick"
@@ -31,7 +32,7 @@ class Base(SynchronousTestCase):
         """The answer's row of a publish to another topic than the leader's."""
         data = [{"name": topic, "partition_data": [{"index": 0, "records": bytes(records)}]}]
         body = {"transactional_id": None, "acks": -1, "timeout_ms": 1000, "topic_data": data}
-        frame = b"".join(map(bytes, wire.encode_request(0, 7, 1, "c", body)))[4:]
+        frame = b"".join(map(bytes, wire.encode_request(Api.Produce, 7, 1, "c", body)))[4:]
         leader.client.frame_received(memoryview(bytearray(frame)))
         leader.run()
         return leader.answer()
@@ -70,11 +71,11 @@ class WorkTests(Base):
             "timeout_ms": 1000,
             "topic_data": [{"name": TOPIC, "partition_data": parts}],
         }
-        frame = b"".join(map(bytes, wire.encode_request(0, 7, 1, "c", body)))[4:]
+        frame = b"".join(map(bytes, wire.encode_request(Api.Produce, 7, 1, "c", body)))[4:]
         leader.client.frame_received(memoryview(bytearray(frame)))
         leader.run()
         leader.acknowledge()
-        answer: Any = wire.decode_response(0, 7, memoryview(leader.client.answers[-1]))[1]
+        answer: Any = wire.decode_response(Api.Produce, 7, memoryview(leader.client.answers[-1]))[1]
         codes = [row["error_code"] for row in answer["responses"][0]["partition_responses"]]
         self.assertEqual(codes, [0] + [errors.NOT_ENOUGH_REPLICAS] * 2, "clients send these again")
 

@@ -13,6 +13,7 @@ from nebula.raft.messages import AppendReply, Vote
 from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import VOTERS, Leader, batch
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualClient
 
 TIER = "quick"
@@ -53,7 +54,7 @@ class BacklogTests(SynchronousTestCase):
 
     def codes(self, client: ManualClient) -> list[int]:
         """The error codes of all answers so far."""
-        bodies = [wire.decode_response(0, 7, memoryview(answer))[1] for answer in client.answers]
+        bodies = [wire.decode_response(Api.Produce, 7, memoryview(answer))[1] for answer in client.answers]
         return [body["responses"][0]["partition_responses"][0]["error_code"] for body in bodies]
 
     def stored(self) -> list[int]:
@@ -100,21 +101,23 @@ class BacklogTests(SynchronousTestCase):
             "topic_data": [{"name": "t", "partition_data": rows}],
         }
         self.other.frame_received(
-            memoryview(bytearray(b"".join(map(bytes, wire.encode_request(0, 7, 1, "c", body)))[4:]))
+            memoryview(bytearray(b"".join(map(bytes, wire.encode_request(Api.Produce, 7, 1, "c", body)))[4:]))
         )
         self.leader.run()
         self.assertEqual(self.leader.replica.raft.end().offset, 10)
         self.leader.acknowledge()
         self.assertEqual(self.other.answers, [])
         self.leader.acknowledge()
-        rows = wire.decode_response(0, 7, memoryview(self.other.answers[0]))[1]["responses"][0]["partition_responses"]
+        rows = wire.decode_response(Api.Produce, 7, memoryview(self.other.answers[0]))[1]["responses"][0][
+            "partition_responses"
+        ]
         self.assertEqual([(row["error_code"], row["base_offset"]) for row in rows], [(0, 9), (0, 10), (0, 11)])
 
     def test_others_go_on(self) -> None:
         """If this failed, one partition's full pipeline would keep other connections' requests
         waiting, heartbeats too."""
         self.publish(self.leader.client, 0, 20)
-        ask = memoryview(b"".join(map(bytes, wire.encode_request(18, 0, 2, "c", {})))[4:])
+        ask = memoryview(b"".join(map(bytes, wire.encode_request(Api.ApiVersions, 0, 2, "c", {})))[4:])
         for client in (self.leader.client, self.other):
             client.frame_received(ask)
         self.leader.run()

@@ -13,6 +13,7 @@ from nebula.broker.kafka import connection_limits
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.server import ClientProtocol, NodeServer
 from nebula.records.record import build_batch
+from tests.support.apis import Api
 from tests.support.simulator.broker import TurnClock
 
 TIER = "quick"
@@ -41,7 +42,7 @@ class RequestMemoryTests(SynchronousTestCase):
         self.server = NodeServer(self.clock, self.dispatched)
         data = [{"name": "t", "partition_data": [{"index": 0, "records": build_batch([(None, bytes(SIZE), (), 0)])}]}]
         body = {"transactional_id": None, "acks": -1, "timeout_ms": 30000, "topic_data": data}
-        self.request = b"".join(map(bytes, wire.encode_request(0, 7, 1, "c", body)))
+        self.request = b"".join(map(bytes, wire.encode_request(Api.Produce, 7, 1, "c", body)))
 
     def dispatched(self, _request: wire.Request, caller: Caller) -> dict[str, Any]:
         self.looked_at.append(caller.connection)

@@ -22,6 +22,7 @@ from nebula.broker.kafka import server as clients
 from nebula.broker.kafka.server import NodeServer
 from nebula.broker.network.transport import KEEPALIVE, listen_tcp
 from nebula.broker.process.limited_warnings import LINES, LimitedWarnings
+from tests.support.apis import Api
 from tests.support.simulator.broker import TurnClock
 
 TIER = "quick"
@@ -56,7 +57,7 @@ class NonsenseTests(SynchronousTestCase):
     def test_one_line_and_the_end(self) -> None:
         """If this failed, each request that does not decode would log a traceback,
         or what follows it would be carried out."""
-        good = b"".join(map(bytes, wire.encode_request(3, 1, 1, "c", {"topics": None})))[4:]
+        good = b"".join(map(bytes, wire.encode_request(Api.Metadata, 1, 1, "c", {"topics": None})))[4:]
         for bad in (b"\0\3\0\1\0\0\0\1\0\1", good[:-1], b"\0\3", b""):
             self.assertTrue(self.send(bad, good).disconnected)
             (line,) = self.logged
@@ -122,7 +123,7 @@ class IdleTests(SynchronousTestCase):
 
     def test_closed_after_ten_minutes(self) -> None:
         """If this failed, clients that vanish behind a NAT would keep their descriptors until no file can be opened."""
-        frame = b"".join(map(bytes, wire.encode_request(3, 1, 1, "c", {"topics": None})))
+        frame = b"".join(map(bytes, wire.encode_request(Api.Metadata, 1, 1, "c", {"topics": None})))
         self.now = 1.0
         silent, waiting = self.connect(VERSIONS), self.connect(frame)
         self.assertTrue(silent.alive, "and the system finds out who is gone for good")
@@ -137,7 +138,7 @@ class IdleTests(SynchronousTestCase):
     def test_a_first_request_has_a_deadline(self) -> None:
         """If this failed, whoever connects and says nothing, or never ends a TLS handshake,
         would take a client's place for minutes."""
-        frame = b"".join(map(bytes, wire.encode_request(3, 1, 1, "c", {"topics": None})))
+        frame = b"".join(map(bytes, wire.encode_request(Api.Metadata, 1, 1, "c", {"topics": None})))
         self.now = 1.0
         silent, sending, asking = self.connect(), self.connect(frame[:9]), self.connect(frame)
         for self.now in (10.0, 11.0):
@@ -269,7 +270,7 @@ class PauseTests(SynchronousTestCase):
             "isolation_level": 0,
             "topics": [],
         }
-        frames = [b"".join(map(bytes, wire.encode_request(1, 4, number, "c", body))) for number in range(ASKED)]
+        frames = [b"".join(map(bytes, wire.encode_request(Api.Fetch, 4, number, "c", body))) for number in range(ASKED)]
         self.connection.dataReceived(b"".join(frames))
 
     def fetched(self, request: wire.Request, _caller: Any) -> dict[str, Any]:

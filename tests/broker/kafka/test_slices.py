@@ -13,6 +13,7 @@ from nebula.broker.kafka.api_table import CALLS
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import RowsResponse
 from nebula.broker.process.turns import Pace, Turns
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker, TurnClock
 from tests.support.work import lines_run
 
@@ -35,7 +36,7 @@ class SliceTests(SynchronousTestCase):
 
     def sliced(self, groups: list[str], call: RowsResponse) -> Any:
         request = wire.Request(15, 0, 1, None, {"groups": groups})
-        return CALLS[15].rows.in_slices(Turns(self.clock), request, call)
+        return CALLS[Api.DescribeGroups].rows.in_slices(Turns(self.clock), request, call)
 
     def test_short_ones_are_one_call(self) -> None:
         """Broken: every request pays for the long ones."""
@@ -51,8 +52,8 @@ class SliceTests(SynchronousTestCase):
         self.assertNoResult(done)
         for _ in range(2):
             self.clock.turn()
-        raw = b"".join(wire.encode_response(15, 0, 1, self.successResultOf(done)))
-        rows = wire.decode_response(15, 0, memoryview(raw)[4:])[1]["groups"]
+        raw = b"".join(wire.encode_response(Api.DescribeGroups, 0, 1, self.successResultOf(done)))
+        rows = wire.decode_response(Api.DescribeGroups, 0, memoryview(raw)[4:])[1]["groups"]
         self.assertEqual([row["group_id"] for row in rows], [str(n) for n in range(250)])
 
     def test_a_slice_that_waits(self) -> None:

@@ -14,6 +14,7 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.levels import SECOND
 from nebula.wire import errors
 from tests.broker.kafka.test_authorization import ALICE, GuardedNode
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 
 TIER = "quick"
@@ -121,8 +122,10 @@ class StreamsCallsTests(SynchronousTestCase):
         self.beat("a", 0)
         self.beat("a", 0, group_id="empty")
         self.beat("a", -1, group_id="empty")
-        frame = b"".join(wire.encode_response(42, 3, 1, self.ask("DeleteGroups", 3, {"groups_names": ["g", "empty"]})))
-        kept, deleted = wire.decode_response(42, 3, memoryview(frame)[4:])[1]["results"]
+        frame = b"".join(
+            wire.encode_response(Api.DeleteGroups, 3, 1, self.ask("DeleteGroups", 3, {"groups_names": ["g", "empty"]}))
+        )
+        kept, deleted = wire.decode_response(Api.DeleteGroups, 3, memoryview(frame)[4:])[1]["results"]
         self.assertEqual(
             (kept["error_code"], deleted["error_code"], deleted["error_message"]), (errors.NON_EMPTY_GROUP, 0, None)
         )

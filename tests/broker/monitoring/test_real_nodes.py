@@ -21,6 +21,7 @@ from nebula.broker.monitoring.metrics import METRICS
 from nebula.client import NebulaClient
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 from tests.support.process_world import ThreeNodes
 
 TIER = "full"
@@ -170,7 +171,7 @@ class OperationsTests(ThreeNodes):
         cluster = self.cluster
         hostile = 'x\n{"level": "critical", "msg": "forged"}\n\x1b[31m'
         with WireClient(cluster.client_address("n1")) as client:
-            client.call(3, 9, {"topics": [{"name": hostile}], "allow_auto_topic_creation": True})
+            client.call(Api.Metadata, 9, {"topics": [{"name": hostile}], "allow_auto_topic_creation": True})
         with socket.create_connection(cluster.client_address("n1")) as raw:
             raw.sendall(b"\x00\x00\x00\x20" + hostile.encode()[:32].ljust(32))
             raw.recv(1)

@@ -18,6 +18,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import PATIENT_S, ProcessCluster, free_base
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 
 TIER = "full"
 
@@ -143,13 +144,13 @@ class ListenerTests(SynchronousTestCase):
         self.start("--advertise", "nat.example.org:9000")
         with WireClient(("127.0.0.1", self.cluster.port("n1") + PLAIN)) as client:
             partition = {"topic_name": "__cluster_metadata", "partitions": [{"partition_index": 0}]}
-            quorum = client.call(55, 2, {"topics": [partition]})
+            quorum = client.call(Api.DescribeQuorum, 2, {"topics": [partition]})
             resource = {
                 "resource_type": 4,
                 "resource_name": "1",
                 "configuration_keys": ["listeners", "advertised.listeners"],
             }
-            found = client.call(32, 4, {"resources": [resource]})["results"][0]["configs"]
+            found = client.call(Api.DescribeConfigs, 4, {"resources": [resource]})["results"][0]["configs"]
         ports = [listener["port"] for node in quorum["nodes"] for listener in node["listeners"]]
         self.assertEqual(sorted(ports), [self.cluster.port(name) + RAFT for name in self.cluster.names])
         here = [self.cluster.port("n1") + lane for lane in (PLAIN, SECOND, TLS)]

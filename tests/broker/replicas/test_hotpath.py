@@ -17,6 +17,7 @@ from nebula.raft import codec
 from nebula.raft.messages import Append, AppendReply, PreVote, PreVoteReply, Vote, VoteReply
 from nebula.records.record import build_batch
 from nebula.wire import errors
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 
 TIER = "quick"
@@ -86,13 +87,13 @@ class Leader(ManualBroker):
         topic_id = bytes.fromhex(self.cluster.state.topics.topics[TOPIC].topic_id)
         data = [{"name": TOPIC, "topic_id": topic_id, "partition_data": [{"index": 0, "records": batch}]}]
         body = {"transactional_id": None, "acks": acks, "timeout_ms": timeout_ms, "topic_data": data}
-        frame = memoryview(bytearray(b"".join(map(bytes, wire.encode_request(0, version, 1, "c", body)))[4:]))
+        frame = memoryview(bytearray(b"".join(map(bytes, wire.encode_request(Api.Produce, version, 1, "c", body)))[4:]))
         self.client.frame_received(frame)
         return frame
 
     def answer(self, version: int = 7) -> dict[str, Any]:
         """The latest answer's row."""
-        body = wire.decode_response(0, version, memoryview(self.client.answers[-1]))[1]
+        body = wire.decode_response(Api.Produce, version, memoryview(self.client.answers[-1]))[1]
         row: dict[str, Any] = body["responses"][0]["partition_responses"][0]
         return row
 
@@ -173,7 +174,7 @@ class HotPathTests(SynchronousTestCase):
                 leader.publish(bytes(batch(**producer)), version)
                 leader.run()
                 leader.acknowledge()
-            short = [wire.decode_response(0, version, memoryview(a)) for a in leader.client.answers]
+            short = [wire.decode_response(Api.Produce, version, memoryview(a)) for a in leader.client.answers]
             self.assertEqual(leader.generic, 0)
             longer = self.leader()
             longer.only_generic()
@@ -182,7 +183,9 @@ class HotPathTests(SynchronousTestCase):
                 longer.run()
                 longer.acknowledge()
             self.assertEqual(longer.generic, 2)
-            self.assertEqual(short, [wire.decode_response(0, version, memoryview(a)) for a in longer.client.answers])
+            self.assertEqual(
+                short, [wire.decode_response(Api.Produce, version, memoryview(a)) for a in longer.client.answers]
+            )
 
     def test_a_retry_waits_for_its_original(self) -> None:
         """If this failed, a duplicate would be acknowledged before the original is committed, or stored twice."""
@@ -196,7 +199,9 @@ class HotPathTests(SynchronousTestCase):
         self.assertEqual(leader.client.answers, [])
         leader.acknowledge()
         rows = [
-            wire.decode_response(0, 7, memoryview(a))[1]["responses"][0]["partition_responses"][0]["base_offset"]
+            wire.decode_response(Api.Produce, 7, memoryview(a))[1]["responses"][0]["partition_responses"][0][
+                "base_offset"
+            ]
             for a in leader.client.answers
         ]
         self.assertEqual(rows, [0, 0, 1, 0])
@@ -262,7 +267,9 @@ class HotPathTests(SynchronousTestCase):
         """If this failed, an answer that is known at once would overtake a publish before it (gotcha 7)."""
         leader = self.leader()
         leader.publish(bytes(batch()))
-        leader.client.frame_received(memoryview(b"".join(map(bytes, wire.encode_request(18, 0, 2, "c", {})))[4:]))
+        leader.client.frame_received(
+            memoryview(b"".join(map(bytes, wire.encode_request(Api.ApiVersions, 0, 2, "c", {})))[4:])
+        )
         leader.run()
         self.assertEqual(leader.client.answers, [])
         leader.acknowledge()

@@ -13,6 +13,7 @@ from nebula.raft.messages import Vote
 from nebula.records.batch import read_header
 from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import VOTERS, Leader, batch
+from tests.support.apis import Api
 
 TIER = "quick"
 
@@ -35,7 +36,7 @@ class ShortWayTests(SynchronousTestCase):
 
     def rows(self) -> list[dict[str, Any]]:
         """The rows of all answers so far."""
-        bodies = [wire.decode_response(0, 7, memoryview(answer))[1] for answer in self.leader.client.answers]
+        bodies = [wire.decode_response(Api.Produce, 7, memoryview(answer))[1] for answer in self.leader.client.answers]
         return [row for body in bodies for topic in body["responses"] for row in topic["partition_responses"]]
 
     def publish(self, sequence: int) -> None:
@@ -47,7 +48,9 @@ class ShortWayTests(SynchronousTestCase):
         self.leader.create(ALONE, message_timestamp_after_max_ms=most, message_timestamp_before_max_ms=most)
         data = [{"name": ALONE, "partition_data": [{"index": 0, "records": batch()}]}]
         body = {"transactional_id": None, "acks": -1, "timeout_ms": 9, "topic_data": data}
-        self.leader.client.frame_received(memoryview(bytearray().join(wire.encode_request(0, 7, 1, "c", body)))[4:])
+        self.leader.client.frame_received(
+            memoryview(bytearray().join(wire.encode_request(Api.Produce, 7, 1, "c", body)))[4:]
+        )
         self.leader.run()
         self.assertEqual(([row["error_code"] for row in self.rows()], self.leader.generic), ([0], 0))
 
@@ -99,7 +102,7 @@ class ShortWayTests(SynchronousTestCase):
         data = [{"name": name, "partition_data": [{"index": 0, "records": bytes(batch())}]} for name in names]
         body = {"transactional_id": None, "acks": -1, "timeout_ms": 9000, "topic_data": data}
         for serial in (1, 2):
-            frame = b"".join(map(bytes, wire.encode_request(0, 7, serial, "c", body)))[4:]
+            frame = b"".join(map(bytes, wire.encode_request(Api.Produce, 7, serial, "c", body)))[4:]
             self.leader.client.frame_received(memoryview(bytearray(frame)))
         self.leader.run()
         self.assertEqual((self.leader.generic, self.leader.client.answers), (2, []))

@@ -21,6 +21,7 @@ from tests.backup.test_backup import back_up, put_back, unheard
 from tests.broker.mirrors.pair import Pair
 from tests.broker.schedules.test_schedules import HOUR, SCHEDULES, CopyCase, ScheduleTopicCase, folder, status, values
 from tests.cli.running import nebula
+from tests.support.apis import Api
 
 TIER = "full"
 
@@ -37,9 +38,12 @@ class ScheduleTopicTests(ScheduleTopicCase):
         with WireClient(self.client.nodes()[0][1:3]) as wire:
             self.assertEqual([row["is_internal"] for row in wire.metadata([SCHEDULES])["topics"]], [True])
             everything = {"topics": [], "response_partition_limit": 100, "cursor": None}
-            self.assertEqual({row["name"] for row in wire.call(75, 0, everything)["topics"]} - INTERNAL, {"jobs"})
-            wire.call(18, 3, {"client_software_name": "nebula", "client_software_version": "0.4.0"})
-            listed = wire.call(3, 12, {"topics": None, "allow_auto_topic_creation": False})["topics"]
+            self.assertEqual(
+                {row["name"] for row in wire.call(Api.DescribeTopicPartitions, 0, everything)["topics"]} - INTERNAL,
+                {"jobs"},
+            )
+            wire.call(Api.ApiVersions, 3, {"client_software_name": "nebula", "client_software_version": "0.4.0"})
+            listed = wire.call(Api.Metadata, 12, {"topics": None, "allow_auto_topic_creation": False})["topics"]
             self.assertIn((SCHEDULES, False), [(row["name"], row["is_internal"]) for row in listed])
         with self.client.consume("^.*jobs", group="all", protocol="consumer") as records:
             self.assertEqual(next(records).text(), "now")

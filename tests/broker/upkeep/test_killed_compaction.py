@@ -15,6 +15,7 @@ from nebula.storage.layout import LogLayout, SegmentFiles
 from nebula.storage.small_files import Cleaning, read_cleaning
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 from tests.support.process_world import folder_of
 
 TIER = "full"
@@ -79,7 +80,7 @@ class KilledPassTests(SynchronousTestCase):
         configs = [{"name": name, "value": value} for name, value in SETTINGS.items()]
         topic = {"name": "t", "num_partitions": 1, "replication_factor": 3, "assignments": [], "configs": configs}
         with self.cluster.any_client() as client:
-            answer = client.call(19, 5, {"topics": [topic], "timeout_ms": 5000, "validate_only": False})
+            answer = client.call(Api.CreateTopics, 5, {"topics": [topic], "timeout_ms": 5000, "validate_only": False})
         self.assertEqual(answer["topics"][0]["error_code"], 0)
 
     def let_die(self, victim: str, step: str, count: int) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 
 from nebula.ports import HostPort
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 
 TOPIC, OTHER = "judged", "judged-too"
 SUBSCRIPTION = struct.pack(">hih", 0, 1, len(TOPIC)) + TOPIC.encode() + struct.pack(">i", 0)
@@ -80,7 +81,7 @@ class Teller:
         }
 
     def join(self, what: str, version: int = 5, who: str = "", **more: Any) -> dict[str, Any]:
-        return self.ask(what, 11, version, who, **self.join_body(**more))
+        return self.ask(what, Api.JoinGroup, version, who, **self.join_body(**more))
 
     def member(self, version: int = 5, **more: Any) -> dict[str, Any]:
         """Join as a new member that gets its id first, as every client since KIP-394."""
@@ -89,27 +90,27 @@ class Teller:
 
     def sync(self, what: str, joined: dict[str, Any], version: int = 3, who: str = "", **more: Any) -> dict[str, Any]:
         body = {"generation_id": joined["generation_id"], "member_id": joined["member_id"], "assignments": [], **more}
-        return self.ask(what, 14, version, who, **body)
+        return self.ask(what, Api.SyncGroup, version, who, **body)
 
     def beat(self, what: str, joined: dict[str, Any], version: int = 3, **more: Any) -> dict[str, Any]:
         body = {"generation_id": joined["generation_id"], "member_id": joined["member_id"], **more}
-        return self.ask(what, 12, version, **body)
+        return self.ask(what, Api.Heartbeat, version, **body)
 
     def commit(self, what: str, version: int = 7, who: str = "", **more: Any) -> dict[str, Any]:
         part = {"partition_index": more.pop("partition", 0), "committed_offset": more.pop("offset", 5)}
         part |= {"committed_metadata": more.pop("metadata", "m"), "committed_leader_epoch": more.pop("epoch", -1)}
         topics = [{"name": more.pop("topic", TOPIC), "partitions": [part]}]
         body = {"generation_id_or_member_epoch": -1, "member_id": "", "retention_time_ms": -1, "topics": topics, **more}
-        return self.ask(what, 8, version, who, **body)
+        return self.ask(what, Api.OffsetCommit, version, who, **body)
 
     def offsets(self, what: str, version: int = 7, **more: Any) -> dict[str, Any]:
         asked = [{"name": TOPIC, "partition_indexes": [0]}]
-        return self.ask(what, 9, version, topics=more.pop("topics", asked), **more)
+        return self.ask(what, Api.OffsetFetch, version, topics=more.pop("topics", asked), **more)
 
     def tick(self, what: str) -> None:
         """Describe and list."""
-        self.ask(f"{what}: describe", 15, 5, groups=[self.group], include_authorized_operations=True)
-        listed = self.ask(f"{what}: list", 16, 5, states_filter=[], types_filter=[])
+        self.ask(f"{what}: describe", Api.DescribeGroups, 5, groups=[self.group], include_authorized_operations=True)
+        listed = self.ask(f"{what}: list", Api.ListGroups, 5, states_filter=[], types_filter=[])
         self.told[-1] = (self.told[-1][0], self.named([g for g in listed["groups"] if g["group_id"] == self.group]))
 
 
@@ -147,19 +148,19 @@ def one_member(t: Teller) -> None:
     t.commit("commit as nobody", **{**own, "member_id": "nobody"})
     t.commit("commit as a simple consumer")
     t.tick("stable")
-    t.ask("delete while running", 42, 2, groups_names=[t.group])
+    t.ask("delete while running", Api.DeleteGroups, 2, groups_names=[t.group])
     for topic in (TOPIC, OTHER):
         topics = [{"name": topic, "partitions": [{"partition_index": 0}]}]
-        t.ask(f"delete offsets of {topic}", 47, 0, topics=topics)
+        t.ask(f"delete offsets of {topic}", Api.OffsetDelete, 0, topics=topics)
     t.offsets("offsets")
-    t.ask("leave as nobody", 13, 1, member_id="nobody")
-    t.ask("leave", 13, 1, member_id=joined["member_id"])
+    t.ask("leave as nobody", Api.LeaveGroup, 1, member_id="nobody")
+    t.ask("leave", Api.LeaveGroup, 1, member_id=joined["member_id"])
     t.beat("heartbeat after leaving", joined)
     t.commit("commit after leaving", **own)
     t.commit("commit as a simple consumer after all", offset=6)
     t.tick("empty")
     t.join("join with the old id", member_id=joined["member_id"])
-    t.ask("delete", 42, 2, groups_names=[t.group])
+    t.ask("delete", Api.DeleteGroups, 2, groups_names=[t.group])
     t.offsets("offsets of what is deleted")
     t.tick("deleted")
 
@@ -169,9 +170,9 @@ def two_members(t: Teller) -> None:
     first = t.member()
     t.sync("sync", first, **assigned(first))
     second = t.join("another new member")
-    t.client("second").send(11, 5, t.join_body(member_id=second["member_id"]))
+    t.client("second").send(Api.JoinGroup, 5, t.join_body(member_id=second["member_id"]))
     while (
-        t.client("").call(12, 3, {"group_id": t.group, "generation_id": 1, "member_id": first["member_id"]})[
+        t.client("").call(Api.Heartbeat, 3, {"group_id": t.group, "generation_id": 1, "member_id": first["member_id"]})[
             "error_code"
         ]
         != 27
@@ -181,21 +182,21 @@ def two_members(t: Teller) -> None:
     t.commit("commit while it rebalances", member_id=first["member_id"], generation_id_or_member_epoch=1)
     t.tick("rebalancing")
     first = t.join("join again", member_id=first["member_id"])
-    second = t.client("second").answer(11, 5)
+    second = t.client("second").answer(Api.JoinGroup, 5)
     t.told.append(("the second hears", t.named(second)))
     t.join("the follower joins again", member_id=second["member_id"])
     t.tick("being assigned")
     t.client("second").send(
-        14, 3, {"group_id": t.group, "generation_id": 2, "member_id": second["member_id"], "assignments": []}
+        Api.SyncGroup, 3, {"group_id": t.group, "generation_id": 2, "member_id": second["member_id"], "assignments": []}
     )
     t.sync("the leader assigns", first, assignments=[{"member_id": second["member_id"], "assignment": b"half"}])
-    t.told.append(("the follower's part", t.named(t.client("second").answer(14, 3))))
+    t.told.append(("the follower's part", t.named(t.client("second").answer(Api.SyncGroup, 3))))
     t.join("the follower joins again, stable", member_id=second["member_id"])
     other = [{"name": "other", "metadata": b"m"}]
     t.join("another assignor", protocols=other)
     t.join("another type", protocol_type="connect")
     members = [{"member_id": m, "group_instance_id": None} for m in (second["member_id"], "nobody", first["member_id"])]
-    t.ask("all leave", 13, 3, members=members)
+    t.ask("all leave", Api.LeaveGroup, 3, members=members)
     t.tick("left")
 
 
@@ -217,9 +218,14 @@ def static_members(t: Teller) -> None:
     t.beat("an unknown instance", newest, group_instance_id="i2")
     t.join("an unknown instance with an id", member_id="nobody", group_instance_id="i2")
     t.tick("stable")
-    t.ask("leave with a fenced id", 13, 3, members=[{"member_id": first["member_id"], "group_instance_id": "i1"}])
-    t.ask("leave an unknown instance", 13, 3, members=[{"member_id": "", "group_instance_id": "i2"}])
-    t.ask("leave by instance", 13, 4, members=[{"member_id": "", "group_instance_id": "i1"}])
+    t.ask(
+        "leave with a fenced id",
+        Api.LeaveGroup,
+        3,
+        members=[{"member_id": first["member_id"], "group_instance_id": "i1"}],
+    )
+    t.ask("leave an unknown instance", Api.LeaveGroup, 3, members=[{"member_id": "", "group_instance_id": "i2"}])
+    t.ask("leave by instance", Api.LeaveGroup, 4, members=[{"member_id": "", "group_instance_id": "i1"}])
     t.tick("left")
 
 
@@ -232,9 +238,9 @@ def of_another_kind(t: Teller) -> None:
     t.sync("sync", joined, 5, protocol_type="connect", protocol_name="compatible", **assigned(joined))
     t.tick("stable")
     topics = [{"name": TOPIC, "partitions": [{"partition_index": 0}]}]
-    t.ask("delete offsets", 47, 0, topics=topics)
-    t.ask("leave", 13, 2, member_id=joined["member_id"])
-    t.ask("delete offsets when empty", 47, 0, topics=topics)
+    t.ask("delete offsets", Api.OffsetDelete, 0, topics=topics)
+    t.ask("leave", Api.LeaveGroup, 2, member_id=joined["member_id"])
+    t.ask("delete offsets when empty", Api.OffsetDelete, 0, topics=topics)
 
 
 def simple_consumers(t: Teller) -> None:
@@ -257,7 +263,7 @@ def simple_consumers(t: Teller) -> None:
     t.tick("simple")
     t.ask(
         "delete offsets",
-        47,
+        Api.OffsetDelete,
         0,
         topics=[
             {"name": TOPIC, "partitions": [{"partition_index": p} for p in (0, 9)]},
@@ -277,19 +283,24 @@ def no_group_at_all(t: Teller) -> None:
         t.sync(f"{name} sync", nobody)
         t.sync(f"{name} sync v5", nobody, 5, protocol_type="consumer", protocol_name="range")
         for version in (0, 2):
-            t.ask(f"{name} leave v{version}", 13, version, member_id="nobody")
+            t.ask(f"{name} leave v{version}", Api.LeaveGroup, version, member_id="nobody")
         for version in (3, 5):
             members = [{"member_id": "nobody", "group_instance_id": None}]
-            t.ask(f"{name} leave v{version}", 13, version, members=members)
-            t.ask(f"{name} nobody leaves v{version}", 13, version, members=[])
+            t.ask(f"{name} leave v{version}", Api.LeaveGroup, version, members=members)
+            t.ask(f"{name} nobody leaves v{version}", Api.LeaveGroup, version, members=[])
         t.offsets(f"{name} offsets v1", 1)
         t.offsets(f"{name} offsets", 5)
         groups = [{"group_id": t.group, "topics": None, "member_id": None, "member_epoch": -1}]
-        t.ask(f"{name} offsets v8", 9, 8, groups=groups)
+        t.ask(f"{name} offsets v8", Api.OffsetFetch, 8, groups=groups)
         for version in (0, 5, 6):
-            t.ask(f"{name} describe v{version}", 15, version, groups=[t.group])
-        t.ask(f"{name} delete", 42, 2, groups_names=[t.group])
-        t.ask(f"{name} delete offsets", 47, 0, topics=[{"name": TOPIC, "partitions": [{"partition_index": 0}]}])
+            t.ask(f"{name} describe v{version}", Api.DescribeGroups, version, groups=[t.group])
+        t.ask(f"{name} delete", Api.DeleteGroups, 2, groups_names=[t.group])
+        t.ask(
+            f"{name} delete offsets",
+            Api.OffsetDelete,
+            0,
+            topics=[{"name": TOPIC, "partitions": [{"partition_index": 0}]}],
+        )
     t.group = ""
     t.commit("commit without a group")
     t.join("join without a group and a moment", session_timeout_ms=1)
@@ -299,11 +310,11 @@ def finding(t: Teller) -> None:
     """FindCoordinator, with and without a name."""
     for version in (1, 3):
         for key in (t.group, ""):
-            t.ask(f"v{version} {key!r}", 10, version, key=key, key_type=0)
+            t.ask(f"v{version} {key!r}", Api.FindCoordinator, version, key=key, key_type=0)
     for version in (4, 6):
         for keys in ([t.group, "", "other"], []):
-            t.ask(f"v{version} {keys}", 10, version, coordinator_keys=keys, key_type=0)
-    t.ask("a strange kind", 10, 4, coordinator_keys=["x"], key_type=9)
+            t.ask(f"v{version} {keys}", Api.FindCoordinator, version, coordinator_keys=keys, key_type=0)
+    t.ask("a strange kind", Api.FindCoordinator, 4, coordinator_keys=["x"], key_type=9)
 
 
 def late_and_wrong(t: Teller) -> None:
@@ -316,8 +327,13 @@ def late_and_wrong(t: Teller) -> None:
     t.sync("the assignment of somebody else", old, assignments=[{"member_id": "nobody", "assignment": b"x"}])
     t.sync("what it got", old)
     t.tick("stable")
-    t.ask("leave twice at once", 13, 3, members=[{"member_id": old["member_id"], "group_instance_id": None}] * 2)
-    t.ask("leave", 13, 0, member_id=old["member_id"])
+    t.ask(
+        "leave twice at once",
+        Api.LeaveGroup,
+        3,
+        members=[{"member_id": old["member_id"], "group_instance_id": None}] * 2,
+    )
+    t.ask("leave", Api.LeaveGroup, 0, member_id=old["member_id"])
     for session in (5_999, 1_800_001):
         t.join(f"a session of {session}", session_timeout_ms=session)
 
@@ -327,7 +343,7 @@ def filters(t: Teller) -> None:
     t.commit("one empty group")
     for states in (["Empty"], ["empty"], ["Stable"], ["Stable", "EMPTY"], ["NoState"]):
         for kinds in ([], ["classic"], ["Classic"], ["consumer"], ["nokind"]):
-            answer = t.ask(f"{states} {kinds}", 16, 5, states_filter=states, types_filter=kinds)
+            answer = t.ask(f"{states} {kinds}", Api.ListGroups, 5, states_filter=states, types_filter=kinds)
             ours = [g for g in answer["groups"] if g["group_id"] == t.group]
             t.told[-1] = (t.told[-1][0], (answer["error_code"], t.named(ours)))
 

@@ -18,6 +18,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.records.batch import walk
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, shared, wait_for_topic
 from tests.system.interop.cases.configs import DELETE, SET, edits
 from tests.system.interop.cases.placement import elected, moved, quorum
@@ -42,7 +43,9 @@ class Base(SynchronousTestCase):
         name = fresh(prefix)
         rows = [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()]
         row = {"name": name, "num_partitions": partitions, "replication_factor": replicas, "assignments": []}
-        answer = self.call(19, 5, {"topics": [{**row, "configs": rows}], "timeout_ms": 9000, "validate_only": False})
+        answer = self.call(
+            Api.CreateTopics, 5, {"topics": [{**row, "configs": rows}], "timeout_ms": 9000, "validate_only": False}
+        )
         self.assertEqual(answer["topics"][0]["error_code"], 0, answer)
         wait_for_topic(self.cluster, name)
         return name
@@ -68,7 +71,7 @@ class LiveConfigTests(Base):
     """A changed config is in force without a restart."""
 
     def edit(self, topic: str, *rows: tuple[str, int, str | None], at: str = "n1") -> None:
-        code = self.call(44, 1, edits(topic, *rows), at)["responses"][0]["error_code"]
+        code = self.call(Api.IncrementalAlterConfigs, 1, edits(topic, *rows), at)["responses"][0]["error_code"]
         self.assertEqual(code, 0)
 
     def test_max_message_bytes(self) -> None:
@@ -130,18 +133,20 @@ class LiveConfigTests(Base):
         """If this failed, a default for all topics would reach no topic, or stay when it is taken away."""
         topic = self.made("default")
         body = edits("", ("message.max.bytes", SET, "2000"), kind=BROKER)
-        self.assertEqual(self.call(44, 1, body)["responses"][0]["error_code"], 0)
+        self.assertEqual(self.call(Api.IncrementalAlterConfigs, 1, body)["responses"][0]["error_code"], 0)
         try:
             eventually("too large", lambda: self.produced(topic, bytes(5000)) == 10)
             wanted = {"resource_type": TOPIC, "resource_name": topic, "configuration_keys": ["max.message.bytes"]}
-            described = self.call(32, 4, {"resources": [wanted], "include_synonyms": True})["results"][0]["configs"][0]
+            described = self.call(Api.DescribeConfigs, 4, {"resources": [wanted], "include_synonyms": True})["results"][
+                0
+            ]["configs"][0]
             self.assertEqual((described["value"], described["config_source"]), ("2000", 3))
             self.assertEqual(
                 [(row["name"], row["value"], row["source"]) for row in described["synonyms"]],
                 [("message.max.bytes", "2000", 3), ("message.max.bytes", "1048588", 5)],
             )
         finally:
-            self.call(44, 1, edits("", ("message.max.bytes", DELETE, None), kind=BROKER))
+            self.call(Api.IncrementalAlterConfigs, 1, edits("", ("message.max.bytes", DELETE, None), kind=BROKER))
         eventually("allowed again", lambda: self.produced(topic, bytes(5000)) == 0)
 
 
@@ -175,11 +180,11 @@ class MovingTests(Base):
             return [value for _offset, value in client.fetch(topic, 0, 0)["values"]]
 
     def moved(self, topic: str, replicas: list[int] | None, at: str = "n1") -> int:
-        answer = self.call(45, 1, moved(topic, 0, replicas), at)
+        answer = self.call(Api.AlterPartitionReassignments, 1, moved(topic, 0, replicas), at)
         return int(answer["responses"][0]["partitions"][0]["error_code"])
 
     def listed(self, at: str = "n1") -> list[Any]:
-        return list(self.call(46, 0, {"timeout_ms": 5000, "topics": None}, at)["topics"])
+        return list(self.call(Api.ListPartitionReassignments, 0, {"timeout_ms": 5000, "topics": None}, at)["topics"])
 
     def test_progress_and_giving_up(self) -> None:
         """If this failed, nobody could see or stop a reassignment to a node that is down."""
@@ -209,24 +214,26 @@ class MovingTests(Base):
         self.assertEqual(self.moved(topic, [replicas[1], replicas[0], replicas[2]]), 0)
 
         def elect() -> bool:
-            row = self.call(43, 2, elected(topic, 0))["replica_election_results"][0]["partition_result"][0]
+            row = self.call(Api.ElectLeaders, 2, elected(topic, 0))["replica_election_results"][0]["partition_result"][
+                0
+            ]
             return row["error_code"] in (0, 84) and self.leader_id(topic) == replicas[1]
 
         eventually("the other leader", elect)
-        row = self.call(43, 2, elected(topic, 0))["replica_election_results"][0]["partition_result"][0]
+        row = self.call(Api.ElectLeaders, 2, elected(topic, 0))["replica_election_results"][0]["partition_result"][0]
         self.assertEqual(row["error_code"], 84)
 
     def test_quorum(self) -> None:
         """If this failed, kafka-metadata-quorum would show nothing, or another group than the one asked for."""
         for at in self.cluster.names:
-            part = self.call(55, 2, quorum("__cluster_metadata"), at)["topics"][0]["partitions"][0]
+            part = self.call(Api.DescribeQuorum, 2, quorum("__cluster_metadata"), at)["topics"][0]["partitions"][0]
             self.assertEqual(part["error_code"], 0, part)
             voters = [row["replica_id"] for row in part["current_voters"]]
             self.assertEqual(sorted(voters + [row["replica_id"] for row in part["observers"]]), [1, 2, 3, 4])
             self.assertIn(part["leader_id"], voters)
         topic = self.made("seen")
         self.produced(topic, b"a", b"b")
-        part = self.call(55, 2, quorum(topic))["topics"][0]["partitions"][0]
+        part = self.call(Api.DescribeQuorum, 2, quorum(topic))["topics"][0]["partitions"][0]
         self.assertEqual((part["leader_id"], part["high_watermark"]), (self.leader_id(topic), 2))
         self.assertEqual(len(part["current_voters"]), 3)
 
@@ -283,7 +290,7 @@ class ConfluentTests(Base):
             {"name": f"flood-{i}", "num_partitions": 3, "replication_factor": 3, "assignments": [], "configs": []}
             for i in range(10_000)
         ]
-        answer = self.call(19, 5, {"topics": rows, "timeout_ms": 9000, "validate_only": False})
+        answer = self.call(Api.CreateTopics, 5, {"topics": rows, "timeout_ms": 9000, "validate_only": False})
         self.assertEqual({row["error_code"] for row in answer["topics"]}, {44})
         self.assertEqual(len(answer["topics"]), 10_000)
         self.assertNotIn("flood-0", self.admin.list_topics(timeout=10).topics)

@@ -18,6 +18,7 @@ from nebula.records.record import build_batch
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
+from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, produce_body, shared, wait_for_topic
 from tests.system.interop.java_tools import tool
 
@@ -37,7 +38,7 @@ class Base(SynchronousTestCase):
         rows = [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()]
         wanted = {"name": topic, "num_partitions": 1, "replication_factor": 3, "assignments": [], "configs": rows}
         with WireClient(self.cluster.client_address("n1")) as client:
-            answer = client.call(19, 5, {"topics": [wanted], "timeout_ms": 5000, "validate_only": False})
+            answer = client.call(Api.CreateTopics, 5, {"topics": [wanted], "timeout_ms": 5000, "validate_only": False})
         self.assertEqual(answer["topics"][0]["error_code"], 0, answer)
         wait_for_topic(self.cluster, topic)
         return topic
@@ -57,7 +58,7 @@ class Base(SynchronousTestCase):
     def delete(self, topic: str, offset: int, version: int = 2) -> dict[str, Any]:
         part = {"partition_index": 0, "offset": offset}
         body = {"topics": [{"name": topic, "partitions": [part]}], "timeout_ms": 10_000}
-        return dict(self.leader(topic).call(21, version, body)["topics"][0]["partitions"][0])
+        return dict(self.leader(topic).call(Api.DeleteRecords, version, body)["topics"][0]["partitions"][0])
 
     def start_on(self, name: str, topic: str) -> int:
         """Where the replica on `name` durably begins, by its start file."""
@@ -102,7 +103,7 @@ class DeleteRecordsTests(Base):
         self.assertEqual(self.delete(topic, 2)["low_watermark"], 5)
         client = self.leader(topic)
         body = {"topics": [{"name": "nobody", "partitions": [{"partition_index": 0, "offset": 0}]}], "timeout_ms": 100}
-        row = client.call(21, 2, body)["topics"][0]["partitions"][0]
+        row = client.call(Api.DeleteRecords, 2, body)["topics"][0]["partitions"][0]
         self.assertEqual(row["error_code"], errors.UNKNOWN_TOPIC_OR_PARTITION)
 
     def test_what_readers_are_told(self) -> None:
@@ -355,7 +356,9 @@ class CompactionTests(Base):
         """Broken: a compacted topic fills with records that nothing can replace (gotcha 23)."""
         topic = self.create(cleanup_policy="compact")
         batch = build_batch([(b"a", b"1", (), 0), (None, b"2", (), 0), (None, b"3", (), 0)])
-        row = self.leader(topic).call(0, 9, produce_body(batch, topic))["responses"][0]["partition_responses"][0]
+        row = self.leader(topic).call(Api.Produce, 9, produce_body(batch, topic))["responses"][0][
+            "partition_responses"
+        ][0]
         self.assertEqual(row["error_code"], errors.INVALID_RECORD)
         self.assertEqual([error["batch_index"] for error in row["record_errors"]], [1, 2])
 

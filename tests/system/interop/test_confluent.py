@@ -23,6 +23,7 @@ from nebula.client import NebulaClient
 from nebula.model import TopicPartition as Place
 from nebula.testing.processes import PATIENT_S, eventually
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 from tests.support.shared_clusters import (
     ILLEGAL_NAMES,
     LARGE,
@@ -165,7 +166,7 @@ class PublishTests(Base):
         admin.create_topics([NewTopic(topic, 1, replica_assignment=[[1, 2, 3]])])[topic].result(10)
         with WireClient(self.cluster.client_address(self.cluster.controller())) as client:
             move = {"name": topic, "partitions": [{"partition_index": 0, "replicas": [2, 1, 3]}]}
-            client.call(45, 0, {"timeout_ms": 5000, "topics": [move]})
+            client.call(Api.AlterPartitionReassignments, 0, {"timeout_ms": 5000, "topics": [move]})
 
         def led_elsewhere() -> bool:
             admin.elect_leaders(ElectionType.PREFERRED, [TopicPartition(topic, 0)]).result(60)

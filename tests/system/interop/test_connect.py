@@ -8,6 +8,7 @@ import signal
 
 from nebula.testing.processes import ClusterFailed, eventually
 from tests.cli.running import nebula
+from tests.support.apis import Api
 from tests.support.process_world import ThreeNodes
 from tests.system.interop.committed import CommittedRecords, committed
 from tests.system.interop.connect_worker import GROUP, SOURCE, ConnectWorker
@@ -50,7 +51,7 @@ class ConnectTests(ThreeNodes):
 
         def found() -> str | None:
             with self.cluster.any_client() as client:
-                answer = client.call(10, 3, {"key": f"{GROUP}-{CONNECTOR}-0", "key_type": 1})
+                answer = client.call(Api.FindCoordinator, 3, {"key": f"{GROUP}-{CONNECTOR}-0", "key_type": 1})
             return self.cluster.node_of(answer["node_id"]) if not answer["error_code"] else None
 
         return str(eventually("the transactions have a coordinator", found))

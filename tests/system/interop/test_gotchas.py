@@ -20,6 +20,7 @@ from nebula.records.record import build_batch, read_records
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
+from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, produce_body, shared, spoiled
 
 TIER = "full"
@@ -93,15 +94,17 @@ class Base(SynchronousTestCase):
         rows = [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()]
         topic = {"name": name, "num_partitions": 1, "replication_factor": -1, "assignments": [], "configs": rows}
         body = {"topics": [topic], "timeout_ms": 5000, "validate_only": False}
-        self.assertEqual(self.client.call(19, 5, body)["topics"][0]["error_code"], 0)
+        self.assertEqual(self.client.call(Api.CreateTopics, 5, body)["topics"][0]["error_code"], 0)
         return name
 
     def produce(self, topic: str, records: Any, version: int = 9) -> dict[str, Any]:
-        answer = self.client.call(0, version, produce_body(records, topic))
+        answer = self.client.call(Api.Produce, version, produce_body(records, topic))
         return dict(answer["responses"][0]["partition_responses"][0])
 
     def fetch(self, topic: str, offset: int, version: int = 11, **more: Any) -> dict[str, Any]:
-        return dict(self.client.call(1, version, fetch_body(topic, offset, **more))["responses"][0]["partitions"][0])
+        return dict(
+            self.client.call(Api.Fetch, version, fetch_body(topic, offset, **more))["responses"][0]["partitions"][0]
+        )
 
 
 class HandshakeTests(Base):
@@ -110,10 +113,10 @@ class HandshakeTests(Base):
     def test_01_api_versions_keeps_header_zero(self) -> None:
         """Broken: every modern client reads the error code one byte too late."""
         raw = self.raw()
-        raw.send(18, 3, {"client_software_name": "raw", "client_software_version": "1"})
+        raw.send(Api.ApiVersions, 3, {"client_software_name": "raw", "client_software_version": "1"})
         frame = raw.frame()
         self.assertEqual(struct.unpack(">ih", frame[:6]), (1, 0))
-        _, answer = wire.decode_response(18, 3, memoryview(frame))
+        _, answer = wire.decode_response(Api.ApiVersions, 3, memoryview(frame))
         keys = {row["api_key"]: (row["min_version"], row["max_version"]) for row in answer["api_keys"]}
         self.assertEqual(keys, wire.SERVED)
 
@@ -121,7 +124,7 @@ class HandshakeTests(Base):
         """Broken: clients newer than this broker do not find out what it speaks."""
         raw = self.raw()
         raw.socket.sendall(struct.pack(">ihhih", 14, 18, 99, 7, -1) + b"\xff\xff\xff\xff")
-        serial, answer = wire.decode_response(18, 0, memoryview(raw.frame()))
+        serial, answer = wire.decode_response(Api.ApiVersions, 0, memoryview(raw.frame()))
         self.assertEqual((serial, answer["error_code"]), (7, errors.UNSUPPORTED_VERSION))
         self.assertEqual([row["api_key"] for row in answer["api_keys"]], [18])
 
@@ -129,11 +132,11 @@ class HandshakeTests(Base):
         """Broken: names that would confuse metrics are let in (KIP-511)."""
         for name, code in (("ok-1.2", 0), ("-no", 42), ("no\n", 42), ("", 42)):
             body = {"client_software_name": name, "client_software_version": "1"}
-            self.assertEqual(self.client.call(18, 3, body)["error_code"], code, name)
+            self.assertEqual(self.client.call(Api.ApiVersions, 3, body)["error_code"], code, name)
 
     def test_04_what_is_not_served_closes(self) -> None:
         """Broken: a client waits for an answer that never comes."""
-        for api, version in ((0, 2), (999, 0), (4, 0), (3, 99)):
+        for api, version in ((Api.Produce, 2), (999, 0), (4, 0), (Api.Metadata, 99)):
             raw = self.raw()
             raw.socket.sendall(struct.pack(">ihhih", 10, api, version, 1, -1))
             self.assertEqual(raw.frame(), b"", (api, version))
@@ -141,12 +144,12 @@ class HandshakeTests(Base):
     def test_05_no_sasl_here(self) -> None:
         """Broken: a client that wants to authenticate is left waiting, or believes it has."""
         for _ in range(2):
-            answer = self.client.call(17, 1, {"mechanism": "PLAIN"})
+            answer = self.client.call(Api.SaslHandshake, 1, {"mechanism": "PLAIN"})
             self.assertEqual(answer, {"error_code": errors.ILLEGAL_SASL_STATE, "mechanisms": []})
 
     def test_06_produce_from_zero_and_join_from_zero(self) -> None:
         """Broken: librdkafka before 2.11.1 sends uncompressed, and old group clients cannot join."""
-        rows = {row["api_key"]: row["min_version"] for row in self.client.call(18, 0, {})["api_keys"]}
+        rows = {row["api_key"]: row["min_version"] for row in self.client.call(Api.ApiVersions, 0, {})["api_keys"]}
         self.assertEqual((rows[0], rows[11]), (0, 0))
 
 
@@ -156,23 +159,23 @@ class OrderTests(Base):
     def test_07_answers_in_request_order(self) -> None:
         """Broken: Java and kafka-python take one answer for another."""
         topic, raw = self.create(), self.raw()
-        raw.send(1, 11, fetch_body(topic, 0, max_wait_ms=400))
-        raw.send(18, 0, {})
-        raw.send(0, 9, produce_body(batch(b"x"), fresh("unknown")))
-        self.assertEqual(raw.answer(1, 11)[0], 1)
-        self.assertEqual(raw.answer(18, 0)[0], 2)
-        self.assertEqual(raw.answer(0, 9)[0], 3)
+        raw.send(Api.Fetch, 11, fetch_body(topic, 0, max_wait_ms=400))
+        raw.send(Api.ApiVersions, 0, {})
+        raw.send(Api.Produce, 9, produce_body(batch(b"x"), fresh("unknown")))
+        self.assertEqual(raw.answer(Api.Fetch, 11)[0], 1)
+        self.assertEqual(raw.answer(Api.ApiVersions, 0)[0], 2)
+        self.assertEqual(raw.answer(Api.Produce, 9)[0], 3)
 
     def test_08_acks_zero(self) -> None:
         """Broken: an answer nobody asked for shifts all that follow; or a refused publish goes unnoticed."""
         topic, raw = self.create(), self.raw()
-        raw.send(0, 9, produce_body(batch(b"x"), topic, acks=0))
-        raw.send(18, 0, {})
-        self.assertEqual(raw.answer(18, 0)[0], 2)
+        raw.send(Api.Produce, 9, produce_body(batch(b"x"), topic, acks=0))
+        raw.send(Api.ApiVersions, 0, {})
+        self.assertEqual(raw.answer(Api.ApiVersions, 0)[0], 2)
         eventually("the record", lambda: self.fetch(topic, 0)["high_watermark"] == 1)
         bad = batch(b"x")
         bad[-1] ^= 1
-        raw.send(0, 9, produce_body(bad, topic, acks=0))
+        raw.send(Api.Produce, 9, produce_body(bad, topic, acks=0))
         self.assertEqual(raw.frame(), b"")
 
     def test_09_a_client_that_does_not_read(self) -> None:
@@ -184,21 +187,23 @@ class OrderTests(Base):
         sent = 0
         try:
             for _ in range(5000):
-                raw.send(1, 11, fetch_body(topic, 0, part_bytes=8 << 20, max_bytes=8 << 20))
+                raw.send(Api.Fetch, 11, fetch_body(topic, 0, part_bytes=8 << 20, max_bytes=8 << 20))
                 sent += 1
         except TimeoutError:
             pass
         self.assertLess(self.cluster.rss_bytes("n1"), 400 << 20)
-        self.assertEqual(self.client.call(18, 0, {})["error_code"], 0)
+        self.assertEqual(self.client.call(Api.ApiVersions, 0, {})["error_code"], 0)
 
     def test_25_five_in_flight_in_order(self) -> None:
         """Broken: pipelined batches of an idempotent producer are appended out of order."""
         topic, raw = self.create(), self.raw()
         for first in range(5):
             raw.send(
-                0, 9, produce_body(batch(b"%d" % first, producer_id=9, producer_epoch=0, base_sequence=first), topic)
+                Api.Produce,
+                9,
+                produce_body(batch(b"%d" % first, producer_id=9, producer_epoch=0, base_sequence=first), topic),
             )
-        rows = [raw.answer(0, 9)[1]["responses"][0]["partition_responses"][0] for _ in range(5)]
+        rows = [raw.answer(Api.Produce, 9)[1]["responses"][0]["partition_responses"][0] for _ in range(5)]
         self.assertEqual([(row["error_code"], row["base_offset"]) for row in rows], [(0, n) for n in range(5)])
 
 
@@ -211,9 +216,9 @@ class FetchTests(Base):
         began = time.monotonic()
         self.assertEqual(self.fetch(topic, 0, max_wait_ms=300)["records"], b"")
         self.assertGreaterEqual(time.monotonic() - began, 0.29)
-        raw.send(1, 11, fetch_body(topic, 0, max_wait_ms=30_000))
+        raw.send(Api.Fetch, 11, fetch_body(topic, 0, max_wait_ms=30_000))
         self.produce(topic, batch(b"x"))
-        self.assertEqual(raw.answer(1, 11)[1]["responses"][0]["partitions"][0]["error_code"], 0)
+        self.assertEqual(raw.answer(Api.Fetch, 11)[1]["responses"][0]["partitions"][0]["error_code"], 0)
         row = self.fetch(topic, 9, max_wait_ms=30_000)
         self.assertEqual(row["error_code"], errors.OFFSET_OUT_OF_RANGE)
 
@@ -257,19 +262,19 @@ class FetchTests(Base):
     def test_15_sessions(self) -> None:
         """Broken: a client waits for changes of a session that does not exist (KIP-227)."""
         topic = self.create()
-        begun = self.client.call(1, 11, fetch_body(topic, 0, session_epoch=0))
+        begun = self.client.call(Api.Fetch, 11, fetch_body(topic, 0, session_epoch=0))
         self.assertEqual(begun["error_code"], 0)
         self.assertNotEqual(begun["session_id"], 0)
         going_on = {"topics": [], "session_id": begun["session_id"], "max_wait_ms": 30_000}
         raw = self.raw()
-        raw.send(1, 11, fetch_body(topic, 0, session_epoch=1) | going_on)
+        raw.send(Api.Fetch, 11, fetch_body(topic, 0, session_epoch=1) | going_on)
         self.produce(topic, batch(b"x"))
-        row = raw.answer(1, 11)[1]["responses"][0]["partitions"][0]
+        row = raw.answer(Api.Fetch, 11)[1]["responses"][0]["partitions"][0]
         self.assertEqual([header.count for _, header in walk(row["records"])], [1])
         quiet = fetch_body(topic, 1, session_id=begun["session_id"], session_epoch=2)
-        self.assertEqual(self.client.call(1, 11, quiet)["responses"], [])
+        self.assertEqual(self.client.call(Api.Fetch, 11, quiet)["responses"], [])
         for session_id, epoch, code in ((begun["session_id"], 2, 71), (begun["session_id"] ^ 1, 3, 70)):
-            answer = self.client.call(1, 11, fetch_body(topic, 0, session_id=session_id, session_epoch=epoch))
+            answer = self.client.call(Api.Fetch, 11, fetch_body(topic, 0, session_id=session_id, session_epoch=epoch))
             self.assertEqual((answer["error_code"], answer["session_id"]), (code, 0))
 
     def test_16_leader_epochs(self) -> None:
@@ -288,7 +293,7 @@ class FetchTests(Base):
         for epoch, answer in ((0, (0, 2)), (term, (term, 2)), (term + 1, (-1, -1)), (-1, (-1, -1))):
             part = {"partition": 0, "leader_epoch": epoch, "current_leader_epoch": term}
             wanted = {"replica_id": -1, "topics": [{"topic": topic, "partitions": [part]}]}
-            row = self.client.call(23, 4, wanted)["topics"][0]["partitions"][0]
+            row = self.client.call(Api.OffsetForLeaderEpoch, 4, wanted)["topics"][0]["partitions"][0]
             self.assertEqual((row["error_code"], row["leader_epoch"], row["end_offset"]), (0, *answer), epoch)
         self.assertNotIn("diverging_epoch", self.fetch(topic, 1, version=12, last_fetched_epoch=0))
 
@@ -310,12 +315,12 @@ class FetchTests(Base):
         """Broken: a client reads a topic that was deleted and made again as if it were the same."""
         topic = self.create()
         self.produce(topic, batch(b"x"))
-        known = self.client.call(3, 12, {"topics": [{"name": topic}]})["topics"][0]["topic_id"]
+        known = self.client.call(Api.Metadata, 12, {"topics": [{"name": topic}]})["topics"][0]["topic_id"]
         self.assertNotEqual(known, NO_ID)
         for topic_id, code in ((known, 0), (b"\x01" * 16, errors.UNKNOWN_TOPIC_ID)):
             body = fetch_body("", 0, forgotten_topics_data=[{"topic_id": NO_ID, "partitions": [0]}])
             body["topics"][0]["topic_id"] = topic_id
-            row = self.client.call(1, 13, body)["responses"][0]
+            row = self.client.call(Api.Fetch, 13, body)["responses"][0]
             self.assertEqual((row["topic_id"], row["partitions"][0]["error_code"]), (topic_id, code))
 
 
@@ -327,7 +332,7 @@ class OffsetTests(Base):
             "replica_id": -1,
             "topics": [{"name": topic, "partitions": [{"partition_index": 0, "timestamp": timestamp}]}],
         }
-        row = self.client.call(2, 7, body)["topics"][0]["partitions"][0]
+        row = self.client.call(Api.ListOffsets, 7, body)["topics"][0]["partitions"][0]
         self.assertEqual(row["error_code"], 0)
         return row["timestamp"], row["offset"]
 
@@ -385,7 +390,7 @@ class ProduceTests(Base):
         for wanted, found in ((now - 1000, (now - 5, 0)), (now, (now, 1)), (-3, (now, 1))):
             part = {"partition_index": 0, "current_leader_epoch": -1, "timestamp": wanted}
             body = {"replica_id": -1, "isolation_level": 0, "topics": [{"name": topic, "partitions": [part]}]}
-            row = self.client.call(2, 7, body)["topics"][0]["partitions"][0]
+            row = self.client.call(Api.ListOffsets, 7, body)["topics"][0]["partitions"][0]
             self.assertEqual((row["timestamp"], row["offset"]), found)
 
     def test_23_what_is_refused(self) -> None:
@@ -438,7 +443,7 @@ class ProduceTests(Base):
         and the second's records are lost as retries."""
         named = ((-1, -1), (0, 0), (0, 0), (7, 3))
         bodies = [{"transaction_timeout_ms": 1000, "producer_id": pid, "producer_epoch": epoch} for pid, epoch in named]
-        answers = [self.client.call(22, 4, {"transactional_id": None, **body}) for body in bodies]
+        answers = [self.client.call(Api.InitProducerId, 4, {"transactional_id": None, **body}) for body in bodies]
         self.assertEqual([(row["error_code"], row["producer_epoch"]) for row in answers], [(0, 0)] * 4)
         self.assertEqual(len({row["producer_id"] for row in answers}), 4)
 
@@ -451,7 +456,9 @@ class InternalTests(Base):
         name = "__consumer_offsets"
         eventually("the topic", lambda: self.client.metadata([name])["topics"][0]["error_code"] == 0)
         wanted = {"resource_type": 2, "resource_name": name, "configuration_keys": ["cleanup.policy"]}
-        (policy,) = self.client.call(32, 1, {"resources": [wanted], "include_synonyms": False})["results"][0]["configs"]
+        (policy,) = self.client.call(Api.DescribeConfigs, 1, {"resources": [wanted], "include_synonyms": False})[
+            "results"
+        ][0]["configs"]
         self.assertEqual(policy["value"], "compact")
         self.assertEqual(self.produce(name, batch(b"a"))["error_code"], errors.INVALID_TOPIC_EXCEPTION)
 
@@ -478,9 +485,9 @@ class MetadataTests(Base):
         """Broken: an old client sees no topics, a new one sees all when it asked for none."""
         name = self.create()
         for version, wanted, seen in ((0, [], True), (1, None, True), (1, [], False), (9, None, True), (9, [], False)):
-            rows = self.client.call(3, version, {"topics": wanted})["topics"]
+            rows = self.client.call(Api.Metadata, version, {"topics": wanted})["topics"]
             self.assertEqual(name in [row["name"] for row in rows], seen, (version, wanted))
-        answer = self.client.call(3, 9, {"topics": []})
+        answer = self.client.call(Api.Metadata, 9, {"topics": []})
         ports = {row["port"] for row in answer["brokers"]}
         self.assertEqual(ports, {self.cluster.client_address(n)[1] for n in self.cluster.names})
         self.assertIn(answer["controller_id"], [row["node_id"] for row in answer["brokers"]])
@@ -490,18 +497,27 @@ class MetadataTests(Base):
         """Broken: a client that publishes right after CreateTopics hears a fatal error."""
         for name, code in (("a/b", 17), ("", 17), ("..", 17)):
             body = {"topics": [{"name": name, "num_partitions": 1, "replication_factor": 1}], "timeout_ms": 1000}
-            self.assertEqual(self.client.call(19, 5, body)["topics"][0]["error_code"], code, name)
+            self.assertEqual(self.client.call(Api.CreateTopics, 5, body)["topics"][0]["error_code"], code, name)
         topic = self.create()
         row = self.client.metadata([topic], create=False)["topics"][0]
         self.assertEqual([part["error_code"] for part in row["partitions"]], [0])
         clash = {"topics": [{"name": topic.replace("-", "."), "num_partitions": 1, "replication_factor": 1}]}
-        self.assertEqual(self.client.call(19, 5, clash)["topics"][0]["error_code"], 0)  # '-' is not '.' nor '_'
+        self.assertEqual(
+            self.client.call(Api.CreateTopics, 5, clash)["topics"][0]["error_code"], 0
+        )  # '-' is not '.' nor '_'
         clash["topics"][0]["name"] = topic.replace("-", "_")
-        self.assertEqual(self.client.call(19, 5, clash)["topics"][0]["error_code"], errors.INVALID_TOPIC_EXCEPTION)
+        self.assertEqual(
+            self.client.call(Api.CreateTopics, 5, clash)["topics"][0]["error_code"], errors.INVALID_TOPIC_EXCEPTION
+        )
 
     def test_35_no_throttling(self) -> None:
         """Broken: clients mute themselves."""
-        calls: list[tuple[int, int, dict[str, Any]]] = [(3, 9, {"topics": []}), (18, 1, {}), (60, 0, {}), (16, 3, {})]
+        calls: list[tuple[int, int, dict[str, Any]]] = [
+            (Api.Metadata, 9, {"topics": []}),
+            (Api.ApiVersions, 1, {}),
+            (Api.DescribeCluster, 0, {}),
+            (Api.ListGroups, 3, {}),
+        ]
         for api, version, body in calls:
             self.assertEqual(self.client.call(api, version, body)["throttle_time_ms"], 0)
 

@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
+from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.group_stories import SUBSCRIPTION, TOPIC, Teller, assigned
 from tests.wire.releases import KAFKA_4_4
@@ -31,7 +32,7 @@ class GroupGotchaTests(SynchronousTestCase):
 
         def found() -> str | None:
             with self.cluster.any_client() as client:
-                answer = client.call(10, 3, {"key": self.group, "key_type": 0})
+                answer = client.call(Api.FindCoordinator, 3, {"key": self.group, "key_type": 0})
             return None if answer["error_code"] else self.cluster.node_of(answer["node_id"])
 
         return str(eventually("a coordinator", found))
@@ -49,11 +50,11 @@ class GroupGotchaTests(SynchronousTestCase):
         self.assertEqual([row["metadata"] for row in first["members"]], [SUBSCRIPTION])
         self.teller.sync("sync", first, **assigned(first))
         second = self.teller.client("second")
-        second.send(11, 3, self.teller.join_body())  # before KIP-394 it is a member at once
+        second.send(Api.JoinGroup, 3, self.teller.join_body())  # before KIP-394 it is a member at once
         eventually("a rebalance", lambda: self.teller.beat("beat", first)["error_code"] == errors.REBALANCE_IN_PROGRESS)
         began = time.monotonic()
         self.assertEqual(self.teller.join("again", member_id=first["member_id"])["generation_id"], 2)
-        answer = second.answer(11, 3)
+        answer = second.answer(Api.JoinGroup, 3)
         self.assertLess(time.monotonic() - began, 50, "the rebalance timeout is 120 s; nobody was missing any more")
         self.assertEqual((answer["generation_id"], answer["leader"], answer["members"]), (2, first["member_id"], []))
         self.assertEqual(self.teller.beat("old", first)["error_code"], errors.ILLEGAL_GENERATION)
@@ -80,7 +81,9 @@ class GroupGotchaTests(SynchronousTestCase):
         old = self.coordinator()
         elsewhere = next(name for name in self.cluster.names if name != old)
         with WireClient(self.cluster.client_address(elsewhere)) as client:
-            answer = client.call(12, 3, {"group_id": self.group, "generation_id": 1, "member_id": joined["member_id"]})
+            answer = client.call(
+                Api.Heartbeat, 3, {"group_id": self.group, "generation_id": 1, "member_id": joined["member_id"]}
+            )
             self.assertEqual(answer["error_code"], errors.NOT_COORDINATOR)
         self.cluster.kill(old)
         self.addCleanup(self.cluster.restart, old)
@@ -100,19 +103,23 @@ class GroupGotchaTests(SynchronousTestCase):
             with WireClient(self.cluster.client_address(name)) as client:
                 answer = eventually(f"{name} has loaded its groups", lambda: listing(client))
                 listed += [name for row in answer["groups"] if row["group_id"] == self.group]
-                described.append(client.call(15, 5, {"groups": [self.group]})["groups"][0]["error_code"])
+                described.append(
+                    client.call(Api.DescribeGroups, 5, {"groups": [self.group]})["groups"][0]["error_code"]
+                )
         self.assertEqual(listed, [self.coordinator()])
         self.assertEqual(sorted(described), [0, errors.NOT_COORDINATOR, errors.NOT_COORDINATOR])
         config = {"resource_type": 2, "resource_name": "__consumer_offsets", "configuration_keys": ["cleanup.policy"]}
-        row = self.teller.client("").call(32, 4, {"resources": [config], "include_synonyms": True})["results"][0]
+        row = self.teller.client("").call(Api.DescribeConfigs, 4, {"resources": [config], "include_synonyms": True})[
+            "results"
+        ][0]
         self.assertEqual([c["name"] for c in row["configs"]], ["cleanup.policy"])
         self.assertTrue(row["configs"][0]["synonyms"])
 
     def test_37_no_version_that_kafka_has_not(self) -> None:
         """Broken: clients that are told "this is Kafka 4.4" send versions that are not served."""
-        for row in self.teller.client("").call(18, 3, {"client_software_name": "t", "client_software_version": "1"})[
-            "api_keys"
-        ]:
+        for row in self.teller.client("").call(
+            Api.ApiVersions, 3, {"client_software_name": "t", "client_software_version": "1"}
+        )["api_keys"]:
             low, high = KAFKA_4_4[row["api_key"]]
             self.assertLessEqual(row["max_version"], high, row)
             self.assertGreaterEqual(row["min_version"], low, row)
@@ -127,14 +134,18 @@ class GroupGotchaTests(SynchronousTestCase):
 
     def test_46_what_is_off_says_so(self) -> None:
         """Broken: tools take "no ACLs here" for a failure; MirrorMaker 2 logs one at every round."""
-        listed = {row["api_key"] for row in self.teller.client("").call(18, 0, {})["api_keys"]}
+        listed = {row["api_key"] for row in self.teller.client("").call(Api.ApiVersions, 0, {})["api_keys"]}
         self.assertLessEqual({29, 30, 31, 38, 39, 40, 41, 48, 50, 65, 66}, listed)
         client = self.teller.client("")
         any_rule = {"resource_type_filter": 1, "pattern_type_filter": 1, "operation": 1, "permission_type": 1}
-        self.assertEqual(client.call(29, 3, any_rule)["error_code"], errors.SECURITY_DISABLED)
-        refused = client.call(31, 3, {"filters": [any_rule]})["filter_results"]
+        self.assertEqual(client.call(Api.DescribeAcls, 3, any_rule)["error_code"], errors.SECURITY_DISABLED)
+        refused = client.call(Api.DeleteAcls, 3, {"filters": [any_rule]})["filter_results"]
         self.assertEqual([row["error_code"] for row in refused], [errors.SECURITY_DISABLED])
-        for api, version, rows in ((48, 1, "entries"), (50, 0, "results"), (66, 2, "transaction_states")):
+        for api, version, rows in (
+            (Api.DescribeClientQuotas, 1, "entries"),
+            (Api.DescribeUserScramCredentials, 0, "results"),
+            (Api.ListTransactions, 2, "transaction_states"),
+        ):
             answer = client.call(api, version, {})
             self.assertEqual((answer["error_code"], answer[rows]), (0, []), api)
 
@@ -155,7 +166,7 @@ class ExpiryGotchaTests(SynchronousTestCase):
         self.cluster.leader_of(TOPIC, 0)
         quiet, once = self.teller("quiet"), self.teller("anonymous")
         with self.cluster.any_client() as client:
-            client.call(10, 3, {"key": quiet.group, "key_type": 0})
+            client.call(Api.FindCoordinator, 3, {"key": quiet.group, "key_type": 0})
         joined = quiet.member()
         quiet.sync("sync", joined, **assigned(joined))
         quiet.commit("commit", member_id=joined["member_id"], generation_id_or_member_epoch=1)
@@ -172,5 +183,5 @@ class ExpiryGotchaTests(SynchronousTestCase):
 
 def listing(client: WireClient) -> dict[str, Any] | None:
     """ListGroups' answer, once there is one."""
-    answer = client.call(16, 4, {"states_filter": []})
+    answer = client.call(Api.ListGroups, 4, {"states_filter": []})
     return None if answer["error_code"] else answer

@@ -6,6 +6,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import ProcessCluster, eventually
+from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.group_members import MEMBERS, SERVER_SIDE, MemberProcess
 
@@ -175,7 +176,7 @@ class DeathTests(Base):
         self.spread(first)
         eventually("everything committed", lambda: self.committed("t", "g") == [10, 10, 10])
         with self.cluster.any_client() as client:
-            victim = self.cluster.node_of(client.call(10, 3, {"key": "g", "key_type": 0})["node_id"])
+            victim = self.cluster.node_of(client.call(Api.FindCoordinator, 3, {"key": "g", "key_type": 0})["node_id"])
         changes = first.changes()
         others = [self.member(kind, "t", "g") for kind in ("confluent", "kafka-python")]
         eventually("a rebalance", lambda: first.changes() > changes)
@@ -196,7 +197,7 @@ class DeathTests(Base):
         self.spread(first)
         second = self.member("confluent", "t", "g", assignor=SERVER_SIDE)
         with self.cluster.any_client() as client:
-            victim = self.cluster.node_of(client.call(10, 3, {"key": "g", "key_type": 0})["node_id"])
+            victim = self.cluster.node_of(client.call(Api.FindCoordinator, 3, {"key": "g", "key_type": 0})["node_id"])
         self.cluster.kill(victim)
         self.spread(first, second)
         self.produce("t", range(30, 60))

@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.ports import HostPort
 from nebula.testing.processes import ProcessCluster
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 from tests.system.interop.cases.base import topic
 from tests.system.interop.group_stories import OTHER, STORIES, TOPIC, Teller
 from tests.system.interop.kafka_broker import broker
@@ -31,11 +32,11 @@ class StoryTests(SynchronousTestCase):
         for address in (self.judge.address, self.nebula.client_address("n1")):
             with WireClient(address, 10) as client:
                 for name in (TOPIC, OTHER):
-                    client.call(19, 5, topic(name, num_partitions=3))
+                    client.call(Api.CreateTopics, 5, topic(name, num_partitions=3))
 
     def told(self, address: HostPort, name: str) -> list[tuple[str, Any]]:
         with WireClient(address, 10) as client:
-            client.call(10, 3, {"key": name, "key_type": 0})
+            client.call(Api.FindCoordinator, 3, {"key": name, "key_type": 0})
         teller = Teller(address, name)
         self.addCleanup(teller.close)
         STORIES[name](teller)

@@ -14,6 +14,7 @@ from kafka.coordinator.assignors.range import RangePartitionAssignor
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import ProcessCluster, eventually
+from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, hear_of_partitions, shared
 from tests.support.tools import run
 from tests.system.interop.java_tools import tool
@@ -317,7 +318,7 @@ class FaultTests(SynchronousTestCase):
 
     def coordinator(self) -> str:
         with self.cluster.any_client() as client:
-            return self.cluster.node_of(client.call(10, 3, {"key": "g", "key_type": 0})["node_id"])
+            return self.cluster.node_of(client.call(Api.FindCoordinator, 3, {"key": "g", "key_type": 0})["node_id"])
 
     def until(self, what: str, check: Callable[[], bool]) -> None:
         eventually(what, check)

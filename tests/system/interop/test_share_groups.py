@@ -18,6 +18,7 @@ from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
 from tests.client.test_nebula_client import client
+from tests.support.apis import Api
 from tests.system.interop.cases.base import topic
 from tests.system.interop.cases.share_groups import WHOLE, session, twenty
 from tests.system.interop.java_tools import POMS, QUICK, classpath, jars
@@ -71,7 +72,7 @@ def from_start(cluster: ProcessCluster) -> None:
     edit = {"name": "share.auto.offset.reset", "config_operation": 0, "value": "earliest"}
     resource = {"resource_type": 32, "resource_name": "g", "configs": [edit]}
     with cluster.any_client() as wire:
-        answer = wire.call(44, 1, {"resources": [resource], "validate_only": False})
+        answer = wire.call(Api.IncrementalAlterConfigs, 1, {"resources": [resource], "validate_only": False})
     assert not answer["responses"][0]["error_code"], answer
 
 
@@ -79,12 +80,12 @@ def lags(cluster: ProcessCluster) -> list[int]:
     """How many records of each partition are not settled."""
     with cluster.any_client() as wire:
         group = {"group_id": "g", "topics": [{"topic_name": "work", "partitions": [*range(PARTITIONS)]}]}
-        found: Any = wire.call(10, 4, {"key_type": 0, "coordinator_keys": ["g"]})["coordinators"][0]
+        found: Any = wire.call(Api.FindCoordinator, 4, {"key_type": 0, "coordinator_keys": ["g"]})["coordinators"][0]
     if found["error_code"]:
         return []
     name = cluster.node_of(found["node_id"])
     with cluster.client(name) as wire:
-        (row,) = wire.call(90, 1, {"groups": [group]})["groups"]
+        (row,) = wire.call(Api.DescribeShareGroupOffsets, 1, {"groups": [group]})["groups"]
     assert row["error_code"] in (0, errors.NOT_COORDINATOR, errors.COORDINATOR_LOAD_IN_PROGRESS), row
     return [part["lag"] for topic in row["topics"] for part in topic["partitions"]]
 
@@ -188,16 +189,16 @@ class AnswersTests(SynchronousTestCase):
 
     def _answers(self, address: tuple[str, int]) -> dict[str, Any]:
         with WireClient(address, 30) as wire:
-            topic_id = wire.call(19, 7, topic("queued"))["topics"][0]["topic_id"]
+            topic_id = wire.call(Api.CreateTopics, 7, topic("queued"))["topics"][0]["topic_id"]
             configs = [{"name": "share.auto.offset.reset", "config_operation": 0, "value": "earliest"}]
             resource = {"resource_type": 32, "resource_name": "queue", "configs": configs}
-            wire.call(44, 1, {"resources": [resource], "validate_only": False})
-            eventually("it takes records", lambda: not _code(wire.call(0, 9, twenty("queued"))), 240)
+            wire.call(Api.IncrementalAlterConfigs, 1, {"resources": [resource], "validate_only": False})
+            eventually("it takes records", lambda: not _code(wire.call(Api.Produce, 9, twenty("queued"))), 240)
             beat = {**WHOLE, "subscribed_topic_names": ["queued"]}
 
             def reads() -> Any:
-                wire.call(10, 3, {"key": "queue", "key_type": 0})
-                told = wire.call(76, 1, beat)
+                wire.call(Api.FindCoordinator, 3, {"key": "queue", "key_type": 0})
+                told = wire.call(Api.ShareGroupHeartbeat, 1, beat)
                 return told["assignment"] and told["assignment"]["topic_partitions"]
 
             eventually("the member hears where to read", reads, 240)

@@ -12,6 +12,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 from tests.support.process_world import ThreeNodes
 from tests.system.interop.java_programs import count_words
 
@@ -51,7 +52,7 @@ class StreamsTests(ThreeNodes):
 
         def found() -> str | None:
             with self.cluster.any_client() as client:
-                answer = client.call(10, 3, {"key": GROUP, "key_type": 0})
+                answer = client.call(Api.FindCoordinator, 3, {"key": GROUP, "key_type": 0})
             return self.cluster.node_of(answer["node_id"]) if not answer["error_code"] else None
 
         name: str = eventually("the group has a coordinator", found)
@@ -107,7 +108,9 @@ class StreamsTests(ThreeNodes):
         eventually("everything is counted", counted(self.sent), 120)
         self.assertEqual(dict(self.counts), {word: list(range(1, self.sent + 1)) for word in WORDS})
         with WireClient(self.cluster.client_address(self.coordinator())) as client:
-            (group,) = client.call(89, 0, {"group_ids": [GROUP], "include_authorized_operations": False})["groups"]
+            (group,) = client.call(
+                Api.StreamsGroupDescribe, 0, {"group_ids": [GROUP], "include_authorized_operations": False}
+            )["groups"]
         tasks = [row for member in group["members"] for row in member["assignment"]["active_tasks"]]
         running = sorted((row["subtopology_id"], number) for row in tasks for number in row["partitions"])
         self.assertEqual(running, [(part, number) for part in "01" for number in range(3)])

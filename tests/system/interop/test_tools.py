@@ -9,6 +9,7 @@ from kafka.admin import KafkaAdminClient
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.levels import NEWEST
+from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.java_tools import tool
 
@@ -24,7 +25,7 @@ class Base(SynchronousTestCase):
         self.topic = fresh("shown")
         with self.cluster.any_client() as client:
             row = {"name": self.topic, "num_partitions": 3, "replication_factor": 3, "assignments": [], "configs": []}
-            client.call(19, 5, {"topics": [row], "timeout_ms": 10_000, "validate_only": False})
+            client.call(Api.CreateTopics, 5, {"topics": [row], "timeout_ms": 10_000, "validate_only": False})
 
     def said(self, name: str, *arguments: str) -> str:
         return tool(name, *arguments, alone=True)[0].decode()

@@ -19,6 +19,7 @@ from nebula.gossip.messages import Datagram, DatagramKind, encode
 from nebula.ports import Ports
 from nebula.records.compression import compress
 from nebula.records.record import build_batch
+from tests.support.apis import Api
 
 LENGTH = struct.Struct(">i")
 PAUSE_S = 0.02
@@ -146,7 +147,9 @@ class Attackers:
     def bombs(self, address: str, _count: int) -> None:
         """The bomb, for a topic whose records have to be looked at."""
         data = [{"name": "compacted", "partition_data": [{"index": 0, "records": self._bomb}]}]
-        self._ask(address, 0, 8, {"transactional_id": None, "acks": -1, "timeout_ms": 5000, "topic_data": data})
+        self._ask(
+            address, Api.Produce, 8, {"transactional_id": None, "acks": -1, "timeout_ms": 5000, "topic_data": data}
+        )
 
     def unread(self, address: str, _count: int) -> None:
         """Fetches whose answers nobody reads."""
@@ -164,7 +167,7 @@ class Attackers:
             "forgotten_topics_data": [],
             "topics": [{"topic": self._topic, "partitions": [part]}],
         }
-        self._ask(address, 1, 8, body, hold=10, times=20)
+        self._ask(address, Api.Fetch, 8, body, hold=10, times=20)
 
     def topics(self, address: str, count: int) -> None:
         """Topics, dozens at a time."""
@@ -178,13 +181,13 @@ class Attackers:
             }
             for number in range(30)
         ]
-        self._ask(address, 19, 4, {"topics": rows, "timeout_ms": 5000, "validate_only": False})
+        self._ask(address, Api.CreateTopics, 4, {"topics": rows, "timeout_ms": 5000, "validate_only": False})
         self._over.wait(1.0)
 
     def groups(self, address: str, count: int) -> None:
         """Members with half a megabyte about themselves, each in a group of its own."""
         protocols = [{"name": "range", "metadata": os.urandom(500_000)}]
-        self._ask(address, 11, 3, {**JOIN, "group_id": f"g{count}", "protocols": protocols})
+        self._ask(address, Api.JoinGroup, 3, {**JOIN, "group_id": f"g{count}", "protocols": protocols})
 
     def nonsense(self, address: str, count: int) -> None:
         """Requests that do not decode."""

@@ -13,9 +13,10 @@ from typing import Any, NamedTuple
 
 from nebula import wire
 from nebula.records.record import build_batch
+from tests.support.apis import Api
 
 Address = tuple[str, int]
-PRODUCE = 0
+PRODUCE = Api.Produce
 VERSIONS = (7, 9, 12)
 """With lengths of fixed size, with compact ones, and the last with topics' names."""
 SIZES = (20, 20, 20, 20_000)

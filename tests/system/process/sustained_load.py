@@ -24,6 +24,7 @@ from nebula import NebulaClient
 from nebula.ports import Ports
 from nebula.testing.processes import eventually
 from nebula.testing.watched import WatchedCluster
+from tests.support.apis import Api
 from tests.support.s3_server import S3Server
 
 SEGMENTS = {"segment.bytes": 1 << 20}
@@ -130,7 +131,9 @@ def work_done(cluster: WatchedCluster, client: NebulaClient, load: Load) -> dict
         compacted += load.rounds - len(numbers)
     with cluster.client(cluster.leader_of(TIERED, 0)) as wire:
         topics = [{"name": TIERED, "partitions": [{"partition_index": 0, "timestamp": EARLIEST_LOCAL}]}]
-        local_start = wire.call(2, 8, {"replica_id": -1, "topics": topics})["topics"][0]["partitions"][0]["offset"]
+        local_start = wire.call(Api.ListOffsets, 8, {"replica_id": -1, "topics": topics})["topics"][0]["partitions"][0][
+            "offset"
+        ]
     assert list(load.stored(TIERED, 0)) == list(range(load.rounds)), f"{TIERED} does not have each record once"
     return {
         "records deleted by retention": sum(start for start, _end in client.offsets(EXPIRING).values()),

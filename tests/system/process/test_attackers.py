@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.ports import Ports
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 from tests.system.process.attackers import Attackers
 
 TIER = "full"
@@ -46,7 +47,7 @@ class AttackTests(SynchronousTestCase):
                 "assignments": [],
                 "configs": [{"name": "cleanup.policy", "value": "compact"}],
             }
-            client.call(19, 5, {"topics": [compacted], "timeout_ms": 30_000, "validate_only": False})
+            client.call(Api.CreateTopics, 5, {"topics": [compacted], "timeout_ms": 30_000, "validate_only": False})
             client.metadata(["orders"])
             eventually("led", lambda: client.produce("orders", 0, [(b"k", bytes(900_000))])["error_code"] == 0)
             for _ in range(20):

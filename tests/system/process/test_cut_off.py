@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
+from tests.support.apis import Api
 from tests.support.netns import NetnsCluster
 
 TIER = "full"
@@ -85,7 +86,7 @@ class CutOffTests(SynchronousTestCase):
         part = {"partition_index": 0, "current_leader_epoch": -1, "timestamp": -1}
         asked = time.monotonic()
         body = {"replica_id": -1, "isolation_level": 0, "topics": [{"name": TOPIC, "partitions": [part]}]}
-        row = client.call(2, 4, body)["topics"][0]["partitions"][0]
+        row = client.call(Api.ListOffsets, 4, body)["topics"][0]["partitions"][0]
         if not row["error_code"]:
             self.ends.append(End(asked, time.monotonic(), row["offset"]))
 

@@ -7,6 +7,7 @@ import signal
 from nebula.client import NebulaClient
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 from tests.support.process_world import ThreeNodes
 
 TIER = "full"
@@ -117,5 +118,5 @@ class HungTests(ThreeNodes):
 
     def coordinator(self, group: str) -> str:
         with WireClient(self.cluster.client_address("n1")) as client:
-            port = client.call(10, 3, {"key": group, "key_type": 0})["port"]
+            port = client.call(Api.FindCoordinator, 3, {"key": group, "key_type": 0})["port"]
         return next(name for name in self.cluster.names if self.cluster.client_address(name)[1] == port)

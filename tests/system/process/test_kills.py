@@ -6,6 +6,7 @@ import signal
 
 from nebula.testing.processes import ClusterFailed, eventually
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 from tests.support.process_world import ThreeNodes
 
 TIER = "full"
@@ -26,7 +27,7 @@ class KillTests(ThreeNodes):
         with WireClient(self.cluster.client_address(self.cluster.leader_of("again", index))) as client:
             part = {"partition_index": index, "current_leader_epoch": -1, "timestamp": -1}
             body = {"replica_id": -1, "isolation_level": 0, "topics": [{"name": "again", "partitions": [part]}]}
-            row = client.call(2, 5, body)["topics"][0]["partitions"][0]
+            row = client.call(Api.ListOffsets, 5, body)["topics"][0]["partitions"][0]
         return int(row["offset"]) if row["error_code"] == 0 else -1
 
     def test_leaders_in_a_row(self) -> None:

@@ -10,6 +10,7 @@ from nebula.records.record import build_batch
 from nebula.testing.processes import ProcessCluster
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
+from tests.support.apis import Api
 
 TIER = "full"
 
@@ -30,12 +31,12 @@ class NameTests(SynchronousTestCase):
                 self.assertEqual(row["error_code"], errors.INVALID_TOPIC_EXCEPTION, name)
                 wanted = {"name": name, "num_partitions": 1, "replication_factor": 1, "assignments": [], "configs": []}
                 body = {"topics": [wanted], "timeout_ms": 5000, "validate_only": False}
-                (row,) = client.call(19, 5, body)["topics"]
+                (row,) = client.call(Api.CreateTopics, 5, body)["topics"]
                 self.assertEqual(row["error_code"], errors.INVALID_TOPIC_EXCEPTION, name)
                 data = [{"name": name, "partition_data": [{"index": 0, "records": bytearray(batch)}]}]
-                answer = client.call(0, 9, {"acks": -1, "timeout_ms": 5000, "topic_data": data})
+                answer = client.call(Api.Produce, 9, {"acks": -1, "timeout_ms": 5000, "topic_data": data})
                 self.assertNotEqual(answer["responses"][0]["partition_responses"][0]["error_code"], 0, name)
-                (row,) = client.call(20, 4, {"topic_names": [name], "timeout_ms": 5000})["responses"]
+                (row,) = client.call(Api.DeleteTopics, 4, {"topic_names": [name], "timeout_ms": 5000})["responses"]
                 self.assertNotEqual(row["error_code"], 0, name)
             self.assertEqual((sorted(os.listdir(cluster.directory)), sorted(os.listdir(root))), before)
             self.assertEqual(client.produce("x", 0, [(None, b"value")])["error_code"], 3)  # the node lives on

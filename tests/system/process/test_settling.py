@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 
 TIER = "full"
 
@@ -59,7 +60,7 @@ class SettlingTests(SynchronousTestCase):
         topic = {"name": "stars", "assignments": None}
         for count in range(4, 19):
             body = {"topics": [topic | {"count": count}], "timeout_ms": 5000, "validate_only": False}
-            self.assertEqual(nodes[count % 3].call(37, 2, body)["results"][0]["error_code"], 0)
+            self.assertEqual(nodes[count % 3].call(Api.CreatePartitions, 2, body)["results"][0]["error_code"], 0)
             told = [len(client.metadata(["stars"])["topics"][0]["partitions"]) for client in nodes]
             self.assertEqual(told, [count] * 3)
         self.check_comings_and_goings(nodes)
@@ -109,11 +110,11 @@ class SettlingTests(SynchronousTestCase):
         with WireClient(self.cluster.client_address(name)) as client:
             self.assertRaises(ConnectionResetError, client.metadata, None)
         with WireClient(self.cluster.client_address(name)) as client:
-            client.call(18, 3, {"client_software_name": "nebula", "client_software_version": "1"})
+            client.call(Api.ApiVersions, 3, {"client_software_name": "nebula", "client_software_version": "1"})
             rows = client.metadata(["stars", "nobody"], create=False)["topics"]
             self.assertEqual([row["error_code"] for row in rows], [5, 5], name)
             listed = client.metadata(None)
             self.assertEqual((listed["topics"], listed["brokers"]), ([], []), name)
             asked = {"topics": [{"name": "nobody"}], "response_partition_limit": 10, "cursor": None}
-            self.assertEqual(client.call(75, 0, asked)["topics"][0]["error_code"], 5, name)
+            self.assertEqual(client.call(Api.DescribeTopicPartitions, 0, asked)["topics"][0]["error_code"], 5, name)
             self.assertEqual(client.produce("nobody", 0, [(None, b"v")])["error_code"], 6, name)

@@ -12,9 +12,10 @@ from twisted.internet.testing import StringTransport
 
 from nebula import wire
 from nebula.broker.process.limited_warnings import LimitedWarnings
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 
-HANDSHAKE, AUTHENTICATE, VERSIONS, METADATA = 17, 36, 18, 3
+HANDSHAKE, AUTHENTICATE, VERSIONS, METADATA = Api.SaslHandshake, Api.SaslAuthenticate, Api.ApiVersions, Api.Metadata
 ALL_TOPICS = {"topics": None, "allow_auto_topic_creation": False}
 
 

@@ -32,6 +32,7 @@ from nebula.model import StartRefused
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.auth.client import ALL_TOPICS, AUTHENTICATE, METADATA, LoginClient, request
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.threads import JobsAtOnce
 
@@ -280,7 +281,7 @@ class CertificateTests(SynchronousTestCase):
         body = {"acks": -1, "timeout_ms": 1000, "topic_data": [{"name": "orders", "partition_data": data}]}
 
         def publish() -> int:
-            return int(client.ask(0, 9, body)["responses"][0]["partition_responses"][0]["error_code"])
+            return int(client.ask(Api.Produce, 9, body)["responses"][0]["partition_responses"][0]["error_code"])
 
         self.assertEqual(publish(), 0)
         self.assertEqual(client.log_in("bob")["error_code"], 0)

@@ -18,11 +18,17 @@ from nebula.cluster.access.users import DropCredential
 from nebula.cluster.state import ClusterState
 from nebula.wire import errors
 from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient
+from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 
 TIER = "quick"
 
-CREATE, RENEW, EXPIRE, DESCRIBE = 38, 39, 40, 41
+CREATE, RENEW, EXPIRE, DESCRIBE = (
+    Api.CreateDelegationToken,
+    Api.RenewDelegationToken,
+    Api.ExpireDelegationToken,
+    Api.DescribeDelegationToken,
+)
 SECRET = Secret(b"0123456789abcdef0123456789abcdef")
 SIGN = ",tokenauth=true"
 

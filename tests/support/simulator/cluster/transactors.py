@@ -15,12 +15,12 @@ from nebula.records.batch import TRANSACTIONAL
 from nebula.records.record import build_batch
 from nebula.testing.history.transactions import RecordedTransactions
 from nebula.wire import errors
+from tests.support.apis import Api
 from tests.support.simulator.cluster.users import User
 
 if TYPE_CHECKING:
     from tests.support.simulator.cluster.cluster import SimulatedCluster
 
-PRODUCE, FIND_COORDINATOR, INIT, ADD, ADD_OFFSETS, END, COMMIT_OFFSETS, FETCH_OFFSETS = 0, 10, 22, 24, 25, 26, 28, 9
 TOPIC, PARTITIONS = "ledger", 3
 PATIENCE_S = 2.0
 """For one answer."""
@@ -78,7 +78,7 @@ class Transactor(User):
             "producer_id": -1,
             "producer_epoch": -1,
         }
-        answer = await self.coordinated(1, self.name, INIT, body, 5)
+        answer = await self.coordinated(1, self.name, Api.InitProducerId, body, 5)
         if answer["error_code"]:
             self.cluster.fail(f"{self.name} cannot begin: {answer}")
         self._know(answer)
@@ -95,7 +95,7 @@ class Transactor(User):
         if not self._newer:
             topics = [{"name": TOPIC, "partitions": sorted({*partitions})}]
             body = {f"v3_and_below_{key}": value for key, value in {**self._who, "topics": topics}.items()}
-            answer = await self.coordinated(1, self.name, ADD, body, 3)
+            answer = await self.coordinated(1, self.name, Api.AddPartitionsToTxn, body, 3)
             rows = answer["results_by_topic_v3_and_below"][0]["results_by_partition"]
             self._check("add", max(row["partition_error_code"] for row in rows))
         for partition in partitions:
@@ -107,7 +107,9 @@ class Transactor(User):
         if commit:
             self._told.commits(tag)
             self._note(number, None)
-        answer = await self.coordinated(1, self.name, END, {**self._who, "committed": commit}, 5 if self._newer else 3)
+        answer = await self.coordinated(
+            1, self.name, Api.EndTxn, {**self._who, "committed": commit}, 5 if self._newer else 3
+        )
         self._check("end", answer["error_code"])
         self._told.ended(tag, commit)
         self._note(number, commit)
@@ -131,7 +133,7 @@ class Transactor(User):
         body = {"transactional_id": self.name, "acks": -1, "timeout_ms": 1000, "topic_data": rows}
 
         async def attempt(connection: Connection) -> Any:
-            answer = (await connection.call(PRODUCE, body, PATIENCE_S, 12 if self._newer else 11)).body
+            answer = (await connection.call(Api.Produce, body, PATIENCE_S, 12 if self._newer else 11)).body
             return answer["responses"][0]["partition_responses"][0]["error_code"]
 
         until = self.cluster.clock.now + 2 * TIMEOUT_MS / 1000
@@ -155,7 +157,7 @@ class Transactor(User):
     async def _commit_offset(self, number: int) -> None:
         """The group's offset says which of this producer's transactions committed last."""
         if not self._newer:
-            answer = await self.coordinated(1, self.name, ADD_OFFSETS, {**self._who, "group_id": self.name}, 3)
+            answer = await self.coordinated(1, self.name, Api.AddOffsetsToTxn, {**self._who, "group_id": self.name}, 3)
             self._check("add offsets", answer["error_code"])
         part = {
             "partition_index": 0,
@@ -171,7 +173,7 @@ class Transactor(User):
             "group_instance_id": None,
             "topics": [{"name": TOPIC, "partitions": [part]}],
         }
-        answer = await self.coordinated(0, self.name, COMMIT_OFFSETS, body, 5 if self._newer else 3)
+        answer = await self.coordinated(0, self.name, Api.TxnOffsetCommit, body, 5 if self._newer else 3)
         self._check("commit offsets", answer["topics"][0]["partitions"][0]["error_code"])
 
     def _check(self, what: str, code: int) -> None:
@@ -195,7 +197,7 @@ class Transactor(User):
 
         async def ask(deadline: float) -> Any:
             if kind not in self._coordinators:
-                found = (await cluster.any_node(FIND_COORDINATOR, {"key": key, "key_type": kind}, deadline, 3)).body
+                found = (await cluster.any_node(Api.FindCoordinator, {"key": key, "key_type": kind}, deadline, 3)).body
                 if found["error_code"]:
                     return found
                 self._coordinators[kind] = Address(found["host"], found["port"])
@@ -240,7 +242,7 @@ class Auditor(User):
         and of no earlier one than must have."""
         topics = [{"name": TOPIC, "partition_indexes": [0]}]
         body = {"group_id": each.name, "topics": topics, "require_stable": True}
-        answer = await each.coordinated(0, each.name, FETCH_OFFSETS, body, 7)
+        answer = await each.coordinated(0, each.name, Api.OffsetFetch, body, 7)
         offset = answer["topics"][0]["partitions"][0]["committed_offset"]
         allowed = [number for number, outcome in each.offsets.items() if outcome is not False] or [-1]
         sure = max((number for number, outcome in each.offsets.items() if outcome), default=-1)

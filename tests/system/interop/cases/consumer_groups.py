@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from tests.support.apis import Api
 from tests.system.interop.cases.base import Answers, Case, topic
 
 ACCEPTED: dict[str, str] = {}
@@ -17,7 +18,7 @@ WHOLE = {**BRIEF, "rebalance_timeout_ms": 60_000, "subscribed_topic_names": ["co
 
 
 def beat(name: str, version: int = 1, **more: Any) -> Case:
-    return f"consumer: {name}", 68, version, {**BRIEF, **more}
+    return f"consumer: {name}", Api.ConsumerGroupHeartbeat, version, {**BRIEF, **more}
 
 
 def committed(epoch: int, member: str = "m", group: str = "newer", name: str = "consumed") -> dict[str, Any]:
@@ -43,8 +44,8 @@ def owning(epoch: int) -> Callable[[Answers], dict[str, Any]]:
 
 
 def cases() -> Iterator[Case]:
-    yield "consumer: make", 19, 5, topic("consumed")
-    yield "consumer: coordinator", 10, 3, {"key": "newer", "key_type": 0}
+    yield "consumer: make", Api.CreateTopics, 5, topic("consumed")
+    yield "consumer: coordinator", Api.FindCoordinator, 3, {"key": "newer", "key_type": 0}
     for name, more in (
         ("no group", {"group_id": ""}),
         ("no member", {"member_id": ""}),
@@ -64,40 +65,45 @@ def cases() -> Iterator[Case]:
     yield beat("nothing new", member_epoch=2)
     yield beat("an epoch too high", member_epoch=3)
     yield beat("an epoch too low", member_epoch=1)
-    yield "consumer: owned", 68, 1, owning(2)
+    yield "consumer: owned", Api.ConsumerGroupHeartbeat, 1, owning(2)
     yield beat("unknown member", member_id="x", member_epoch=2)
     for version in (8, 9):
         for epoch in (1, 2, 3, -1):
-            yield f"consumer: commit v{version} epoch {epoch}", 8, version, committed(epoch)
-    yield "consumer: commit as nobody", 8, 9, committed(2, "x")
-    yield "consumer: commit as a tool", 8, 9, committed(-1, "")
+            yield f"consumer: commit v{version} epoch {epoch}", Api.OffsetCommit, version, committed(epoch)
+    yield "consumer: commit as nobody", Api.OffsetCommit, 9, committed(2, "x")
+    yield "consumer: commit as a tool", Api.OffsetCommit, 9, committed(-1, "")
     for member, epoch in (("m", 2), ("m", 1), ("x", 2), (None, -1)):
         group = {"group_id": "newer", "member_id": member, "member_epoch": epoch, "topics": None}
-        yield f"consumer: offsets for {member} {epoch}", 9, 9, {"groups": [group], "require_stable": False}
+        yield (
+            f"consumer: offsets for {member} {epoch}",
+            Api.OffsetFetch,
+            9,
+            {"groups": [group], "require_stable": False},
+        )
     for version in (5, 6):
         yield (
             f"consumer: describe v{version}",
-            15,
+            Api.DescribeGroups,
             version,
             {"groups": ["newer"], "include_authorized_operations": False},
         )
-    yield "consumer: list", 16, 5, {"states_filter": [], "types_filter": ["consumer"]}
+    yield "consumer: list", Api.ListGroups, 5, {"states_filter": [], "types_filter": ["consumer"]}
     body = {"group_ids": ["newer", "nobody", "g"], "include_authorized_operations": False}
-    yield "consumer: describe", 69, 1, body
+    yield "consumer: describe", Api.ConsumerGroupDescribe, 1, body
     for version in (2, 3):
-        yield f"consumer: delete v{version}", 42, version, {"groups_names": ["newer"]}
+        yield f"consumer: delete v{version}", Api.DeleteGroups, version, {"groups_names": ["newer"]}
     yield beat("leave", member_epoch=-1)
     yield beat("leave again", member_epoch=-1)
-    yield "consumer: describe the empty one", 69, 1, body
-    yield "consumer: delete the empty one", 42, 2, {"groups_names": ["newer"]}
+    yield "consumer: describe the empty one", Api.ConsumerGroupDescribe, 1, body
+    yield "consumer: delete the empty one", Api.DeleteGroups, 2, {"groups_names": ["newer"]}
     configs = [{"name": "consumer.session.timeout.ms", "config_operation": 0, "value": "50000"}]
     alter = {"resource_type": 32, "resource_name": "tuned", "configs": configs}
-    yield "consumer: set a config", 44, 1, {"resources": [alter], "validate_only": False}
+    yield "consumer: set a config", Api.IncrementalAlterConfigs, 1, {"resources": [alter], "validate_only": False}
     keys = ["consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"]
     asked = {"resource_type": 32, "resource_name": "tuned", "configuration_keys": keys}
     yield (
         "consumer: describe configs",
-        32,
+        Api.DescribeConfigs,
         4,
         {"resources": [asked], "include_synonyms": True, "include_documentation": False},
     )

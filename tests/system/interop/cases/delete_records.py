@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from tests.support.apis import Api
 from tests.system.interop.cases.base import Case, fetch, produce, topic
 from tests.system.interop.cases.base import batch as records
 
@@ -19,21 +20,26 @@ def _delete(offset: int, name: str = "shortened", partition: int = 0) -> dict[st
 
 
 def cases() -> Iterator[Case]:
-    yield "delete: topic", 19, 5, topic("shortened")
-    yield "delete: compacted topic", 19, 5, topic("kept", configs=[{"name": "cleanup.policy", "value": "compact"}])
-    yield "delete: records", 0, 9, produce(records(b"a", b"b", b"c"), "shortened")
-    yield "delete: more records", 0, 9, produce(records(b"d", b"e"), "shortened")
+    yield "delete: topic", Api.CreateTopics, 5, topic("shortened")
+    yield (
+        "delete: compacted topic",
+        Api.CreateTopics,
+        5,
+        topic("kept", configs=[{"name": "cleanup.policy", "value": "compact"}]),
+    )
+    yield "delete: records", Api.Produce, 9, produce(records(b"a", b"b", b"c"), "shortened")
+    yield "delete: more records", Api.Produce, 9, produce(records(b"d", b"e"), "shortened")
     for version in (0, 1, 2):
-        yield f"delete v{version}", 21, version, _delete(version)
-    yield "delete above the end", 21, 2, _delete(6)
-    yield "delete below the start", 21, 2, _delete(1)
-    yield "delete at -2", 21, 2, _delete(-2)
-    yield "delete unknown topic", 21, 2, _delete(0, "nobody")
-    yield "delete unknown partition", 21, 2, _delete(0, partition=7)
-    yield "delete of a compacted topic", 21, 2, _delete(0, "kept")
-    yield "produce without a key", 0, 9, produce(records(b"a", b"b"), "kept")
-    yield "fetch below the start", 1, 11, fetch(0, "shortened")
-    yield "fetch inside a batch behind the start", 1, 11, fetch(2, "shortened")
-    yield "delete all", 21, 2, _delete(-1)
-    yield "fetch at the end of nothing", 1, 11, fetch(5, "shortened")
-    yield "produce behind a start", 0, 9, produce(records(b"f"), "shortened")
+        yield f"delete v{version}", Api.DeleteRecords, version, _delete(version)
+    yield "delete above the end", Api.DeleteRecords, 2, _delete(6)
+    yield "delete below the start", Api.DeleteRecords, 2, _delete(1)
+    yield "delete at -2", Api.DeleteRecords, 2, _delete(-2)
+    yield "delete unknown topic", Api.DeleteRecords, 2, _delete(0, "nobody")
+    yield "delete unknown partition", Api.DeleteRecords, 2, _delete(0, partition=7)
+    yield "delete of a compacted topic", Api.DeleteRecords, 2, _delete(0, "kept")
+    yield "produce without a key", Api.Produce, 9, produce(records(b"a", b"b"), "kept")
+    yield "fetch below the start", Api.Fetch, 11, fetch(0, "shortened")
+    yield "fetch inside a batch behind the start", Api.Fetch, 11, fetch(2, "shortened")
+    yield "delete all", Api.DeleteRecords, 2, _delete(-1)
+    yield "fetch at the end of nothing", Api.Fetch, 11, fetch(5, "shortened")
+    yield "produce behind a start", Api.Produce, 9, produce(records(b"f"), "shortened")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from tests.support.apis import Api
 from tests.system.interop.cases.base import Answers, Body, Case, batch, produce, topic
 
 FORMER = (("metadata.version", 30), ("share.version", 1))
@@ -24,37 +25,42 @@ def partitions(limit: int, cursor: tuple[str, int] | None, *names: str) -> Body:
 def cases() -> Iterator[Case]:
     yield from topics_and_producers()
     yield from disks()
-    yield "resources v0", 74, 0, {}
+    yield "resources v0", Api.ListConfigResources, 0, {}
     for name, kinds in (("topics", [2]), ("metrics and groups", [16, 32]), ("a strange kind", [2, 77])):
-        yield f"resources: {name}", 74, 1, {"resource_types": kinds}
+        yield f"resources: {name}", Api.ListConfigResources, 1, {"resource_types": kinds}
     yield from features()
     for number in (99, -1):
-        yield f"unregister {number}", 64, 0, {"broker_id": number}
+        yield f"unregister {number}", Api.UnregisterBroker, 0, {"broker_id": number}
 
 
 def topics_and_producers() -> Iterator[Case]:
-    yield "three partitions", 19, 7, topic("three", num_partitions=3)
-    yield "describe one", 75, 0, partitions(2000, None, "three")
-    yield "describe two of three", 75, 0, partitions(2, None, "three")
-    yield "describe the third", 75, 0, partitions(2, ("three", 2), "three")
-    yield "describe behind the last", 75, 0, partitions(2, ("three", 9), "three")
-    yield "describe several", 75, 0, partitions(3, None, "three", "judged", "nobody", "a/b")
-    yield "describe no name", 75, 0, partitions(3, None, "judged", "")
-    yield "describe up to a topic's end", 75, 0, partitions(1, None, "judged", "three")
-    yield "describe from a cursor on", 75, 0, partitions(9, ("judged", 0), "judged", "three", "a")
-    yield "describe one twice", 75, 0, partitions(9, None, "three", "three")
-    yield "describe without limit", 75, 0, partitions(0, None, "three")
-    yield "describe with a limit below nothing", 75, 0, partitions(-5, None, "three")
-    yield "cursor below nothing", 75, 0, partitions(9, ("three", -1), "three")
-    yield "cursor of another topic", 75, 0, partitions(9, ("judged", 0), "three")
-    yield "describe all from a topic on", 75, 0, partitions(9, ("three", 1))
-    yield "no producers", 61, 0, {"topics": [{"name": "three", "partition_indexes": [0, 9]}]}
+    yield "three partitions", Api.CreateTopics, 7, topic("three", num_partitions=3)
+    yield "describe one", Api.DescribeTopicPartitions, 0, partitions(2000, None, "three")
+    yield "describe two of three", Api.DescribeTopicPartitions, 0, partitions(2, None, "three")
+    yield "describe the third", Api.DescribeTopicPartitions, 0, partitions(2, ("three", 2), "three")
+    yield "describe behind the last", Api.DescribeTopicPartitions, 0, partitions(2, ("three", 9), "three")
+    yield "describe several", Api.DescribeTopicPartitions, 0, partitions(3, None, "three", "judged", "nobody", "a/b")
+    yield "describe no name", Api.DescribeTopicPartitions, 0, partitions(3, None, "judged", "")
+    yield "describe up to a topic's end", Api.DescribeTopicPartitions, 0, partitions(1, None, "judged", "three")
+    yield (
+        "describe from a cursor on",
+        Api.DescribeTopicPartitions,
+        0,
+        partitions(9, ("judged", 0), "judged", "three", "a"),
+    )
+    yield "describe one twice", Api.DescribeTopicPartitions, 0, partitions(9, None, "three", "three")
+    yield "describe without limit", Api.DescribeTopicPartitions, 0, partitions(0, None, "three")
+    yield "describe with a limit below nothing", Api.DescribeTopicPartitions, 0, partitions(-5, None, "three")
+    yield "cursor below nothing", Api.DescribeTopicPartitions, 0, partitions(9, ("three", -1), "three")
+    yield "cursor of another topic", Api.DescribeTopicPartitions, 0, partitions(9, ("judged", 0), "three")
+    yield "describe all from a topic on", Api.DescribeTopicPartitions, 0, partitions(9, ("three", 1))
+    yield "no producers", Api.DescribeProducers, 0, {"topics": [{"name": "three", "partition_indexes": [0, 9]}]}
     records = batch(b"x", b"y", producer_id=77, producer_epoch=0, base_sequence=0)
-    yield "an idempotent batch", 0, 9, produce(records, "three")
-    yield "a producer", 61, 0, {"topics": [{"name": "three", "partition_indexes": [0]}]}
+    yield "an idempotent batch", Api.Produce, 9, produce(records, "three")
+    yield "a producer", Api.DescribeProducers, 0, {"topics": [{"name": "three", "partition_indexes": [0]}]}
     yield (
         "producers of nobody",
-        61,
+        Api.DescribeProducers,
         0,
         {"topics": [{"name": n, "partition_indexes": [0]} for n in ("nobody", "", "a/b")]},
     )
@@ -63,15 +69,15 @@ def topics_and_producers() -> Iterator[Case]:
 def disks() -> Iterator[Case]:
     asked = [{"topic": "three", "partitions": [0, 9]}, {"topic": "nobody", "partitions": [0]}]
     for version in range(1, 6):
-        yield f"disks v{version}", 35, version, {"topics": asked}
-        yield f"disks of none v{version}", 35, version, {"topics": []}
+        yield f"disks v{version}", Api.DescribeLogDirs, version, {"topics": asked}
+        yield f"disks of none v{version}", Api.DescribeLogDirs, version, {"topics": []}
     rows = [{"name": "three", "partitions": [0, 9]}]
-    yield "move to nowhere", 34, 2, {"dirs": [{"path": "/nowhere", "topics": rows}]}
+    yield "move to nowhere", Api.AlterReplicaLogDirs, 2, {"dirs": [{"path": "/nowhere", "topics": rows}]}
 
     def stay(answers: Answers) -> Any:
         return {"dirs": [{"path": answers["disks v5"]["results"][0]["log_dir"], "topics": rows}]}
 
-    yield "move to where it is", 34, 2, stay
+    yield "move to where it is", Api.AlterReplicaLogDirs, 2, stay
 
 
 def features() -> Iterator[Case]:
@@ -89,5 +95,5 @@ def features() -> Iterator[Case]:
         ):
             update = {"feature": name, "max_version_level": level, "upgrade_type": kind}
             body = {"timeout_ms": 1000, "feature_updates": [update], "validate_only": True}
-            yield f"update {name!r} to {level} ({kind}) v{version}", 57, version, body
-        yield f"update nothing v{version}", 57, version, {"timeout_ms": 1000, "feature_updates": []}
+            yield f"update {name!r} to {level} ({kind}) v{version}", Api.UpdateFeatures, version, body
+        yield f"update nothing v{version}", Api.UpdateFeatures, version, {"timeout_ms": 1000, "feature_updates": []}

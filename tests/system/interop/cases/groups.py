@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tests.support.apis import Api
 from tests.system.interop.cases.base import Case
 
 ACCEPTED: dict[str, str] = {}
@@ -19,48 +20,48 @@ def cases() -> Iterator[Case]:
         "protocols": [{"name": "range", "metadata": b"m"}],
     }
     member = {"group_id": "g", "generation_id": 1, "member_id": "nobody"}
-    yield "join with an id first", 11, 5, join
-    yield "join as nobody", 11, 5, {**join, "member_id": "nobody"}
-    yield "join no group", 11, 5, {**join, "group_id": ""}
-    yield "join for a moment", 11, 5, {**join, "session_timeout_ms": 1}
-    yield "join without protocols", 11, 5, {**join, "protocols": []}
-    yield "join without type", 11, 5, {**join, "protocol_type": ""}
+    yield "join with an id first", Api.JoinGroup, 5, join
+    yield "join as nobody", Api.JoinGroup, 5, {**join, "member_id": "nobody"}
+    yield "join no group", Api.JoinGroup, 5, {**join, "group_id": ""}
+    yield "join for a moment", Api.JoinGroup, 5, {**join, "session_timeout_ms": 1}
+    yield "join without protocols", Api.JoinGroup, 5, {**join, "protocols": []}
+    yield "join without type", Api.JoinGroup, 5, {**join, "protocol_type": ""}
     for version in (0, 3, 4):
-        yield f"heartbeat v{version}", 12, version, member
-        yield f"sync v{version}", 14, version, {**member, "assignments": []}
-    yield "leave v1", 13, 1, member
-    yield "leave v3", 13, 3, {**member, "members": [{"member_id": "nobody", "group_instance_id": None}]}
+        yield f"heartbeat v{version}", Api.Heartbeat, version, member
+        yield f"sync v{version}", Api.SyncGroup, version, {**member, "assignments": []}
+    yield "leave v1", Api.LeaveGroup, 1, member
+    yield "leave v3", Api.LeaveGroup, 3, {**member, "members": [{"member_id": "nobody", "group_instance_id": None}]}
     part = {"partition_index": 0, "committed_offset": 5, "committed_metadata": "m"}
     commit = {"group_id": "simple", "generation_id_or_member_epoch": -1, "member_id": "", "retention_time_ms": -1}
     rows = [{"name": "judged", "partitions": [part]}]
     for version in (2, 5, 8):
-        yield f"commit v{version}", 8, version, {**commit, "topics": rows}
+        yield f"commit v{version}", Api.OffsetCommit, version, {**commit, "topics": rows}
     yield (
         "commit as nobody",
-        8,
+        Api.OffsetCommit,
         7,
         {**commit, "member_id": "nobody", "generation_id_or_member_epoch": 3, "topics": rows},
     )
     long = [{"name": "judged", "partitions": [{**part, "committed_metadata": "m" * 5000}]}]
-    yield "commit much metadata", 8, 7, {**commit, "topics": long}
-    yield "commit null metadata", 8, 7, {
+    yield "commit much metadata", Api.OffsetCommit, 7, {**commit, "topics": long}
+    yield "commit null metadata", Api.OffsetCommit, 7, {
         **commit, "group_id": "null",
         "topics": [{"name": "judged", "partitions": [{**part, "committed_metadata": None}]}],
     }  # fmt: skip
-    yield "commit unknown topic", 8, 7, {**commit, "topics": [{"name": "nobody", "partitions": [part]}]}
+    yield "commit unknown topic", Api.OffsetCommit, 7, {**commit, "topics": [{"name": "nobody", "partitions": [part]}]}
     asked = [{"name": "judged", "partition_indexes": [0, 1]}]
     for version in (1, 5, 7):
-        yield f"fetch offsets v{version}", 9, version, {"group_id": "simple", "topics": asked}
-        yield f"fetch offsets of nobody v{version}", 9, version, {"group_id": "nobody", "topics": asked}
-    yield "fetch null metadata", 9, 7, {"group_id": "null", "topics": asked}
-    yield "fetch all offsets", 9, 7, {"group_id": "simple", "topics": None}
+        yield f"fetch offsets v{version}", Api.OffsetFetch, version, {"group_id": "simple", "topics": asked}
+        yield f"fetch offsets of nobody v{version}", Api.OffsetFetch, version, {"group_id": "nobody", "topics": asked}
+    yield "fetch null metadata", Api.OffsetFetch, 7, {"group_id": "null", "topics": asked}
+    yield "fetch all offsets", Api.OffsetFetch, 7, {"group_id": "simple", "topics": None}
     groups = [{"group_id": name, "topics": asked, "member_epoch": -1} for name in ("simple", "nobody")]
-    yield "fetch offsets v8", 9, 8, {"groups": groups}
+    yield "fetch offsets v8", Api.OffsetFetch, 8, {"groups": groups}
     for version in (4, 5, 6):
-        yield f"describe groups v{version}", 15, version, {"groups": ["simple", "nobody"]}
+        yield f"describe groups v{version}", Api.DescribeGroups, version, {"groups": ["simple", "nobody"]}
     for version in (2, 3):
-        yield f"delete groups v{version}", 42, version, {"groups_names": ["nobody", "null", ""]}
+        yield f"delete groups v{version}", Api.DeleteGroups, version, {"groups_names": ["nobody", "null", ""]}
     gone = {"group_id": "nobody", "topics": [{"name": "judged", "partitions": [{"partition_index": 0}]}]}
-    yield "delete offsets of nobody", 47, 0, gone
-    yield "delete offsets", 47, 0, {**gone, "group_id": "simple"}
-    yield "fetch deleted offsets", 9, 7, {"group_id": "simple", "topics": asked}
+    yield "delete offsets of nobody", Api.OffsetDelete, 0, gone
+    yield "delete offsets", Api.OffsetDelete, 0, {**gone, "group_id": "simple"}
+    yield "fetch deleted offsets", Api.OffsetFetch, 7, {"group_id": "simple", "topics": asked}

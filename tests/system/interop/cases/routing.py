@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from tests.support.apis import Api
 from tests.system.interop.cases.base import Answers, Body, Case
 
 ACCEPTED: dict[str, str] = {}
@@ -23,13 +24,13 @@ def meant(**other: Any) -> Callable[[Answers], Body]:
 
 
 def cases() -> Iterator[Case]:
-    yield "routing: the IDs", 60, 1, {"endpoint_type": 1}
-    yield "routing: this node", 18, 5, meant()
-    yield "routing: any node", 18, 5, meant(cluster_id=None, node_id=-1)
-    yield "routing: another node", 18, 5, meant(node_id=99)
-    yield "routing: a negative node ID", 18, 5, meant(node_id=-2)
-    yield "routing: another cluster", 18, 5, meant(cluster_id="other")
-    yield "routing: an empty cluster ID", 18, 5, meant(cluster_id="")
-    yield "routing: only a cluster", 18, 5, meant(node_id=-1)
-    yield "routing: only a node", 18, 5, meant(cluster_id=None)
-    yield "routing: another node and a bad name", 18, 5, meant(node_id=99, client_software_name="a b")
+    yield "routing: the IDs", Api.DescribeCluster, 1, {"endpoint_type": 1}
+    yield "routing: this node", Api.ApiVersions, 5, meant()
+    yield "routing: any node", Api.ApiVersions, 5, meant(cluster_id=None, node_id=-1)
+    yield "routing: another node", Api.ApiVersions, 5, meant(node_id=99)
+    yield "routing: a negative node ID", Api.ApiVersions, 5, meant(node_id=-2)
+    yield "routing: another cluster", Api.ApiVersions, 5, meant(cluster_id="other")
+    yield "routing: an empty cluster ID", Api.ApiVersions, 5, meant(cluster_id="")
+    yield "routing: only a cluster", Api.ApiVersions, 5, meant(node_id=-1)
+    yield "routing: only a node", Api.ApiVersions, 5, meant(cluster_id=None)
+    yield "routing: another node and a bad name", Api.ApiVersions, 5, meant(node_id=99, client_software_name="a b")

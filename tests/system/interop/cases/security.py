@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tests.support.apis import Api
 from tests.system.interop.cases.base import Case
 
 ACCEPTED: dict[str, str] = {}
@@ -16,18 +17,33 @@ RULE = {
 
 def cases() -> Iterator[Case]:
     for version in (1, 3):
-        yield f"describe ACLs v{version}", 29, version, ANY
-        yield f"create ACLs v{version}", 30, version, {"creations": [RULE, RULE]}
-        yield f"delete ACLs v{version}", 31, version, {"filters": [ANY]}
-        yield f"create a token v{version}", 38, version, {"max_lifetime_ms": -1}
-        yield f"describe tokens v{version}", 41, version, {"owners": None}
-    yield "renew a token", 39, 2, {"hmac": b"x", "renew_period_ms": 5}
-    yield "expire a token", 40, 2, {"hmac": b"x", "expiry_time_period_ms": 5}
-    yield "all quotas", 48, 1, {"components": []}
-    yield "a user's quotas", 48, 0, {"components": [{"entity_type": "user", "match_type": 0, "match": "a"}]}
-    yield "all SCRAM users", 50, 0, {"users": None}
-    yield "SCRAM users by name", 50, 0, {"users": [{"name": "a"}, {"name": "a"}, {"name": "b"}]}
-    yield "a coordinator of transactions", 10, 3, {"key": "a", "key_type": 1}
-    yield "describe transactions", 65, 0, {"transactional_ids": ["a", ""]}
-    yield "list transactions", 66, 0, {}
-    yield "list transactions by state", 66, 2, {"state_filters": ["Ongoing", "ongoing"], "producer_id_filters": [5]}
+        yield f"describe ACLs v{version}", Api.DescribeAcls, version, ANY
+        yield f"create ACLs v{version}", Api.CreateAcls, version, {"creations": [RULE, RULE]}
+        yield f"delete ACLs v{version}", Api.DeleteAcls, version, {"filters": [ANY]}
+        yield f"create a token v{version}", Api.CreateDelegationToken, version, {"max_lifetime_ms": -1}
+        yield f"describe tokens v{version}", Api.DescribeDelegationToken, version, {"owners": None}
+    yield "renew a token", Api.RenewDelegationToken, 2, {"hmac": b"x", "renew_period_ms": 5}
+    yield "expire a token", Api.ExpireDelegationToken, 2, {"hmac": b"x", "expiry_time_period_ms": 5}
+    yield "all quotas", Api.DescribeClientQuotas, 1, {"components": []}
+    yield (
+        "a user's quotas",
+        Api.DescribeClientQuotas,
+        0,
+        {"components": [{"entity_type": "user", "match_type": 0, "match": "a"}]},
+    )
+    yield "all SCRAM users", Api.DescribeUserScramCredentials, 0, {"users": None}
+    yield (
+        "SCRAM users by name",
+        Api.DescribeUserScramCredentials,
+        0,
+        {"users": [{"name": "a"}, {"name": "a"}, {"name": "b"}]},
+    )
+    yield "a coordinator of transactions", Api.FindCoordinator, 3, {"key": "a", "key_type": 1}
+    yield "describe transactions", Api.DescribeTransactions, 0, {"transactional_ids": ["a", ""]}
+    yield "list transactions", Api.ListTransactions, 0, {}
+    yield (
+        "list transactions by state",
+        Api.ListTransactions,
+        2,
+        {"state_filters": ["Ongoing", "ongoing"], "producer_id_filters": [5]},
+    )

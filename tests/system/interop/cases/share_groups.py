@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from itertools import count
 from typing import Any
 
+from tests.support.apis import Api
 from tests.system.interop.cases.base import Case, batch, produce, topic
 
 ACCEPTED: dict[str, str] = {"share: join": "waiting"}
@@ -21,12 +22,12 @@ NOTHING = dict.fromkeys(("max_wait_ms", "min_bytes", "max_bytes", "max_records")
 
 
 def beat(name: str, **more: Any) -> Case:
-    return f"share: {name}", 76, 1, {**BRIEF, **more}
+    return f"share: {name}", Api.ShareGroupHeartbeat, 1, {**BRIEF, **more}
 
 
 def cases() -> Iterator[Case]:
-    yield "share: make", 19, 5, topic("shared")
-    yield "share: coordinator", 10, 3, {"key": "queue", "key_type": 0}
+    yield "share: make", Api.CreateTopics, 5, topic("shared")
+    yield "share: coordinator", Api.FindCoordinator, 3, {"key": "queue", "key_type": 0}
     for name, more in (
         ("no group", {"group_id": ""}),
         ("no member", {"member_id": ""}),
@@ -41,24 +42,34 @@ def cases() -> Iterator[Case]:
     yield beat("an epoch too high", member_epoch=9)
     yield beat("unknown member", member_id="x", member_epoch=1)
 
-    yield "share: no session", 78, 2, request(bytes(16), 3)
-    yield "share: acknowledge without a session", 79, 2, request(bytes(16), 1)
+    yield "share: no session", Api.ShareFetch, 2, request(bytes(16), 3)
+    yield "share: acknowledge without a session", Api.ShareAcknowledge, 2, request(bytes(16), 1)
     part = {"partition_index": 0, "start_offset": 0}
     alter = {"group_id": "queue", "topics": [{"topic_name": "shared", "partitions": [part]}]}
-    yield "share: begin elsewhere with members", 91, 0, alter
-    yield "share: forget with members", 92, 0, {"group_id": "queue", "topics": [{"topic_name": "shared"}]}
-    yield "share: delete with members", 42, 2, {"groups_names": ["queue"]}
+    yield "share: begin elsewhere with members", Api.AlterShareGroupOffsets, 0, alter
+    yield (
+        "share: forget with members",
+        Api.DeleteShareGroupOffsets,
+        0,
+        {"group_id": "queue", "topics": [{"topic_name": "shared"}]},
+    )
+    yield "share: delete with members", Api.DeleteGroups, 2, {"groups_names": ["queue"]}
     yield beat("leave", member_epoch=-1)
-    yield "share: begin elsewhere", 91, 0, alter
+    yield "share: begin elsewhere", Api.AlterShareGroupOffsets, 0, alter
     groups = [
         {"group_id": name, "topics": [{"topic_name": "shared", "partitions": [0]}]} for name in ("queue", "no queue")
     ]
-    yield "share: where it is", 90, 0, {"groups": groups}
-    yield "share: where all is", 90, 0, {"groups": [{"group_id": "no queue", "topics": None}]}
+    yield "share: where it is", Api.DescribeShareGroupOffsets, 0, {"groups": groups}
+    yield (
+        "share: where all is",
+        Api.DescribeShareGroupOffsets,
+        0,
+        {"groups": [{"group_id": "no queue", "topics": None}]},
+    )
     names = [{"topic_name": name} for name in ("shared", "unknown")]
-    yield "share: forget", 92, 0, {"group_id": "queue", "topics": names}
-    yield "share: forget again", 92, 0, {"group_id": "queue", "topics": names}
-    yield "share: delete", 42, 2, {"groups_names": ["queue"]}
+    yield "share: forget", Api.DeleteShareGroupOffsets, 0, {"group_id": "queue", "topics": names}
+    yield "share: forget again", Api.DeleteShareGroupOffsets, 0, {"group_id": "queue", "topics": names}
+    yield "share: delete", Api.DeleteGroups, 2, {"groups_names": ["queue"]}
 
 
 def request(topic_id: bytes, epoch: int, *answers: tuple[int, int, list[int]], member: str = "m", **more: Any) -> Any:
@@ -76,9 +87,9 @@ def request(topic_id: bytes, epoch: int, *answers: tuple[int, int, list[int]], m
 def session(topic_id: bytes) -> Iterator[Case]:
     """What two members ask on one connection. The topic has 20 records in one batch."""
     epoch = count(1)
-    yield "answers at the beginning", 78, 2, request(topic_id, 0, (0, 0, [1]))
-    yield "fetch", 78, 2, request(topic_id, 0, **PATIENT)
-    yield "begin with an acknowledgement", 79, 2, request(topic_id, 0, (0, 0, [1]))
+    yield "answers at the beginning", Api.ShareFetch, 2, request(topic_id, 0, (0, 0, [1]))
+    yield "fetch", Api.ShareFetch, 2, request(topic_id, 0, **PATIENT)
+    yield "begin with an acknowledgement", Api.ShareAcknowledge, 2, request(topic_id, 0, (0, 0, [1]))
     for name, answers in (
         ("accept, release and reject", [(0, 2, [1, 2, 3])]),
         ("again", [(0, 0, [1])]),
@@ -93,19 +104,24 @@ def session(topic_id: bytes) -> Iterator[Case]:
         ("more time, unsaid", [(3, 3, [4])]),
         ("a gap", [(3, 3, [0])]),
     ):
-        yield name, 79, 2, request(topic_id, next(epoch), *answers)
-    yield "an old epoch", 79, 2, request(topic_id, 1, (4, 4, [1]))
-    yield "more time", 79, 2, request(topic_id, next(epoch), (4, 4, [4]), is_renew_ack=True)
-    yield "more time and records", 78, 2, request(topic_id, 99, (4, 4, [4]), is_renew_ack=True)
-    yield "the released one again", 78, 2, request(topic_id, next(epoch), **PATIENT)
-    yield "another member", 78, 2, request(topic_id, 0, member="n")
-    yield "another member's record", 79, 2, request(topic_id, 1, (4, 4, [1]), member="n")
-    yield "the end", 78, 2, request(topic_id, -1, (4, 4, [1]))
-    yield "after the end", 79, 2, request(topic_id, next(epoch), (5, 5, [1]))
-    yield "what is left", 78, 2, request(topic_id, 2, member="n", **PATIENT)
-    yield "two records", 78, 2, request(topic_id, 0, member="o", share_acquire_mode=1, max_records=2)
-    yield "the end of the other", 79, 2, request(topic_id, -1, member="n")
-    yield "two records at last", 78, 2, request(topic_id, 1, member="o", share_acquire_mode=1, max_records=2, **PATIENT)
+        yield name, Api.ShareAcknowledge, 2, request(topic_id, next(epoch), *answers)
+    yield "an old epoch", Api.ShareAcknowledge, 2, request(topic_id, 1, (4, 4, [1]))
+    yield "more time", Api.ShareAcknowledge, 2, request(topic_id, next(epoch), (4, 4, [4]), is_renew_ack=True)
+    yield "more time and records", Api.ShareFetch, 2, request(topic_id, 99, (4, 4, [4]), is_renew_ack=True)
+    yield "the released one again", Api.ShareFetch, 2, request(topic_id, next(epoch), **PATIENT)
+    yield "another member", Api.ShareFetch, 2, request(topic_id, 0, member="n")
+    yield "another member's record", Api.ShareAcknowledge, 2, request(topic_id, 1, (4, 4, [1]), member="n")
+    yield "the end", Api.ShareFetch, 2, request(topic_id, -1, (4, 4, [1]))
+    yield "after the end", Api.ShareAcknowledge, 2, request(topic_id, next(epoch), (5, 5, [1]))
+    yield "what is left", Api.ShareFetch, 2, request(topic_id, 2, member="n", **PATIENT)
+    yield "two records", Api.ShareFetch, 2, request(topic_id, 0, member="o", share_acquire_mode=1, max_records=2)
+    yield "the end of the other", Api.ShareAcknowledge, 2, request(topic_id, -1, member="n")
+    yield (
+        "two records at last",
+        Api.ShareFetch,
+        2,
+        request(topic_id, 1, member="o", share_acquire_mode=1, max_records=2, **PATIENT),
+    )
 
 
 def twenty(name: str) -> Any:

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from tests.support.apis import Api
 from tests.system.interop.cases.base import Answers, Case, topic
 from tests.system.interop.cases.consumer_groups import committed
 
@@ -62,7 +63,7 @@ def joining(*parts: dict[str, Any], epoch: int = 0, **more: Any) -> dict[str, An
 
 
 def beat(name: str, **more: Any) -> Case:
-    return f"streams: {name}", 88, 0, {**BRIEF, **more}
+    return f"streams: {name}", Api.StreamsGroupHeartbeat, 0, {**BRIEF, **more}
 
 
 def owning(subtopology: str, partition: int) -> dict[str, Any]:
@@ -85,7 +86,12 @@ def tuned(group: str, **configs: int) -> Case:
         for name, value in configs.items()
     ]
     alter = {"resource_type": 32, "resource_name": group, "configs": rows}
-    return f"streams: configs of {group}", 44, 1, {"resources": [alter], "validate_only": False}
+    return (
+        f"streams: configs of {group}",
+        Api.IncrementalAlterConfigs,
+        1,
+        {"resources": [alter], "validate_only": False},
+    )
 
 
 def refused() -> Iterator[Case]:
@@ -121,12 +127,12 @@ def refused() -> Iterator[Case]:
 
 
 def cases() -> Iterator[Case]:
-    yield "streams: make", 19, 5, topic("streamed-in", num_partitions=2)
-    yield "streams: make another", 19, 5, topic("streamed-3", num_partitions=3)
+    yield "streams: make", Api.CreateTopics, 5, topic("streamed-in", num_partitions=2)
+    yield "streams: make another", Api.CreateTopics, 5, topic("streamed-3", num_partitions=3)
     for name in ("counts-repartition", "counts-changelog"):
-        yield f"streams: make {name}", 19, 5, topic(name, num_partitions=2)
+        yield f"streams: make {name}", Api.CreateTopics, 5, topic(name, num_partitions=2)
     for group in ("streamed", "lacking", "unequal", "making", "static", "reporting"):
-        yield f"streams: coordinator of {group}", 10, 3, {"key": group, "key_type": 0}
+        yield f"streams: coordinator of {group}", Api.FindCoordinator, 3, {"key": group, "key_type": 0}
         yield tuned(group, initial_rebalance_delay_ms=0, assignment_interval_ms=0)
     yield from refused()
     yield beat("missing source", **joining(part("0", "nowhere"), group_id="lacking"))
@@ -137,22 +143,22 @@ def cases() -> Iterator[Case]:
         **joining(part("0", "streamed-in", state_changelog_topics=[internal("made")]), group_id="making"),
     )
     yield beat("join", **joining(*COUNTS))
-    yield "streams: nothing new", 88, 0, at_epoch("join")
-    yield "streams: a strange task", 88, 0, at_epoch("join", **owning("0", 7))
-    yield "streams: a strange subtopology", 88, 0, at_epoch("join", **owning("7", 0))
-    yield "streams: an epoch too high", 88, 0, at_epoch("join", 1)
-    yield "streams: an epoch too low", 88, 0, at_epoch("join", -1)
+    yield "streams: nothing new", Api.StreamsGroupHeartbeat, 0, at_epoch("join")
+    yield "streams: a strange task", Api.StreamsGroupHeartbeat, 0, at_epoch("join", **owning("0", 7))
+    yield "streams: a strange subtopology", Api.StreamsGroupHeartbeat, 0, at_epoch("join", **owning("7", 0))
+    yield "streams: an epoch too high", Api.StreamsGroupHeartbeat, 0, at_epoch("join", 1)
+    yield "streams: an epoch too low", Api.StreamsGroupHeartbeat, 0, at_epoch("join", -1)
     yield beat("unknown member", member_id="x", member_epoch=2)
     yield beat("another topology", **joining(part("0", "streamed-in"), member_id="n"))
     yield beat("a stale topology", **joining(*COUNTS, epoch=0, member_id="n", process_id="q"))
     yield from spoken_of()
-    yield "streams: leave", 88, 0, {**BRIEF, "member_epoch": -1}
+    yield "streams: leave", Api.StreamsGroupHeartbeat, 0, {**BRIEF, "member_epoch": -1}
     yield beat("leave again", member_epoch=-1)
     yield beat("the last leaves", member_epoch=-1, member_id="n")
     describe = {"group_ids": ["streamed"], "include_authorized_operations": False}
-    yield "streams: describe the empty one", 89, 0, describe
-    yield "streams: delete the empty one", 42, 2, {"groups_names": ["streamed"]}
-    yield "streams: describe the deleted one", 89, 0, describe
+    yield "streams: describe the empty one", Api.StreamsGroupDescribe, 0, describe
+    yield "streams: delete the empty one", Api.DeleteGroups, 2, {"groups_names": ["streamed"]}
+    yield "streams: describe the deleted one", Api.StreamsGroupDescribe, 0, describe
     yield beat("static", **joining(*COUNTS, group_id="static", instance_id="i"))
     yield from version_1()
 
@@ -160,37 +166,67 @@ def cases() -> Iterator[Case]:
 def version_1() -> Iterator[Case]:
     """Requests of Kafka Streams 4.4: task offsets, and the topology's description (KIP-1331)."""
     group = {"group_id": "reporting"}
-    yield "streams: v1: join", 88, 1, joining(*COUNTS, **group, task_offsets=[], task_end_offsets=[])
-    yield "streams: v1: nothing new", 88, 1, at_epoch("v1: join", **group)
+    yield (
+        "streams: v1: join",
+        Api.StreamsGroupHeartbeat,
+        1,
+        joining(*COUNTS, **group, task_offsets=[], task_end_offsets=[]),
+    )
+    yield "streams: v1: nothing new", Api.StreamsGroupHeartbeat, 1, at_epoch("v1: join", **group)
     # Kafka describes the sizes of internal topics only after its next write.
-    yield "streams: v1: commit", 8, 9, committed(2, "m", "reporting", "streamed-in")
+    yield "streams: v1: commit", Api.OffsetCommit, 9, committed(2, "m", "reporting", "streamed-in")
     describe = {"group_ids": ["reporting", "nobody"], "include_authorized_operations": False}
     for wanted in (False, True):
-        yield f"streams: v1: describe, {wanted}", 89, 1, {**describe, "include_topology_description": wanted}
+        yield (
+            f"streams: v1: describe, {wanted}",
+            Api.StreamsGroupDescribe,
+            1,
+            {**describe, "include_topology_description": wanted},
+        )
     offsets = [{"subtopology_id": "1", "partition": 0, "offset": 7}]
     for version in (0, 1):
         reported = at_epoch("v1: join", **group, task_offsets=offsets, task_end_offsets=offsets)
-        yield f"streams: v{version}: task offsets", 88, version, reported
-    yield "streams: v1: describe the task offsets", 89, 1, describe
+        yield f"streams: v{version}: task offsets", Api.StreamsGroupHeartbeat, version, reported
+    yield "streams: v1: describe the task offsets", Api.StreamsGroupDescribe, 1, describe
     warming = {**owning("0", 0), "warmup_tasks": [{"subtopology_id": "1", "partitions": [0]}]}
-    yield "streams: v1: a warm-up task", 88, 1, at_epoch("v1: join", **group, **warming)
-    yield "streams: v1: an epoch too high", 88, 1, at_epoch("v1: join", 1, **group)
-    yield "streams: v1: leave", 88, 1, {**BRIEF, **group, "member_epoch": -1}
-    yield "streams: v3: delete", 42, 3, {"groups_names": ["reporting"]}
+    yield "streams: v1: a warm-up task", Api.StreamsGroupHeartbeat, 1, at_epoch("v1: join", **group, **warming)
+    yield "streams: v1: an epoch too high", Api.StreamsGroupHeartbeat, 1, at_epoch("v1: join", 1, **group)
+    yield "streams: v1: leave", Api.StreamsGroupHeartbeat, 1, {**BRIEF, **group, "member_epoch": -1}
+    yield "streams: v3: delete", Api.DeleteGroups, 3, {"groups_names": ["reporting"]}
 
 
 def spoken_of() -> Iterator[Case]:
     """What other calls say of a group with members."""
     for epoch in (1, -1):
-        yield f"streams: commit with epoch {epoch}", 8, 9, committed(epoch, "m", "streamed", "streamed-in")
-    yield "streams: commit as nobody", 8, 9, committed(2, "x", "streamed", "streamed-in")
-    yield "streams: old commit", 8, 8, committed(2, "m", "streamed", "streamed-in")
+        yield (
+            f"streams: commit with epoch {epoch}",
+            Api.OffsetCommit,
+            9,
+            committed(epoch, "m", "streamed", "streamed-in"),
+        )
+    yield "streams: commit as nobody", Api.OffsetCommit, 9, committed(2, "x", "streamed", "streamed-in")
+    yield "streams: old commit", Api.OffsetCommit, 8, committed(2, "m", "streamed", "streamed-in")
     for name in ("streamed", "lacking", "g", "nobody", ""):
-        yield f"streams: describe {name}", 89, 0, {"group_ids": [name], "include_authorized_operations": False}
-    yield "streams: describe as classic", 15, 6, {"groups": ["streamed"], "include_authorized_operations": False}
-    yield "streams: describe as consumers", 69, 1, {"group_ids": ["streamed"], "include_authorized_operations": False}
-    yield "streams: list", 16, 5, {"states_filter": [], "types_filter": ["streams"]}
-    yield "streams: delete", 42, 2, {"groups_names": ["streamed"]}
+        yield (
+            f"streams: describe {name}",
+            Api.StreamsGroupDescribe,
+            0,
+            {"group_ids": [name], "include_authorized_operations": False},
+        )
+    yield (
+        "streams: describe as classic",
+        Api.DescribeGroups,
+        6,
+        {"groups": ["streamed"], "include_authorized_operations": False},
+    )
+    yield (
+        "streams: describe as consumers",
+        Api.ConsumerGroupDescribe,
+        1,
+        {"group_ids": ["streamed"], "include_authorized_operations": False},
+    )
+    yield "streams: list", Api.ListGroups, 5, {"states_filter": [], "types_filter": ["streams"]}
+    yield "streams: delete", Api.DeleteGroups, 2, {"groups_names": ["streamed"]}
     protocols = [{"name": "range", "metadata": b"\0" * 8}]
     join = {
         "group_id": "streamed",
@@ -199,8 +235,13 @@ def spoken_of() -> Iterator[Case]:
         "member_id": "",
         "protocol_type": "consumer",
     }
-    yield "streams: a classic member", 11, 3, {**join, "protocol_type": "consumer", "protocols": protocols}
-    yield "streams: a heartbeat of one", 12, 3, {"group_id": "streamed", "generation_id": 1, "member_id": "c"}
+    yield "streams: a classic member", Api.JoinGroup, 3, {**join, "protocol_type": "consumer", "protocols": protocols}
+    yield (
+        "streams: a heartbeat of one",
+        Api.Heartbeat,
+        3,
+        {"group_id": "streamed", "generation_id": 1, "member_id": "c"},
+    )
     new = {
         "instance_id": None,
         "rack_id": None,
@@ -208,7 +249,12 @@ def spoken_of() -> Iterator[Case]:
         "subscribed_topic_names": ["streamed-in"],
     }
     more = {"subscribed_topic_regex": None, "server_assignor": None, "topic_partitions": []}
-    yield "streams: a consumer", 68, 1, {"group_id": "streamed", "member_id": "c", "member_epoch": 0, **new, **more}
+    yield (
+        "streams: a consumer",
+        Api.ConsumerGroupHeartbeat,
+        1,
+        {"group_id": "streamed", "member_id": "c", "member_epoch": 0, **new, **more},
+    )
     keys = [
         "streams.session.timeout.ms",
         "streams.heartbeat.interval.ms",
@@ -218,7 +264,7 @@ def spoken_of() -> Iterator[Case]:
     row = {"resource_type": 32, "resource_name": "streamed", "configuration_keys": keys}
     yield (
         "streams: describe configs",
-        32,
+        Api.DescribeConfigs,
         4,
         {"resources": [row], "include_synonyms": True, "include_documentation": False},
     )

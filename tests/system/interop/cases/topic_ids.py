@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from tests.support.apis import Api
 from tests.system.interop.cases.base import Answers, Body, Case, batch, offsets, topic
 
 ACCEPTED: dict[str, str] = {
@@ -44,46 +45,66 @@ def committed(topic_id: bytes) -> Body:
 
 
 def cases() -> Iterator[Case]:
-    yield "ids: a topic", 19, 7, topic("ids")
+    yield "ids: a topic", Api.CreateTopics, 7, topic("ids")
     for version in (10, 11, 12, 13):
-        yield f"metadata of a topic v{version}", 3, version, {"topics": [{"name": "ids"}]}
+        yield f"metadata of a topic v{version}", Api.Metadata, version, {"topics": [{"name": "ids"}]}
     more = {"include_topic_authorized_operations": True, "include_cluster_authorized_operations": True}
     for version in (8, 10, 12):
-        yield f"operations v{version}", 3, version, {"topics": [{"name": "ids"}], **more}
-    yield "ids: the topic's id", 3, 12, {"topics": [{"name": "ids"}]}
+        yield f"operations v{version}", Api.Metadata, version, {"topics": [{"name": "ids"}], **more}
+    yield "ids: the topic's id", Api.Metadata, 12, {"topics": [{"name": "ids"}]}
     for version in (10, 12, 13):
-        yield f"metadata by id v{version}", 3, version, with_id(lambda i: {"topics": [{"name": None, "topic_id": i}]})
+        yield (
+            f"metadata by id v{version}",
+            Api.Metadata,
+            version,
+            with_id(lambda i: {"topics": [{"name": None, "topic_id": i}]}),
+        )
         yield (
             f"metadata by id and name v{version}",
-            3,
+            Api.Metadata,
             version,
             with_id(lambda i: {"topics": [{"name": "nobody", "topic_id": i}], "allow_auto_topic_creation": False}),
         )
-    yield "metadata by no id", 3, 12, {"topics": [{"name": None}]}
-    yield "produce by id", 0, 13, with_id(lambda i: {"acks": -1, "timeout_ms": 5000, "topic_data": [produced(i)]})
+    yield "metadata by no id", Api.Metadata, 12, {"topics": [{"name": None}]}
+    yield (
+        "produce by id",
+        Api.Produce,
+        13,
+        with_id(lambda i: {"acks": -1, "timeout_ms": 5000, "topic_data": [produced(i)]}),
+    )
     rows = [produced(NO_TOPIC), produced(bytes(16))]
-    yield "produce by unknown id", 0, 13, {"acks": -1, "timeout_ms": 5000, "topic_data": rows}
+    yield "produce by unknown id", Api.Produce, 13, {"acks": -1, "timeout_ms": 5000, "topic_data": rows}
     yield (
         "produce by id, no such partition",
-        0,
+        Api.Produce,
         13,
         with_id(lambda i: {"acks": -1, "timeout_ms": 5000, "topic_data": [produced(i, 9)]}),
     )
-    yield "commit by id", 8, 10, with_id(commit)
-    yield "committed by id", 9, 10, with_id(committed)
+    yield "commit by id", Api.OffsetCommit, 10, with_id(commit)
+    yield "committed by id", Api.OffsetFetch, 10, with_id(committed)
     yield from special_times()
     for version in (0, 1, 2):
-        yield f"cluster v{version}", 60, version, {"include_cluster_authorized_operations": True, "endpoint_type": 1}
+        yield (
+            f"cluster v{version}",
+            Api.DescribeCluster,
+            version,
+            {"include_cluster_authorized_operations": True, "endpoint_type": 1},
+        )
     for kind in (2, 7):
-        yield f"cluster of kind {kind}", 60, 1, {"endpoint_type": kind}
-    yield "group operations", 15, 5, {"groups": ["simple", "nobody"], "include_authorized_operations": True}
+        yield f"cluster of kind {kind}", Api.DescribeCluster, 1, {"endpoint_type": kind}
+    yield (
+        "group operations",
+        Api.DescribeGroups,
+        5,
+        {"groups": ["simple", "nobody"], "include_authorized_operations": True},
+    )
 
 
 def special_times() -> Iterator[Case]:
     first = {-3: 7, -4: 8, -5: 9, -6: 11, -7: 99}
     for at, since in first.items():
         for version in (6, 7, 8, 9, 10, 11):
-            yield f"offset {at} v{version} (from {since})", 2, version, offsets(at, "ids")
+            yield f"offset {at} v{version} (from {since})", Api.ListOffsets, version, offsets(at, "ids")
     twice = offsets(-1, "ids")
     twice["topics"][0]["partitions"] *= 2
-    yield "offset twice", 2, 7, twice
+    yield "offset twice", Api.ListOffsets, 7, twice

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.record import build_batch
+from tests.support.apis import Api
 from tests.support.shared_clusters import produce_body
 from tests.system.interop.cases.base import Answers, Body, Case, fetch, offsets, topic
 
@@ -80,36 +81,46 @@ def read(when: str) -> Iterator[Case]:
         for at in (-1, -2, 0, 1 << 60):
             yield (
                 f"readers: {when}, level {isolation}, time {at}",
-                2,
+                Api.ListOffsets,
                 7,
                 {**offsets(at, TOPIC), "isolation_level": isolation},
             )
         for offset in range(0, 7, 2):
             for version in (4, 11):
                 asked = {**fetch(offset, TOPIC), "isolation_level": isolation}
-                yield f"readers: {when}, level {isolation}, offset {offset} v{version}", 1, version, asked
-    yield f"readers: {when}, producers", 61, 0, {"topics": [{"name": TOPIC, "partition_indexes": [0]}]}
+                yield f"readers: {when}, level {isolation}, offset {offset} v{version}", Api.Fetch, version, asked
+    yield (
+        f"readers: {when}, producers",
+        Api.DescribeProducers,
+        0,
+        {"topics": [{"name": TOPIC, "partition_indexes": [0]}]},
+    )
 
 
 def cases() -> Iterator[Case]:
     for name in (COMMITTED, ABORTED, OPEN):
-        yield f"readers: the coordinator of {name}", 10, 3, {"key": f"{TOPIC}-{name}", "key_type": 1}
-    yield "readers: a topic", 19, 5, topic(TOPIC)
+        yield f"readers: the coordinator of {name}", Api.FindCoordinator, 3, {"key": f"{TOPIC}-{name}", "key_type": 1}
+    yield "readers: a topic", Api.CreateTopics, 5, topic(TOPIC)
     for name in (COMMITTED, ABORTED, OPEN):
-        yield f"readers: {name} begins", 22, 5, begun(name)
-        yield f"readers: {name} writes", 0, 12, written(name, 0)
+        yield f"readers: {name} begins", Api.InitProducerId, 5, begun(name)
+        yield f"readers: {name} writes", Api.Produce, 12, written(name, 0)
     yield from read("all are open")
     for name, committed in ((ABORTED, False), (COMMITTED, True)):
-        yield f"readers: {name} ends", 26, 5, ended(name, committed)
-        yield f"readers: {name} has ended", 26, 5, ended(name, committed)  # not answered before its markers are there
+        yield f"readers: {name} ends", Api.EndTxn, 5, ended(name, committed)
+        yield (
+            f"readers: {name} has ended",
+            Api.EndTxn,
+            5,
+            ended(name, committed),
+        )  # not answered before its markers are there
     yield from read("one is open")
-    yield "markers for an unknown topic", 27, 1, marked(topic_name="never-made")
-    yield "markers for an unknown partition", 27, 1, marked(partition=7)
-    yield "markers of an old epoch", 27, 1, marked(ABORTED)
-    yield f"readers: {OPEN} ends", 26, 5, ended(OPEN, False)
-    yield f"readers: {OPEN} has ended", 26, 5, ended(OPEN, False)
+    yield "markers for an unknown topic", Api.WriteTxnMarkers, 1, marked(topic_name="never-made")
+    yield "markers for an unknown partition", Api.WriteTxnMarkers, 1, marked(partition=7)
+    yield "markers of an old epoch", Api.WriteTxnMarkers, 1, marked(ABORTED)
+    yield f"readers: {OPEN} ends", Api.EndTxn, 5, ended(OPEN, False)
+    yield f"readers: {OPEN} has ended", Api.EndTxn, 5, ended(OPEN, False)
     yield from read("none is open")
-    yield f"readers: the coordinator of {LIVE}", 10, 3, {"key": f"{TOPIC}-{LIVE}", "key_type": 1}
-    yield f"readers: {LIVE} begins", 22, 5, begun(LIVE)
-    yield f"readers: {LIVE} writes", 0, 12, written(LIVE, 0)
-    yield "markers for a live transaction", 27, 1, marked(LIVE)
+    yield f"readers: the coordinator of {LIVE}", Api.FindCoordinator, 3, {"key": f"{TOPIC}-{LIVE}", "key_type": 1}
+    yield f"readers: {LIVE} begins", Api.InitProducerId, 5, begun(LIVE)
+    yield f"readers: {LIVE} writes", Api.Produce, 12, written(LIVE, 0)
+    yield "markers for a live transaction", Api.WriteTxnMarkers, 1, marked(LIVE)

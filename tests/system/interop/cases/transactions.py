@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from nebula.records.batch import TRANSACTIONAL
+from tests.support.apis import Api
 from tests.system.interop.cases.base import Answers, Body, Case, batch, offsets, produce, topic
 
 ACCEPTED: dict[str, str] = {}
@@ -62,11 +63,11 @@ def read() -> Iterator[tuple[int, int, Body]]:
     yield 2, 5, {**offsets(-1, TOPIC), "isolation_level": 1}
     for stable in (True, False):
         topics = [{"name": TOPIC, "partition_indexes": [0]}]
-        yield 9, 7, {"group_id": GROUP, "topics": topics, "require_stable": stable}
+        yield Api.OffsetFetch, 7, {"group_id": GROUP, "topics": topics, "require_stable": stable}
 
 
 def cases() -> Iterator[Case]:
-    yield "a topic for transactions", 19, 5, topic(TOPIC)
+    yield "a topic for transactions", Api.CreateTopics, 5, topic(TOPIC)
     yield from _refusals()
     yield from _older()
     yield from _newer()
@@ -75,49 +76,69 @@ def cases() -> Iterator[Case]:
 
 def _refusals() -> Iterator[Case]:
     for version in (3, 5):
-        yield f"an empty transactional id v{version}", 22, version, begun("")
-        yield f"a long timeout v{version}", 22, version, begun("refused", transaction_timeout_ms=900_001)
-        yield f"no timeout v{version}", 22, version, begun("refused", transaction_timeout_ms=0)
+        yield f"an empty transactional id v{version}", Api.InitProducerId, version, begun("")
+        yield (
+            f"a long timeout v{version}",
+            Api.InitProducerId,
+            version,
+            begun("refused", transaction_timeout_ms=900_001),
+        )
+        yield f"no timeout v{version}", Api.InitProducerId, version, begun("refused", transaction_timeout_ms=0)
     who = {"transactional_id": "nobody", "producer_id": 5, "producer_epoch": 0}
     for version in (1, 3, 5):
-        yield f"end of an unknown id v{version}", 26, version, {**who, "committed": True}
-    yield "partitions of an unknown id", 24, 3, {f"v3_and_below_{k}": v for k, v in {**who, "topics": PLACES}.items()}
-    yield "offsets of an unknown id", 25, 3, {**who, "group_id": GROUP}
-    yield "describe an unknown id", 65, 0, {"transactional_ids": ["nobody"]}
+        yield f"end of an unknown id v{version}", Api.EndTxn, version, {**who, "committed": True}
+    yield (
+        "partitions of an unknown id",
+        Api.AddPartitionsToTxn,
+        3,
+        {f"v3_and_below_{k}": v for k, v in {**who, "topics": PLACES}.items()},
+    )
+    yield "offsets of an unknown id", Api.AddOffsetsToTxn, 3, {**who, "group_id": GROUP}
+    yield "describe an unknown id", Api.DescribeTransactions, 0, {"transactional_ids": ["nobody"]}
 
 
 def _older() -> Iterator[Case]:
     """As librdkafka speaks."""
     me = "older"
-    yield f"{me} begins", 22, 4, begun(me)
-    yield "commit nothing", 26, 3, by(me, committed=True)
-    yield "abort nothing", 26, 3, by(me, committed=False)
+    yield f"{me} begins", Api.InitProducerId, 4, begun(me)
+    yield "commit nothing", Api.EndTxn, 3, by(me, committed=True)
+    yield "abort nothing", Api.EndTxn, 3, by(me, committed=False)
     for version in (9, 11):
-        yield f"a partition that was not added v{version}", 0, version, written(me, 0)
+        yield f"a partition that was not added v{version}", Api.Produce, version, written(me, 0)
     strange = [*PLACES, {"name": "never-made", "partitions": [0]}]
-    yield "add an unknown topic", 24, 3, by(me, prefix="v3_and_below_", topics=strange)
+    yield "add an unknown topic", Api.AddPartitionsToTxn, 3, by(me, prefix="v3_and_below_", topics=strange)
     for version in (0, 3):
-        yield f"add v{version}", 24, version, by(me, prefix="v3_and_below_", topics=PLACES)
-        yield f"add with an old epoch v{version}", 24, version, by(me, -1, "v3_and_below_", topics=PLACES)
-    yield "publish in it", 0, 11, written(me, 0)
-    yield "publish in it again", 0, 11, written(me, 0)
-    yield "publish outside of it", 0, 11, written(me, 1, attributes=0)
-    yield "add offsets", 25, 3, by(me, group_id=GROUP)
-    yield "commit offsets in it", 28, 3, committed(me)
+        yield f"add v{version}", Api.AddPartitionsToTxn, version, by(me, prefix="v3_and_below_", topics=PLACES)
+        yield (
+            f"add with an old epoch v{version}",
+            Api.AddPartitionsToTxn,
+            version,
+            by(me, -1, "v3_and_below_", topics=PLACES),
+        )
+    yield "publish in it", Api.Produce, 11, written(me, 0)
+    yield "publish in it again", Api.Produce, 11, written(me, 0)
+    yield "publish outside of it", Api.Produce, 11, written(me, 1, attributes=0)
+    yield "add offsets", Api.AddOffsetsToTxn, 3, by(me, group_id=GROUP)
+    yield "commit offsets in it", Api.TxnOffsetCommit, 3, committed(me)
     for number, (api, version, body) in enumerate(read()):
         yield f"while it is open {number}", api, version, body
-    yield "commit", 26, 3, by(me, committed=True)
-    yield "commit again", 26, 3, by(me, committed=True)
-    yield "abort what is committed", 26, 3, by(me, committed=False)
+    yield "commit", Api.EndTxn, 3, by(me, committed=True)
+    yield "commit again", Api.EndTxn, 3, by(me, committed=True)
+    yield "abort what is committed", Api.EndTxn, 3, by(me, committed=False)
     for number, (api, version, body) in enumerate(read()):
         yield f"when it is committed {number}", api, version, body
-    yield "open another", 24, 3, by(me, prefix="v3_and_below_", topics=PLACES)
-    yield "take the id over", 22, 4, begun(me)
+    yield "open another", Api.AddPartitionsToTxn, 3, by(me, prefix="v3_and_below_", topics=PLACES)
+    yield "take the id over", Api.InitProducerId, 4, begun(me)
     for version in (1, 3):
-        yield f"end after that v{version}", 26, version, by(me, committed=True)
-    yield "publish after that", 0, 11, written(me, 1)
+        yield f"end after that v{version}", Api.EndTxn, version, by(me, committed=True)
+    yield "publish after that", Api.Produce, 11, written(me, 1)
     for version in (3, 4):
-        yield f"go on after that v{version}", 22, version, lambda answers: begun(**_named(by(me)(answers)))
+        yield (
+            f"go on after that v{version}",
+            Api.InitProducerId,
+            version,
+            lambda answers: begun(**_named(by(me)(answers))),
+        )
 
 
 def _named(who: Body) -> Body:
@@ -127,21 +148,21 @@ def _named(who: Body) -> Body:
 def _newer() -> Iterator[Case]:
     """As Java speaks where `transaction.version` is 2."""
     me = "newer"
-    yield f"{me} begins", 22, 5, begun(me)
-    yield "v5: commit nothing", 26, 5, by(me, committed=True)
-    yield "v5: abort nothing", 26, 5, by(me, committed=False)
-    yield "v5: publish", 0, 12, written(me, 0, 1)
-    yield "v5: commit offsets", 28, 5, committed(me, later=1)
-    yield "v5: commit", 26, 5, by(me, 1, committed=True)
-    yield "v5: commit again", 26, 5, by(me, 1, committed=True)
-    yield "v5: abort what is committed", 26, 5, by(me, 1, committed=False)
-    yield "v5: two epochs ago", 26, 5, by(me, 0, committed=True)
-    yield "v5: publish with the old epoch", 0, 12, written(me, 1, 1)
-    yield "v5: publish not from 0", 0, 12, written(me, 1, 2)
-    yield "v5: publish from 0", 0, 12, written(me, 0, 2)
-    yield "v5: abort", 26, 5, by(me, 2, committed=False)
-    yield "v5: go on after an error", 22, 5, lambda answers: begun(**_named(by(me, 3)(answers)))
-    yield "v5: go on again", 22, 5, lambda answers: begun(**_named(by(me, 3)(answers)))
+    yield f"{me} begins", Api.InitProducerId, 5, begun(me)
+    yield "v5: commit nothing", Api.EndTxn, 5, by(me, committed=True)
+    yield "v5: abort nothing", Api.EndTxn, 5, by(me, committed=False)
+    yield "v5: publish", Api.Produce, 12, written(me, 0, 1)
+    yield "v5: commit offsets", Api.TxnOffsetCommit, 5, committed(me, later=1)
+    yield "v5: commit", Api.EndTxn, 5, by(me, 1, committed=True)
+    yield "v5: commit again", Api.EndTxn, 5, by(me, 1, committed=True)
+    yield "v5: abort what is committed", Api.EndTxn, 5, by(me, 1, committed=False)
+    yield "v5: two epochs ago", Api.EndTxn, 5, by(me, 0, committed=True)
+    yield "v5: publish with the old epoch", Api.Produce, 12, written(me, 1, 1)
+    yield "v5: publish not from 0", Api.Produce, 12, written(me, 1, 2)
+    yield "v5: publish from 0", Api.Produce, 12, written(me, 0, 2)
+    yield "v5: abort", Api.EndTxn, 5, by(me, 2, committed=False)
+    yield "v5: go on after an error", Api.InitProducerId, 5, lambda answers: begun(**_named(by(me, 3)(answers)))
+    yield "v5: go on again", Api.InitProducerId, 5, lambda answers: begun(**_named(by(me, 3)(answers)))
 
 
 def _by_topic_id() -> Iterator[Case]:
@@ -169,15 +190,20 @@ def _by_topic_id() -> Iterator[Case]:
         "subscribed_topic_names": ["never-made"], "subscribed_topic_regex": None, "server_assignor": None,
         "topic_partitions": [],
     }  # fmt: skip
-    yield "v6: the topic's id", 3, 12, {"topics": [{"name": TOPIC}], "allow_auto_topic_creation": False}
-    yield "v6: a member joins", 68, 1, joining
-    yield f"{me} begins", 22, 5, begun(me)
-    yield "v6: only an unknown id", 28, 6, commit(known=False)
+    yield "v6: the topic's id", Api.Metadata, 12, {"topics": [{"name": TOPIC}], "allow_auto_topic_creation": False}
+    yield "v6: a member joins", Api.ConsumerGroupHeartbeat, 1, joining
+    yield f"{me} begins", Api.InitProducerId, 5, begun(me)
+    yield "v6: only an unknown id", Api.TxnOffsetCommit, 6, commit(known=False)
     for version in (5, 6):
-        yield f"v{version}: offsets without a member", 28, version, commit()
-        yield f"v{version}: offsets of a member", 28, version, commit("m")
-        yield f"v{version}: offsets with a later member epoch", 28, version, commit("m", 1)
-        yield f"v{version}: offsets with an earlier member epoch", 28, version, commit("m", -1)
-        yield f"v{version}: offsets of an unknown member", 28, version, commit("x")
-        yield f"v{version}: offsets of an unknown group", 28, version, commit("m", group_id="never joined")
-    yield "v6: commit", 26, 5, by(me, committed=True)
+        yield f"v{version}: offsets without a member", Api.TxnOffsetCommit, version, commit()
+        yield f"v{version}: offsets of a member", Api.TxnOffsetCommit, version, commit("m")
+        yield f"v{version}: offsets with a later member epoch", Api.TxnOffsetCommit, version, commit("m", 1)
+        yield f"v{version}: offsets with an earlier member epoch", Api.TxnOffsetCommit, version, commit("m", -1)
+        yield f"v{version}: offsets of an unknown member", Api.TxnOffsetCommit, version, commit("x")
+        yield (
+            f"v{version}: offsets of an unknown group",
+            Api.TxnOffsetCommit,
+            version,
+            commit("m", group_id="never joined"),
+        )
+    yield "v6: commit", Api.EndTxn, 5, by(me, committed=True)
