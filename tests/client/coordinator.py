@@ -14,7 +14,15 @@ from tests.client.world import FakeLink, World
 from tests.cluster.outcomes import asked, refusal
 from tests.support.apis import Api
 
-KEYS = (8, 9, 10, 11, 12, 13, 14)
+KEYS = (
+    Api.OffsetCommit,
+    Api.OffsetFetch,
+    Api.FindCoordinator,
+    Api.JoinGroup,
+    Api.Heartbeat,
+    Api.LeaveGroup,
+    Api.SyncGroup,
+)
 
 
 class Coordinator:

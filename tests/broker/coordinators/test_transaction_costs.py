@@ -34,9 +34,10 @@ from nebula.testing.history.transactions import RecordedTransactions
 from nebula.wire import errors
 from tests.broker.kafka.test_transactions import NAME, TransactionTestCase
 from tests.native.test_functions import compiled_extension
+from tests.support.apis import Api
 from tests.support.simulator.cluster import reactor
 from tests.support.simulator.cluster.scene import Scene
-from tests.support.simulator.cluster.transactors import ADD, END, PRODUCE, TOPIC, Transactor
+from tests.support.simulator.cluster.transactors import TOPIC, Transactor
 
 TIER = "quick"
 
@@ -52,12 +53,14 @@ class Producer(Transactor):
         if not self._newer:
             topics = [{"name": TOPIC, "partitions": [*range(WIDE)]}]
             body = {f"v3_and_below_{key}": value for key, value in {**self._who, "topics": topics}.items()}
-            await self.coordinated(1, self.name, ADD, body, 3)
+            await self.coordinated(1, self.name, Api.AddPartitionsToTxn, body, 3)
         if together:
             await self._publish_together()
         for partition in () if together else range(WIDE):
             await self._publish(partition, b"k")
-        answer = await self.coordinated(1, self.name, END, {**self._who, "committed": True}, 5 if self._newer else 3)
+        answer = await self.coordinated(
+            1, self.name, Api.EndTxn, {**self._who, "committed": True}, 5 if self._newer else 3
+        )
         self._check("end", answer["error_code"])
         if self._newer:
             self._know(answer)
@@ -82,7 +85,7 @@ class Producer(Transactor):
             body = {"transactional_id": self.name, "acks": -1, "timeout_ms": 1000, "topic_data": topics}
 
             async def attempt(connection: Any, body: Any = body) -> Any:
-                return (await connection.call(PRODUCE, body, 2.0, 12 if self._newer else 11)).body
+                return (await connection.call(Api.Produce, body, 2.0, 12 if self._newer else 11)).body
 
             answer = await self.client._ask(lambda _deadline, first=parts[0]["index"]: self._led(first, attempt), None)
             self._check("publish", max(row["error_code"] for row in answer["responses"][0]["partition_responses"]))
