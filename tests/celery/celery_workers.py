@@ -41,12 +41,13 @@ class Deployment(ExitStack):
         self, name: str, *flags: str, queues: str = "celery", mingle: bool = False, source: str | Path = ROOT
     ) -> subprocess.Popen[bytes]:
         """Start the worker NAME@test from the tree `source` in its own process group, and wait until it is ready."""
+        [app] = Path(source).glob("*tests/*/celery_app.py")  # releases up to 0.5.0 have it in another package
         command = [
             sys.executable,
             "-m",
             "celery",
             "-A",
-            celery_app.__name__,
+            ".".join(app.relative_to(source).with_suffix("").parts),
             "worker",
             "-l",
             "info",
