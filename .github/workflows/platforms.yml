@@ -1,4 +1,4 @@
-# Linux runs the quick suite. macOS and Windows run tests/platforms/tour.py with a plain installation.
+# Linux runs the quick tier. macOS and Windows run tests/platforms/tour.py with a plain installation.
 name: Platforms
 
 on:

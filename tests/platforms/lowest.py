@@ -1,4 +1,4 @@
-"""Runs the quick suite, or the tests that are named, with the lowest allowed version of each direct
+"""Runs the quick tier, or the tests that are named, with the lowest allowed version of each direct
 dependency: `make lowest`."""
 
 from __future__ import annotations

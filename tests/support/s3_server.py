@@ -1,4 +1,4 @@
-"""The S3 server of the long suite, on loopback: MinIO, or moto where `tests.support.tools` cannot install that."""
+"""The S3 server of the tests, on loopback: MinIO, or moto where `tests.support.tools` cannot install that."""
 
 from __future__ import annotations
 

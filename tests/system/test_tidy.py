@@ -10,6 +10,7 @@ from functools import cache
 from pathlib import Path
 from runpy import run_path
 from statistics import median
+from string import Formatter
 
 from twisted.python.modules import getModule
 from twisted.trial.unittest import SynchronousTestCase
@@ -19,7 +20,7 @@ from tests.support.imports import LARGEST, MODULES, circles, line_count
 from tests.support.references import TABLES as LISTS
 from tests.support.references import unresolved
 
-TIER = "full"
+TIER = "full"  # CI runs it with the static checks
 
 TABLES = ROOT / "nebula" / "wire" / "schemas"
 """Generated from Kafka's definitions: they cite nothing of ours."""
@@ -62,6 +63,14 @@ def definitions(path: Path, *kinds: type[Definition]) -> Iterator[tuple[str, int
         if isinstance(node, kinds):
             lines = (node.end_lineno or node.lineno) - node.lineno + 1
             yield f"{path.relative_to(ROOT)}:{node.lineno} {node.name}", lines
+
+
+def calls(folder: str, *methods: str) -> Iterator[tuple[Path, ast.Call]]:
+    """Each call of these methods that has a positional argument, with its file."""
+    for path in sources(folder):
+        for node in ast.walk(parsed(path)):
+            if isinstance(node, ast.Call) and getattr(node.func, "attr", "") in methods and node.args:
+                yield path.relative_to(ROOT), node
 
 
 def types(path: Path) -> Iterator[str]:
@@ -171,6 +180,22 @@ class TidyTests(SynchronousTestCase):
             if isinstance(each.ctx, ast.Store) and ast.unparse(each.value) != "self"
         ]
         self.assertEqual(filled, [])
+
+    def test_log_events_have_their_fields(self) -> None:
+        """If this failed, a node would log "Unable to format event" in a branch that no test reaches."""
+        found = []
+        for path, call in calls("nebula", "debug", "info", "warn", "error", "critical", "failure"):
+            given = {each.arg for each in call.keywords}
+            if "log" in ast.unparse(call.func) and isinstance(call.args[0], ast.Constant) and None not in given:
+                fields = {re.match(r"\w*", part[1])[0] for part in Formatter().parse(call.args[0].value) if part[1]}
+                found += [f"{path}:{call.lineno}: {name}" for name in fields - given if not name.startswith("log_")]
+        self.assertEqual(found, [])
+
+    def test_tests_name_apis(self) -> None:
+        """If this failed, a test's reader would have to look up a number. `tests/support/apis.py` has the names."""
+        requests = calls("tests", "call", "encode_request", "encode_response", "decode_response")
+        found = [f"{path}:{call.lineno}" for path, call in requests if ast.unparse(call.args[0]).isdigit()]
+        self.assertEqual(found, [])
 
     def test_wings(self) -> None:
         """If this failed, a wing of the broker would have a module that its introduction does not mention."""

@@ -15,5 +15,5 @@ mistake. Then mend the net: a test, an invariant, a kind of world. Do not change
 `python -m tests.support.mutants` shows what catches each mutant. With `--search 200 "older terms"`, it shows which
 worlds notice that one within 200 seeds.
 
-`tests.system.test_mutants` runs the table. The quick tier only checks that the broken lines are still there.
+`tests.system.test_mutants` runs the table. `test_table.py` only checks that the broken lines are still there.
 """

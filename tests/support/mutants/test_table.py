@@ -15,7 +15,7 @@ from tests.support.mutants.mutation import edited
 from tests.support.mutants.table import MUTANTS
 from tests.support.simulator.kinds import WORLDS
 
-TIER = "quick"
+TIER = "gate"
 
 
 class TableTests(SynchronousTestCase):

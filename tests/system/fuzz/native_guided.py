@@ -2,7 +2,7 @@
 
     python -m tests.system.fuzz.native_guided LIBRARY CORPUS [libFuzzer's flags]
 
-`test_native.py` shows how to compile the library with coverage, and what to preload.
+`tests.native.test_memory_safety` shows how to compile the library with coverage, and what to preload.
 The first byte of an input chooses the parser.
 """
 

@@ -82,7 +82,7 @@ class DefinitionTests(SynchronousTestCase):
             )
 
     def test_highest_versions(self) -> None:
-        """If this failed, the quick suite would compare the served versions with those of another release
+        """If this failed, the quick tier would compare the served versions with those of another release
         than the reference."""
         stable = {
             api_key: int(each["validVersions"].rpartition("-")[2]) - each.get("latestVersionUnstable", False)

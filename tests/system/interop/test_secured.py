@@ -31,7 +31,7 @@ def the_cluster() -> ProcessCluster:
 
 
 class SecuredCase(SynchronousTestCase):
-    """The fixture of `SecuredTests`, here and in the long suite."""
+    """The fixture of `SecuredTests`."""
 
     def config(self, **more: Any) -> dict[str, Any]:
         cluster = the_cluster()

@@ -4,7 +4,7 @@ Ends with 1 if they differ in a way that no row of the table explains, or one is
 python -m tests.system.judge --programs 1000     the seeds from 0 on
 python -m tests.system.judge --hours 8           a night, from a seed drawn by chance
 python -m tests.system.judge 17 FILE             a seed, or a written program
-python -m tests.system.judge 17 --keep NAME      keep its shortest program as a case, which the long suite plays
+python -m tests.system.judge 17 --keep NAME      keep its shortest program as a case, which test_judge.py plays
 """
 
 from __future__ import annotations

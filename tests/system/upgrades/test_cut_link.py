@@ -34,6 +34,7 @@ from nebula.testing.storm.operations import ELECT_LEADERS
 from nebula.testing.storm.shelter import Privileges, sheltered
 from nebula.testing.storm.transactors import TOPIC, Hold, LibrdkafkaTransactor, NebulaTransactor, StormTransactor
 from tests.support import ROOT
+from tests.support.apis import Api
 from tests.support.tools import need, need_root
 from tests.system.upgrades.releases import RELEASES
 
@@ -153,7 +154,7 @@ class Upgrade:
     def _level(self, name: str) -> int:
         """The highest level that a node supports."""
         with self._cluster.client(name) as node:
-            features = node.call(18, 3, {"client_software_name": "test", "client_software_version": "1"})
+            features = node.call(Api.ApiVersions, 3, {"client_software_name": "test", "client_software_version": "1"})
         return int(next(row["max_version"] for row in features["supported_features"] if row["name"] == "nebula.level"))
 
     def _transact_across_cut(self, stage: str) -> None:

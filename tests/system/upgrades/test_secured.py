@@ -14,6 +14,7 @@ from scramp import ScramClient
 from nebula.client import NebulaClient
 from nebula.errors import NotAuthorised
 from nebula.testing.wireclient import WireClient
+from tests.support.apis import Api
 from tests.system.upgrades.programs import ACCESS
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 from tests.system.upgrades.upgrade_case import Load, UpgradeCase
@@ -21,7 +22,7 @@ from tests.system.upgrades.upgrade_case import Load, UpgradeCase
 TIER = "full"
 
 ALICE, EVE, BOB = (f"{name} has a password" for name in ("alice", "eve", "bob"))
-CREATE_TOKEN, DESCRIBE_TOKENS = 38, 41
+CREATE_TOKEN, DESCRIBE_TOKENS = Api.CreateDelegationToken, Api.DescribeDelegationToken
 
 
 class TokenClient(WireClient):
@@ -29,11 +30,11 @@ class TokenClient(WireClient):
 
     def _authenticate(self, user: str, password: str) -> None:
         scram, signed = ScramClient(["SCRAM-SHA-256"], user, password), ",tokenauth=true"
-        self.call(17, 1, {"mechanism": scram.mechanism_name})
-        first = self.call(36, 2, {"auth_bytes": (scram.get_client_first() + signed).encode()})
+        self.call(Api.SaslHandshake, 1, {"mechanism": scram.mechanism_name})
+        first = self.call(Api.SaslAuthenticate, 2, {"auth_bytes": (scram.get_client_first() + signed).encode()})
         scram.client_first_bare += signed
         scram.set_server_first(bytes(first["auth_bytes"]).decode())
-        final = self.call(36, 2, {"auth_bytes": scram.get_client_final().encode()})
+        final = self.call(Api.SaslAuthenticate, 2, {"auth_bytes": scram.get_client_final().encode()})
         if final["error_code"]:
             raise PermissionError(final["error_message"])
 
