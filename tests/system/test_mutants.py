@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.mutants.table import MUTANTS
 
-TIER = "full"
+TIER = "gate"
 
 
 class MutantTests(SynchronousTestCase):

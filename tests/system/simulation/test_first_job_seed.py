@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.jobs import JobWorld, RunWorker
 
-TIER = "quick"
+TIER = "gate"
 
 
 class JobTests(SynchronousTestCase):

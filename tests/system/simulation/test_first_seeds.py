@@ -1,4 +1,4 @@
-"""The seeds that follow those of the quick suite, with the same options."""
+"""The seeds that follow those of `test_ration.py` and `tests.storage.test_crash`, with the same options."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from nebula.broker.kafka import api_table
 from nebula.broker.replicas.environment import CONTROLLER
 from tests.support.simulator.cluster.scene import Scene
 
-TIER = "quick"
+TIER = "gate"
 
 
 def pause_the_controller(scene):

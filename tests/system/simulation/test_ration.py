@@ -13,8 +13,9 @@ from tests.support.simulator.partition.damage import DamagedWorld
 from tests.support.simulator.partition.observed import ObservedWorld
 from tests.support.simulator.partition.transacting import CompactedTransactionWorld, TransactionWorld
 from tests.support.simulator.partition.world import World
+from tests.support.tiers import in_tier
 
-TIER = "quick"
+TIER = "gate"
 
 
 class SeedTests(SynchronousTestCase):
@@ -26,6 +27,7 @@ class SeedTests(SynchronousTestCase):
     def twice_as_many(self) -> range:
         return range(2 * self.seeds.start, 2 * self.seeds.stop)
 
+    @in_tier("quick")
     def test_one_partition(self) -> None:
         """If this failed, delays, losses, cuts and crashes lose, double or reorder a record."""
         for seed in self.twice_as_many():

@@ -104,8 +104,9 @@ class MixedCluster(ProcessCluster):
         return self.releases[name] is None and super()._forks(name)
 
     def surprises(self) -> list[str]:
-        """Tracebacks of today's release. Those of earlier ones cannot be mended any more."""
-        return [line for line in super().surprises() if not any(release.path in line for release in RELEASES)]
+        """The errors of today's release. Those of earlier ones cannot be fixed any more."""
+        released = ("is secured. {told}", *(release.path for release in RELEASES))
+        return [line for line in super().surprises() if not any(text in line for text in released)]
 
     def change(self, name: str, release: Release | None) -> None:
         """Stop a node as a supervisor does, and start it with another release."""

@@ -16,6 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.levels import FIFTH, SIXTH
 from tests.support import ROOT
+from tests.support.tiers import in_tier
 from tests.system.upgrades.releases import RELEASES, Release
 
 TIER = "full"
@@ -56,6 +57,7 @@ class ReleasedTests(SynchronousTestCase):
         passed = re.search(r"successes=(\d+)", done.stdout)
         self.assertGreater(int(passed[1]) if passed else 0, 80, done.stdout[-3000:] + done.stderr[-3000:])
 
+    @in_tier("gate")
     def test_latest_release(self) -> None:
         """If this failed, the client would no longer do what the tests of the latest release require of it."""
         self.check(RELEASES[-1])

@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 
 from nebula.cluster.needed_levels import level_of_configs
+from tests.support.tiers import in_tier
 from tests.system.upgrades.programs import CONFIGS, READ, WRITE, of_manual
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 from tests.system.upgrades.upgrade_case import LONG_S, Load, UpgradeCase
@@ -47,6 +48,7 @@ class RollingTests(UpgradeCase):
         self.assertIn("used by a newer release of Nebula", self.cluster.log("n3"))
         self.change("n3", None)
 
+    @in_tier("gate")
     def test_what_each_release_knows(self) -> None:
         """Broken: a new config is taken while an older node refuses it.
         The topic is then there for some nodes only, for good."""
@@ -85,6 +87,7 @@ class RollingTests(UpgradeCase):
         """If this failed, a cluster of 0.4.0 could not be upgraded one node at a time."""
         self.upgrade(RELEASES[5])
 
+    @in_tier("gate")
     def test_from_the_latest_release(self) -> None:
         """If this failed, a cluster of the latest release could not be upgraded one node at a time."""
         self.upgrade(RELEASES[-1])

@@ -12,6 +12,8 @@ from tests.system.upgrades.values.comparison import differences
 from tests.system.upgrades.values.runs import GateNode, Observations, observation, stored
 from tests.system.upgrades.values.steps import FILLING, program
 
+TIER = "gate"
+
 END_TRANSACTIONS = program("commit and abort transactions", """
 import contextlib
 client.create_topic("transfers", 1)

@@ -21,6 +21,7 @@ from nebula import client
 from nebula.levels import FIFTH, NEWEST, SECOND, THIRD
 from nebula.testing import Broker
 from tests.support import ROOT
+from tests.support.tiers import in_tier
 from tests.system.manual.manual import Terminal, blocks
 from tests.system.upgrades import surface
 from tests.system.upgrades.releases import RELEASES, Release, run
@@ -179,6 +180,7 @@ class SurfaceChecks:
             terminal.play(block)
 
 
+@in_tier("gate")
 class LatestSurfaceTests(SurfaceChecks, SynchronousTestCase):
     releases = (RELEASES[-1],)
 
@@ -195,6 +197,7 @@ class EarlierSurfaceTests(SurfaceChecks, SynchronousTestCase):
             self.assertEqual([each for each in table if not any(fnmatchcase(key, each) for key in keys)], [])
 
 
+@in_tier("gate")
 class DifferenceTests(SynchronousTestCase):
     def test_what_counts_as_a_difference(self) -> None:
         """If this failed, the comparison would let a break pass, or refuse an addition."""

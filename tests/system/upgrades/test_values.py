@@ -8,6 +8,7 @@ from functools import cache
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.levels import FIRST, NEWEST
+from tests.support.tiers import in_tier
 from tests.system.upgrades.releases import RELEASES, Release
 from tests.system.upgrades.values.comparison import differences, matches
 from tests.system.upgrades.values.expected import CONFLICTS, CORRECTIONS
@@ -57,11 +58,13 @@ class ValueTests(SynchronousTestCase):
         unused = [each for each in EXPECTED if not any(matches(path, [each.pattern]) for path in paths[each.until])]
         self.assertEqual(unused, [])
 
+    @in_tier("gate")
     def test_every_release_is_listed(self) -> None:
         """If this failed, a new level would be in development while no test compares the checkout with
         the latest release."""
         self.assertEqual([release.level for release in RELEASES if release.level < NEWEST], list(range(FIRST, NEWEST)))
 
+    @in_tier("gate")
     def test_latest_release(self) -> None:
         """If this failed, a script or program would get other results after an upgrade from the latest release,
         or a step would not be compared with that release."""
@@ -94,6 +97,7 @@ class ValueTests(SynchronousTestCase):
         self.compare(RELEASES[0])
 
 
+@in_tier("gate")
 class ComparisonTests(SynchronousTestCase):
     def paths(self, old: object, new: object, title: str = "nebula x -o json") -> list[str]:
         found = differences({"output": old}, {"output": new}, title)
