@@ -1,0 +1,199 @@
+"""Single conditions of Raft's rules, each on one node whose messages the test writes."""
+
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.model import START, InvalidBatch, NotLeading, Position, Voter
+from nebula.raft import messages as m
+from nebula.raft.messages import Ballot
+from nebula.raft.node import MAX_TERM_JUMP, ChangeRefused
+from nebula.raft.runs import entries_of
+from nebula.records.entries import Run, StartRecord
+from tests.raft.test_paper import N1, N2, N3, a_leader, drain, node, propose
+from tests.storage.world import data, mark
+
+TIER = "quick"
+
+N4 = Voter("n4", "n4")
+
+
+def append(raft, term, prev, *entries, commit=START):
+    run = Run(
+        tuple(each.data for each in entries),
+        entries[-1].end if entries else prev,
+        sum(len(each.data) for each in entries),
+    )
+    raft.step(N2, m.Append(term, prev, run, commit, 0))
+
+
+def a_follower():
+    """n1 with two uncommitted records of term 1 on its disk."""
+    raft = node()
+    append(raft, 1, START, mark(1, START), data(Position(1, 0)), data(Position(1, 1)))
+    drain(raft)
+    return raft
+
+
+def a_serving_leader():
+    raft = a_leader()
+    raft.step(N2, m.AppendReply(1, Position(1, 0), 0))
+    drain(raft)
+    return raft
+
+
+def sent(raft, kind, persist=True):
+    return [(to, message) for to, message in drain(raft, persist) if isinstance(message, kind)]
+
+
+class FollowerTests(SynchronousTestCase):
+    def test_a_heartbeat_reply_promises_only_the_disk(self):
+        """If this failed, a leader would commit what a follower can still lose."""
+        raft = a_follower()
+        append(raft, 1, raft.end(), data(raft.end()))
+        raft.step(N2, m.Heartbeat(1, START, 1))
+        self.assertEqual([each.match for _, each in sent(raft, m.HeartbeatReply, persist=False)], [Position(1, 2)])
+
+    def test_an_offset_of_another_term_does_not_match(self):
+        """If this failed, two logs with different records would count as equal."""
+        raft = a_follower()
+        append(raft, 2, Position(2, 1))
+        self.assertEqual([each.last_common for _, each in sent(raft, m.AppendReject)], [Position(1, 2)])
+
+    def test_only_verified_entries_count(self):
+        """If this failed, a follower would commit or acknowledge the tail of an earlier leader."""
+        raft = a_follower()
+        raft.follow(N2, 2, Position(2, 1), 0)
+        self.assertEqual(raft.commit, START)
+        append(raft, 2, Position(1, 1), commit=Position(2, 1))
+        raft.step(N2, m.Heartbeat(2, START, 1))
+        self.assertEqual([raft.commit, *(each.match for _, each in drain(raft))], [Position(1, 1)] * 3)
+
+    def test_a_truncation_lowers_what_is_on_disk(self):
+        """If this failed, a follower would acknowledge entries that it has cut off."""
+        raft = a_follower()
+        append(raft, 2, Position(1, 1), mark(2, Position(1, 1)))
+        self.assertEqual((raft.persisted_end, raft.cuts, raft.ready().truncate), (Position(1, 1), 1, Position(1, 1)))
+
+    def test_an_earlier_leader_changes_nothing(self):
+        """If this failed, a deposed leader could commit, delete or replace a follower's log."""
+        raft = a_follower()
+        raft.follow(N3, 2, START, 0)
+        for term in (1, 3 + MAX_TERM_JUMP):
+            raft.follow(N2, term, Position(1, 2), 2)
+        start = StartRecord(Position(1, 9), (), (N1, N2, N3), (), b"", b"")
+        for message in (
+            m.Heartbeat(1, Position(1, 2), 1, 2, 2),
+            m.Install(1, start),
+            m.TimeoutNow(1),
+            m.Vote(1, Position(1, 9)),
+        ):
+            raft.step(N2, message)
+        self.assertEqual(
+            (raft.ballot, raft.leader, raft.commit, raft.start_goal, raft.settled, raft.end()),
+            (Ballot(2, None), N3, START, 0, 0, Position(1, 2)),
+        )
+
+    def test_runs_that_do_not_continue_the_log(self):
+        """If this failed, a follower would store a gap, or a term without its marker."""
+        here = Position(2, 5)
+        for entry in (
+            data(Position(2, 6)),
+            data(Position(1, 5)),
+            data(Position(3, 5)),
+            mark(2, here),
+            data(here)._replace(end=here),
+        ):
+            self.assertRaises(InvalidBatch, entries_of, Run((entry.data,), entry.end, len(entry.data)), here)
+
+
+class CandidateTests(SynchronousTestCase):
+    def test_replies_that_do_not_count(self):
+        """If this failed, a refusal, an old reply or a stranger would elect a leader."""
+        raft = node(term=1)
+        raft.campaign()
+        raft.tick(0.1)
+        for role, kind, other in (
+            ("precandidate", m.PreVoteReply, m.VoteReply(1, True)),
+            ("candidate", m.VoteReply, m.PreVoteReply(3, True)),
+        ):
+            for sender, reply in ((N2, kind(raft.term, False)), (N2, kind(1, True)), (N4, kind(2, True)), (N2, other)):
+                raft.step(sender, reply)
+                drain(raft)
+                self.assertEqual(raft.role, role, reply)
+            raft.step(N2, kind(2, True))
+        self.assertEqual(raft.role, "leader")
+
+    def test_a_learner_does_not_stand(self):
+        """If this failed, a node without a vote could lead."""
+        raft = node(N4)
+        raft.step(N2, m.TimeoutNow(1))
+        self.assertEqual((raft.role, raft.term), ("learner", 1))
+
+    def test_only_one_of_two_continues_alone(self):
+        """If this failed, a minority of three would elect itself."""
+        for voters, expected in (((N1, N2), (N1,)), ((N1, N3), (N1, N3)), ((N1, N2, N3), (N1, N2, N3))):
+            raft = node(N1, voters)
+            raft.continue_without(N2)
+            self.assertEqual(raft.voters, expected)
+
+
+class LeaderTests(SynchronousTestCase):
+    def test_a_learner_counts_for_nothing(self):
+        """If this failed, a learner would commit, confirm reads, or satisfy min.insync.replicas."""
+        raft = a_serving_leader()
+        end = raft.change(raft.voters, (N4,))
+        drain(raft)
+        raft.step(N4, m.HeartbeatReply(1, end, raft.confirm()))
+        raft.transfer(N4)
+        self.assertEqual(
+            (raft.commit, raft.confirmed_round, raft.lead.reachable(), raft.lead.target), (Position(1, 0), 0, 3, None)
+        )
+        self.assertEqual([raft.lead.durable(count) for count in (1, 2, 3, 4)], [end, Position(1, 0), START, START])
+
+    def test_refused_changes(self):
+        """If this failed, two majorities that do not overlap could decide."""
+        self.assertRaises(NotLeading, a_leader().change, (N1, N2), ())
+        raft = a_serving_leader()
+        for voters in ((N1,), (N1, N2, N4), (N1, N2, N3, N4)):
+            self.assertRaises(ChangeRefused, raft.change, voters, ())
+        raft.change((N1, N2), ())
+        self.assertRaises(ChangeRefused, raft.change, (N1,), ())
+
+    def test_a_transfer_waits_for_the_commit(self):
+        """If this failed, a transfer would leave producers without a response."""
+        raft = a_serving_leader()
+        end = propose(raft)
+        raft.transfer(N2)
+        self.assertRaises(NotLeading, propose, raft)
+        raft.step(N2, m.AppendReply(1, end, 0))
+        self.assertEqual(sent(raft, m.TimeoutNow, persist=False), [])
+        raft.persisted(end)
+        self.assertEqual(sent(raft, m.TimeoutNow), [(N2, m.TimeoutNow(1))])
+
+    def test_stepping_down_for_an_heir(self):
+        """If this failed, an unfit leader would keep leading, or leave its group to a timeout."""
+        raft = a_serving_leader()
+        raft.step_down_for(N3)
+        self.assertEqual((raft.role, sent(raft, m.TimeoutNow)), ("follower", [(N3, m.TimeoutNow(1))]))
+
+    def test_heartbeats_announce_what_each_follower_has(self):
+        """If this failed, a follower would be told a commit beyond its log."""
+        raft = a_serving_leader()
+        raft.beat_soon()
+        self.assertEqual({to: each.commit for to, each in sent(raft, m.Heartbeat)}, {N2: Position(1, 0), N3: START})
+
+    def test_only_committed_entries_are_paced(self):
+        """If this failed, a new replica would stall its leader, or the pacing would delay producers."""
+        raft = a_serving_leader()
+        propose(raft)
+        raft.step(N3, m.AppendReject(1, START, 0))
+        for allowed, receivers in ((False, [N2]), (True, [N3])):
+            budget = Mock(allows=Mock(return_value=allowed))
+            self.assertEqual(
+                (
+                    [to for to, each in raft.ready(budget=budget).messages if isinstance(each, m.Append)],
+                    budget.spend.called,
+                ),
+                (receivers, allowed),
+            )
