@@ -15,6 +15,7 @@ from nebula.cli.running import run, sentence
 from nebula.errors.client import ConnectionRefused
 from nebula.model import NebulaError, NotLeading
 from tests.cli.running import nebula
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -24,6 +25,7 @@ HEAVY = ("twisted", "rich", "nebula.broker", "nebula.client", "ssl")
 class BasicsTests(SynchronousTestCase):
     """The command's manners."""
 
+    @in_tier("gate")
     def test_help_imports_little(self) -> None:
         """If this failed, `nebula --help` would load the reactor or rich, and take as long as a Java tool."""
         script = (

@@ -19,6 +19,7 @@ from nebula.errors import AuthenticationFailed, ServerError
 from nebula.errors.client import CertificateRefused, ConnectionRefused, NodeSilent
 from nebula.testing.processes import eventually
 from tests.cli.live import Live
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -222,6 +223,7 @@ class SteadyTests(SynchronousTestCase):
         self.assertIn(line, list(summary(findings)))
 
 
+@in_tier("gate")
 class DoctorTests(Live):
     """Three nodes, of which one goes away."""
 

@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cli import health, topics
 from nebula.client import PartitionInfo, TopicInfo
 from nebula.errors import NotAuthorised
+from tests.cli.fake_cluster import ADDRESS
 from tests.cli.running import nebula
 
 TIER = "quick"
@@ -83,7 +84,7 @@ class TopicCommandTests(SynchronousTestCase):
         self.patch(health, "RECHECK_S", 0.0)
         self.patch(topics, "connect", lambda _brokers: nullcontext(LaggingCluster()))
         self.patch(topics, "node_names", lambda _client: NAMES)
-        return json.loads(nebula("topic", *arguments, "-o", "json").out)
+        return json.loads(nebula("topic", *arguments, "-o", "json", "-b", ADDRESS).out)
 
     def test_list_counts_a_partition_with_a_lagging_replica(self):
         """If this failed, `topic list` would show no under-replicated partition while the console does."""

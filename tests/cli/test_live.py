@@ -16,12 +16,13 @@ from nebula.errors import TimedOut
 from nebula.ports import Ports
 from nebula.testing.wireclient import WireClient
 from tests.cli.live import Live
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
 
 class GroupCase(Live):
-    """The fixture of `GroupTests`, here and in the long suite."""
+    """The fixture of `GroupTests`, here and in `test_live_waits`."""
 
     size = 1
     settings = {"group_consumer_heartbeat": 0.2}
@@ -42,6 +43,7 @@ class GroupTests(GroupCase):
         self.assertIn("new member nebula-cli-", told)
         self.assertIn("left", (await self.good("group", "describe", "team")).err)
 
+    @in_tier("gate")
     async def test_one_record_and_its_lag(self) -> None:
         """Broken: `produce` does not say where its record went, or `group describe` has no lag in a terminal,
         adds a table in a pipe, or fails because the lag is unavailable."""
@@ -73,6 +75,7 @@ class GroupTests(GroupCase):
             self.assertNotIn("No member is consuming", (await self.good("explain", "queue")).out)
             await deferToThread(tasks.close)
 
+    @in_tier("gate")
     async def test_a_reset_that_skips(self) -> None:
         """If this failed, a dry run would hide that unread records are skipped,
         or that the group's members are still running."""
@@ -85,6 +88,7 @@ class GroupTests(GroupCase):
         self.assertIn("would skip up to 5 records", said)
         self.assertIn("has 1 active member", said)
 
+    @in_tier("gate")
     async def test_reset_beyond_the_end(self) -> None:
         """Broken: a group is set to an offset that is not there yet, and cannot read on;
         or a time without its @ is taken for the end."""
@@ -112,6 +116,7 @@ class TopicTests(Live):
 
     size = 1
 
+    @in_tier("gate")
     async def test_the_last_record(self) -> None:
         """Broken: nobody sees that a topic gets no records any more,
         or the demo's are so old that they are soon deleted."""
@@ -193,6 +198,7 @@ class TailingTests(Live):
 
     size = 1
 
+    @in_tier("gate")
     async def test_the_newest_and_what_is_sought(self) -> None:
         """Broken: one reads a topic from its beginning to see its end, or cannot publish a text without a pipe."""
         await self.good("topic", "create", "orders", "-p", "2")

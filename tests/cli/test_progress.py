@@ -10,7 +10,7 @@ import sys
 
 from twisted.trial.unittest import SynchronousTestCase
 
-TIER = "quick"
+TIER = "gate"
 
 SCRIPT = """
 import sys, time

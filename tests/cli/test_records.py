@@ -14,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import records
 from nebula.client import Message
+from tests.cli.fake_cluster import ADDRESS
 
 TIER = "quick"
 
@@ -82,7 +83,7 @@ class ProduceTests(SynchronousTestCase):
     def test_lines_that_say_it_themselves(self) -> None:
         """If this failed, records would lack the key or the header that somebody has asked for, without a word."""
         for options in (["-k", "key"], ["-k", ""], ["-K", ":"], ["-H", "a=b"], ["-Z"]):
-            ran = CliRunner().invoke(records.produce, ["t", "-J", "-m", '{"value": 1}', *options])
+            ran = CliRunner().invoke(records.produce, ["t", "-J", "-m", '{"value": 1}', *options, "-b", ADDRESS])
             self.assertEqual(ran.exit_code, 2, options)
             self.assertIn("with -J, each line defines its whole record: omit -K, -k, -H and -Z", ran.output)
 
@@ -100,7 +101,7 @@ class TerminalTests(SynchronousTestCase):
         stream.terminal = terminal
         self.patch(records, "connect", connect)
         self.patch(sys, "stdout", stream)
-        records.consume.main(["t", "-n", "1", *options], standalone_mode=False)
+        records.consume.main(["t", "-n", "1", *options, "-b", ADDRESS], standalone_mode=False)
         return out.getvalue()
 
     def test_control_characters(self) -> None:

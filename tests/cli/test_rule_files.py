@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cli.acl import rules_in
 from nebula.client.core.acls import Acl, AclCalls
 from nebula.errors.permissions import command
+from tests.cli.fake_cluster import ADDRESS
 from tests.cli.running import nebula
 
 TIER = "quick"
@@ -49,7 +50,7 @@ class RuleFileTests(SynchronousTestCase):
     def test_options_beside_a_file(self) -> None:
         """Broken: `--deny` beside a file is passed over, and the rules allow what they should deny."""
         for option in (["--deny"], ["--prefix"], ["--host", "10.0.0.1"], ["erin"]):
-            ran = nebula("acl", "add", "--file", os.devnull, *option)
+            ran = nebula("acl", "add", "--file", os.devnull, *option, "-b", ADDRESS)
             self.assertEqual((ran.code, "on the lines of the file" in ran.err), (2, True), ran.err)
 
     def test_slips(self) -> None:

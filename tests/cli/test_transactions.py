@@ -18,6 +18,7 @@ from nebula.client.core.open_transactions import OpenTransaction
 from nebula.errors.client import NodeSilent, ProducerFenced
 from nebula.model import TopicPartition
 from tests.cli.live import Live
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -126,6 +127,7 @@ class TransactionTests(Live):
             self.assertIn(ran.code, (0, 10), ran)
             self.assertNotRegex(ran.out + ran.err, "[\x1b\x07\r]", words)
 
+    @in_tier("gate")
     async def test_read_transform_write(self) -> None:
         """Broken: a consumer of asyncio or Twisted could not be given to a transaction,
         or its offsets would not be committed with it."""

@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing import Broker, ExternalBroker
 from nebula.testing.processes import free_base
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -40,6 +41,7 @@ class ImitationTestCase(SynchronousTestCase):
         return done.stdout + done.stderr
 
 
+@in_tier("gate")
 class OtherSystemsTests(ImitationTestCase):
     """The first steps of a user without Linux."""
 

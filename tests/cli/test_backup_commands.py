@@ -1,0 +1,184 @@
+"""The options, dry runs and exit statuses of `nebula backup` and `nebula log rescue`, with a node in this process."""
+
+import os
+import shutil
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+from nebula.backup import checking, making, tier_recovery
+from nebula.backup.catalog import Catalog
+from nebula.backup.cluster_access import ClusterAccess
+from nebula.backup.places import IN_BUCKET, BackupFile
+from nebula.backup.tier_references import TierListing
+from nebula.cli import backup
+from nebula.cli.bucket_access import is_url
+from nebula.errors.client import NotAuthorised, TimedOut
+from nebula.testing import Broker
+from tests.backup.test_tier_references import MemoryStore
+from tests.cli.fake_cluster import CommandCase, respond
+
+TIER = "quick"
+
+EMPTY = Catalog("2026-11-25T10-00-00Z", "cluster")
+
+
+class StoredBackupTests(CommandCase):
+    """Commands that need no cluster."""
+
+    def store(self, catalog):
+        (self.folder / "catalogs").mkdir(exist_ok=True)
+        self.file(f"catalogs/{catalog.made}.json", catalog.encode().decode())
+
+    def test_an_incomplete_restore_point(self):
+        """If this failed, a backup that lacks data would be listed or checked as complete."""
+        self.store(EMPTY)
+        self.expect(0, f"backup check {self.folder} --strict", "0 batches verified", without=["not "])
+        self.store(replace(EMPTY, made=EMPTY.made.replace("-25", "-26"), incomplete=[["", "the groups"]]))
+        self.assertEqual(self.columns(0, f"backup list {self.folder}", "complete"), [(True,), (False,)])
+        self.expect(0, f"backup check {self.folder}")
+        self.expect(1, f"backup check {self.folder} --strict", "lacks the groups")
+
+    def test_a_corrupt_restore_point(self):
+        """If this failed, monitoring would not notice a corrupt catalog."""
+        self.store(EMPTY)
+        self.file(f"catalogs/{EMPTY.made.replace('-25', '-24')}.json", "{")
+        self.expect(1, f"backup list {self.folder}", EMPTY.made, "2026-11-24")
+        self.expect(1, f"backup check {self.folder}", without=["batches verified"])
+
+    def test_objects_that_the_tier_no_longer_has(self):
+        """If this failed, a backup that refers to deleted objects would count as complete."""
+        self.store(EMPTY)
+        self.patch(TierListing, "has_topics_of", lambda *_arguments: False)
+        self.assertEqual(self.columns(0, f"backup list {self.folder}", "complete"), [(False,)])
+        inventory = checking.take_inventory
+        self.patch(checking, "take_inventory", lambda place: inventory(place)._replace(unverified=["some offsets"]))
+        self.expect(0, f"backup check {self.folder}", "not verified: some offsets")
+        self.expect(1, f"backup check {self.folder} --strict", "lacks some offsets")
+
+    def test_urls_are_not_directories(self):
+        """If this failed, a mistyped URL would put the backup on the local disk."""
+        urls, paths = ["s3://a/b", "S3:/a", "gs://a"], ["s3", "C://kept", "kept:today", "./a://b"]
+        self.assertEqual(list(filter(is_url, urls + paths)), urls)
+        self.store(EMPTY)
+        for option in ("--s3-role", "--s3-keys-file keys"):
+            self.expect(2, f"backup list {self.folder} {option}", "is not a bucket")
+
+
+class NodeCase(CommandCase):
+    def setUp(self):
+        super().setUp()
+        self.broker = self.enterContext(Broker(directory=str(self.folder / "node")))
+        self.address, self.client, self.place = self.broker.bootstrap, self.broker.client(), self.folder / "kept"
+        # A restore point is named by its second, so each one gets another.
+        writer, times = making.BackupWriter, (datetime.now(UTC) + timedelta(seconds=n) for n in range(-30, 0))
+        self.patch(making, "BackupWriter", lambda cluster, place: writer(cluster, place, next(times)))
+        self.client.create_topic("orders", 1)
+        self.client.publish("orders", None, "first")
+
+    def values(self, topic):
+        return [record.text() for record in self.client.consume(topic, until_end=True)]
+
+    def config(self, topic, name):
+        return self.client.topic_configs(topic)[name].value
+
+
+class CreationTests(NodeCase):
+    def test_only_a_whole_and_complete_backup_is_recorded(self):
+        """If this failed, the cluster or the exit status would report a backup that cannot restore everything."""
+        recorded, create = [], f"backup create {self.place}"
+        self.patch(ClusterAccess, "record_backup", lambda _access, made: recorded.append(made))
+        for _ in range(3):
+            self.expect(0, f"{create} --strict --keep 2", "1 topic with 1 record")
+        self.assertEqual(self.columns(0, f"backup list {self.place}", "moment"), [(made,) for made in recorded[1:]])
+        self.client.create_topic("other", 1)
+        self.expect(0, f"{create} -t orders", "has 1 topic")
+        self.patch(ClusterAccess, "all_groups", lambda _access: respond(TimedOut()))
+        self.expect(1, create, "everything except")
+        self.assertEqual(len(recorded), 3)
+
+    def test_strict_accepts_no_warning(self):
+        """If this failed, --strict would pass a truncated file, or a warning would fail every backup."""
+        path = self.folder / "kept.tar"
+        self.expect(0, f"backup create {path} --strict")
+        self.expect(0, f"backup check {path} --strict", without=["warning"])
+        os.truncate(path, -(-len(path.read_bytes().rstrip(b"\0")) // 512) * 512)
+        self.assertTrue(BackupFile(str(path)).is_cut_off())
+        self.expect(0, f"backup check {path}", "is truncated")
+        self.expect(1, f"backup check {path} --strict", "lacks the end of the file")
+        self.expect(1, f"backup create {path} --strict", "is truncated")
+        self.patch(ClusterAccess, "record_backup", lambda _access, _made: respond(NotAuthorised()))
+        self.expect(0, f"backup create {path}", "has not recorded this backup")
+        self.expect(1, f"backup create {path} --strict", "accepts no warning")
+
+
+class RestoreTests(NodeCase):
+    def test_dry_run_closed_topics_and_cluster_state(self):
+        """If this failed, a dry run would write, or the restore of one topic would overwrite the cluster's quotas."""
+        restore = f"backup restore {self.place}"
+        self.client.alter_quota({"user": "alice"}, {"producer_byte_rate": 5000})
+        self.expect(0, f"backup create {self.place}")
+        self.client.alter_quota({"user": "alice"}, {"producer_byte_rate": None})
+        self.client.delete_topic("orders")
+        self.expect(0, f"{restore} -t orders=copy --dry-run", "would restore 1 offset", "orders as copy")
+        for options in ("-t orders=a/b --dry-run", "-c cleanup.policy=x"):
+            self.expect(1, f"{restore} {options}", "the restore would fail")
+        self.assertEqual(self.client.topics(), [])
+        self.expect(0, f"{restore} -t orders=copy --keep-closed", "closed to producers")
+        self.assertEqual(self.config("copy", "nebula.restoring"), "true")
+        self.expect(0, f"{restore} -t orders=copy", without=["closed to producers"])
+        self.assertEqual((self.config("copy", "nebula.restoring"), self.client.quotas()), ("false", []))
+        self.expect(0, restore)
+        self.assertEqual((self.values("orders"), len(self.client.quotas())), (["first"], 1))
+        self.assertNotEqual(self.config("orders", "retention.ms"), "-1")
+
+    def test_an_earlier_restore_point_and_missing_records(self):
+        """If this failed, --at would be ignored, or a restore that lacks records would succeed."""
+        self.expect(0, f"backup create {self.place}")
+        ((moment,),) = self.columns(0, f"backup list {self.place}", "moment")
+        before = set(self.place.rglob("*"))
+        self.client.publish("orders", None, "second")
+        self.expect(0, f"backup create {self.place}")
+        (chunk,) = (path for path in set(self.place.rglob("*")) - before if path.suffix != ".json")
+        chunk.unlink()
+        self.expect(0, f"backup restore {self.place} -t orders=early --at {moment}")
+        self.assertEqual(self.values("early"), ["first"])
+        self.expect(1, f"backup restore {self.place} -t orders=late", "except for")
+
+    def test_options_for_buckets(self):
+        """If this failed, an option would be ignored, or retention would delete the recovered records again."""
+        store, extended, plan = MemoryStore(), [], tier_recovery.restore_plan
+        self.expect(0, f"backup create {self.place}")
+        files = (path for path in self.place.rglob("*") if path.is_file())
+        store.objects = {f"{IN_BUCKET}{path.relative_to(self.place)}": path.read_bytes() for path in files}
+        self.patch(backup, "bucket_at", lambda *_arguments: store)
+        self.patch(tier_recovery, "include_deleted_records", lambda _place, _catalog, names: extended.extend(names))
+        self.patch(tier_recovery, "restore_plan", lambda *arguments: plan(*arguments)._replace(left_out=["a topic"]))
+        self.client.delete_topic("orders")
+        restore = f"backup restore {store.url}"
+        for options in ("--tier-only", "--cluster a", "--with-deleted -t orders"):
+            self.expect(2, f"backup restore {self.place} {options}")
+        for options in ("--tier-only --at 1d", "--with-deleted"):
+            self.expect(2, f"{restore} {options}")
+        for options in ("--tier-only", "--cluster another"):
+            self.expect(1, f"{restore} -t orders {options}")
+        self.expect(1, f"{restore} --dry-run", "would lack a topic")
+        self.expect(0, f"{restore} -t orders=copy --with-deleted -c retention.bytes=5000000")
+        limits = [self.config("copy", name) for name in ("retention.ms", "retention.bytes")]
+        self.assertEqual((limits, extended), (["-1", "5000000"], ["orders"]))
+
+
+class RescueTests(NodeCase):
+    def test_rescue_needs_yes_and_fails_if_a_partition_is_skipped(self):
+        """If this failed, a dry run would publish, or a user would discard a disk whose records were not rescued."""
+        self.client.create_topic("other", 1)
+        self.client.publish_many("other", [(None, "a"), (None, "b")])
+        rescue = "log rescue " + shutil.copytree(self.folder / "node" / "data_n1", str(self.place))
+        self.expect(2, f"{rescue} --to copy --yes", "several topics")
+        self.expect(2, f"{rescue} -t orders -t absent --yes", "no partition of absent")
+        self.expect(0, f"{rescue} -t orders --to copy", "nothing was changed")
+        self.assertNotIn("copy", self.client.topics())
+        self.expect(0, f"{rescue} -t orders --to copy --yes", "1 record of 1 partition published")
+        self.expect(0, f"{rescue} -t orders --to copy --yes", "1 record that the cluster had already")
+        self.assertEqual(self.values("copy"), ["first"])
+        self.client.create_topic("keyed", 1, configs={"cleanup.policy": "compact"})
+        self.expect(1, f"{rescue} -t other --to keyed --yes", "except for")

@@ -1,0 +1,128 @@
+"""The cluster and the credentials that a command uses, and the exit status of each kind of error."""
+
+import errno
+import os
+from unittest import mock
+
+from nebula.cli import cluster, contexts, main
+from nebula.errors.client import (
+    AuthenticationFailed,
+    AuthenticationRequired,
+    ConnectionRefused,
+    NotAuthorised,
+    TimedOut,
+    TLSExpected,
+)
+from nebula.model import DiskFull
+from tests.cli.fake_cluster import ADDRESS, BASE_PORT, FakeClusterCase, in_turn
+
+TIER = "quick"
+
+
+class ExitStatusTests(FakeClusterCase):
+    def test_status_of_each_error(self):
+        """If this failed, a script could not tell success, a refusal and an outage apart."""
+        for error, status, phrase in (
+            (NotAuthorised("a\x1b[2J"), 1, r"a\x1b[2J"),
+            (DiskFull(), 1, DiskFull.code),
+            (OSError(errno.ENOSPC, "no space"), 1, "standard output: no space"),
+            (OSError(errno.EACCES, "denied", "a file"), 1, "a file: denied"),
+            (UnicodeEncodeError("utf-8", "\udcff", 0, 1, ""), 2, "not valid UTF-8"),
+            (ConnectionRefused(), 3, "ConnectionRefused"),
+            (TimedOut(), 3, "TimedOut"),
+            (KeyboardInterrupt(), 130, ""),
+            (BrokenPipeError(), 0, ""),
+            (BrokenPipeError(errno.EPIPE, "the reader has exited"), 0, ""),
+        ):
+            self.responses["users"] = error
+            self.assertEqual(self.expect(status, "user list", phrase).out, "")
+        self.responses["users"] = SystemExit(75)
+        self.assertEqual(self.assertRaises(SystemExit, self.expect, 75, "user list").code, 75)
+        self.expect(2, "user")
+
+    def test_the_process_exits_with_the_status(self):
+        """If this failed, every failed command would exit with 0."""
+        self.patch(main, "open_streams", lambda: None)
+        self.patch(main, "run", lambda _command, _arguments: 10)
+        self.assertEqual(self.assertRaises(SystemExit, main.main).code, 10)
+
+
+class ConnectionTests(FakeClusterCase):
+    def setUp(self):
+        super().setUp()
+        os.environ["XDG_CACHE_HOME"] = str(self.folder)
+        self.responses["users"] = []
+        self.password = self.file("password", "first\nnext\n")
+
+    def test_invalid_addresses(self):
+        """If this failed, an empty variable in a script would select another cluster."""
+        for text in ("''", ",", ":1", "127.0.0.1:0", "127.0.0.1:65536", "127.0.0.1:x", "unknown"):
+            self.expect(2, f"user list -b {text}")
+        self.expect(0, "user list -b 127.0.0.1:1,127.0.0.1:65535")
+
+    def test_a_remembered_node_must_be_of_the_same_cluster(self):
+        """If this failed, a command would act on a cluster that has taken over an address."""
+        self.address, self.responses["cluster_id"] = f"127.0.0.1:{BASE_PORT + 3}", "one"
+        self.expect(0, "user list")
+        self.stop_node(3)
+        self.expect(0, "user list")
+        self.responses["cluster_id"] = "another"
+        self.expect(3, "user list")
+
+    def test_remembered_clusters(self):
+        """If this failed, an address would stay with its former cluster, or the newest cluster be forgotten."""
+        self.patch(contexts, "KEPT", 2)
+        contexts.remember("a", [("x", 1), ("x", 2)])
+        contexts.remember("b", [("x", 2)])
+        self.assertEqual([contexts.met(("x", n)) for n in (1, 2)], [("a", [("x", 1)]), ("b", [("x", 2)])])
+        contexts.remember("c", [("x", 3)])
+        self.assertEqual([contexts.met(("x", n)) for n in (1, 3)], [None, ("c", [("x", 3)])])
+
+    def test_the_next_password_is_tried_only_after_a_refusal(self):
+        """If this failed, an outage would swap the passwords in a user's file."""
+        os.environ["NEBULA_PASSWORD_FILE"] = self.password
+        for error, status, first in ((TimedOut(), 3, "first"), (AuthenticationFailed(), 0, "next")):
+            self.responses["cluster_id"] = in_turn(error, None)
+            self.expect(status, "user list")
+            self.assertEqual(contexts.passwords(self.password)[0], first)
+        self.assertFalse(contexts.take_next(self.file("password", "only\n")))
+        self.assertEqual(contexts.passwords(self.password), ["only", ""])
+
+    def test_a_context_lends_its_credentials_only_to_its_own_cluster(self):
+        """If this failed, a password would go to another cluster, or replace the user's own settings."""
+        for address, error, variables, status in (
+            (ADDRESS, AuthenticationRequired(), {}, 0),
+            (ADDRESS, TLSExpected(), {}, 0),
+            (ADDRESS, NotAuthorised(), {}, 1),
+            (ADDRESS, AuthenticationRequired(), {"NEBULA_USER": "bob"}, 1),
+            (ADDRESS, AuthenticationRequired(), {"NEBULA_CA": "system"}, 1),
+            ("127.0.0.1:11599", AuthenticationRequired(), {}, 1),
+        ):
+            contexts.save(contexts.Context("prod", (address,), None, "alice", self.password))
+            self.responses["cluster_id"] = in_turn(error, None)
+            with mock.patch.dict(os.environ, variables):
+                self.expect(status, "user list")
+                self.assertEqual(os.environ.get("NEBULA_USER") == "alice", status == 0)
+
+    def test_only_a_named_context_overrides_the_variables(self):
+        """If this failed, a command would run as another user than was chosen."""
+        self.expect(0, f"context add prod {ADDRESS} --user alice --password-file {self.password}")
+        os.environ.update(NEBULA_USER="bob", NEBULA_CA="system")
+        self.assertEqual((cluster.usual(), cluster.login()["user"]), ([("127.0.0.1", BASE_PORT)], "bob"))
+        self.expect(0, "user list -b prod")
+        self.assertEqual((cluster.login(), cluster.trusted()), ({"user": "alice", "password": "first"}, None))
+
+    def test_the_current_context_changes_only_on_request(self):
+        """If this failed, adding or removing a context would redirect later commands."""
+        for status, command, current in (
+            (0, f"add a {ADDRESS}", "a"),
+            (0, f"add b {ADDRESS}", "a"),
+            (2, f"add chosen {ADDRESS}", "a"),
+            (2, "use absent", "a"),
+            (0, "use b", "b"),
+            (0, "remove a", "b"),
+            (2, "remove a", "b"),
+            (0, "remove b", None),
+        ):
+            self.expect(status, f"context {command}")
+            self.assertEqual(contexts.chosen(), current, command)

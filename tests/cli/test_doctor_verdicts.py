@@ -1,0 +1,223 @@
+"""The findings and the exit status of `nebula doctor` for each state of a cluster."""
+
+from nebula.cli.doctor import CLOCKS_S, OLD_BACKUP_S, REFUSED_S, SLOW_MS, SLOW_SYNC_MS
+from nebula.errors.client import ConnectionRefused, ControllerUnavailable, NotAuthorised, ServerError, TimedOut
+from nebula.errors.words import NO_QUORUM_LEFT
+from tests.cli.fake_cluster import NOW, UNKNOWN_REPORT, FakeClusterCase, in_turn, partition
+from tests.cli.test_security_doctor import node as security
+
+TIER = "quick"
+
+
+class DoctorCase(FakeClusterCase):
+    def setUp(self):
+        super().setUp()
+        self.verdict = {"status": "ok", "text": "Everything works.", "todo": None}
+        self.counts = {"total": 3, "leaderless": 0, "behind": 0}
+        self.summary |= {"verdict": self.verdict, "partitions": self.counts}
+        self.reports["ready"] = {"missing": []}
+
+    def assert_findings(self, status, expected):
+        """Check the exit status, and the findings that are not ok, by their check and node."""
+        rows = self.columns(status, "doctor", "check", "node", "status")
+        found = {f"{check} {node or ''}".strip(): state for check, node, state in rows if state != "ok"}
+        self.assertEqual(found, expected)
+
+
+class ClusterTests(DoctorCase):
+    def test_a_healthy_cluster(self):
+        """If this failed, a healthy cluster would raise an alarm."""
+        self.assert_findings(0, {})
+        self.assertEqual((self.expect(0, "doctor").out, self.time.elapsed), ("Everything works.\n", 0))
+        self.expect(0, "doctor -v", "can be stopped safely")
+
+    def test_any_other_verdict_is_unhealthy(self):
+        """If this failed, a script would continue a rolling restart in spite of a problem."""
+        for status in ("warn", "bad"):
+            self.verdict.update(status=status, text="Everything works. A disk is full.", todo="Free space.")
+            self.assert_findings(10, {"cluster": status})
+            self.expect(10, "doctor", "A disk is full.\nDo: free space.", without=["Everything"])
+
+    def test_partitions_and_health_problems(self):
+        """If this failed, a good verdict would hide a finding that contradicts it."""
+        self.counts["behind"] = 1
+        self.assert_findings(0, {"partitions": "warn"})
+        self.counts["leaderless"] = 1
+        self.assert_findings(10, {"cluster": "warn", "partitions": "bad"})
+        self.counts.update(behind=0, leaderless=0)
+        self.summary["troubles"] = [{"status": "bad", "kind": "disk", "text": "It is full.", "todo": "Free space."}]
+        self.assert_findings(10, {"cluster": "warn", "disk": "bad"})
+
+    def test_clock_skew(self):
+        """If this failed, a cluster that refuses this machine's records would be called healthy."""
+        for sign, phrase in ((1, "ahead of"), (-1, "behind")):
+            for skew, status, findings in (
+                (CLOCKS_S - 1, 0, {}),
+                (CLOCKS_S, 0, {"clock": "warn"}),
+                (REFUSED_S, 10, {"cluster": "warn", "clock": "warn"}),
+            ):
+                self.summary["at"] = NOW + sign * skew
+                self.assert_findings(status, findings)
+            self.expect(10, "doctor", phrase)
+        self.verdict["status"] = "bad"
+        self.assert_findings(10, {"cluster": "bad", "clock": "warn"})
+
+    def test_backups(self):
+        """If this failed, a missing or overdue backup would go unnoticed."""
+        recent = {"is_recorded": True, "age_s": OLD_BACKUP_S, "tier_grace_ms": None}
+        for response, findings in (
+            (recent, {}),
+            (recent | {"age_s": 0, "tier_grace_ms": 1}, {}),
+            (recent | {"age_s": OLD_BACKUP_S + 1}, {"backup": "warn"}),
+            (recent | {"age_s": None}, {"backup": "unknown"}),
+            (recent | {"age_s": None, "is_recorded": False}, {}),
+            (recent | {"tier_grace_ms": 0}, {"grace": "warn"}),
+            (UNKNOWN_REPORT, {"backup": "unknown"}),
+        ):
+            self.reports["backups"] = response
+            self.assert_findings(0, findings)
+
+    def test_groups_do_not_change_the_exit_status(self):
+        """If this failed, a stuck consumer would be hidden, or count as a fault of the cluster."""
+        for row, findings in (
+            ({"trouble": ""}, {}),
+            ({"trouble": "it lags"}, {"groups": "unknown"}),
+            ({"trouble": "it lags", "held_up": True}, {"groups": "unknown", "group": "warn"}),
+        ):
+            self.reports["groups?"] = {"total": 1, "rows": [{"group": "billing"} | row]}
+            self.assert_findings(0, findings)
+        self.reports["groups?"] = NotAuthorised()
+        self.expect(0, "doctor", "left out: the groups")
+
+    def test_the_next_step_of_an_upgrade(self):
+        """If this failed, the command would advise finalizing an upgrade too early, or never."""
+        for level, phrase in ((6, "Finalize it"), (None, "Start n3."), (5, "n3")):
+            self.levels.update(finalized=5, newest=6, nodes={"n1": 6, "n3": level})
+            self.assert_findings(0, {"upgrade": "warn"})
+            self.assertEqual("Finalize it" in self.expect(0, "doctor", phrase).out, level == 6)
+
+    def test_secured_only_if_every_node_says_so(self):
+        """If this failed, a cluster with one open node would be called secured."""
+        secured = security(3, guarded=True)
+        for others, third, findings in (
+            (secured, secured, {}),
+            (secured, TimedOut(), {"security": "unknown"}),
+            (security(3), TimedOut(), {"security": "warn"}),
+            (secured, security(2, guarded=True), {"security": "warn"}),
+            (secured, secured | {"accepts": ["old"]}, {"security": "warn"}),
+            (security(0), security(0, guarded=True), {"security": "warn"}),
+        ):
+            self.reports["security"] = {1: others, 2: others, 3: third}.get
+            self.assert_findings(0, findings)
+
+    def test_nodes_without_a_quorum(self):
+        """If this failed, running nodes without a quorum would be called unreachable."""
+        timeout = TimedOut()
+        self.responses["nodes"] = timeout
+        self.expect(3, "doctor")
+        timeout.__cause__ = ControllerUnavailable("n1 has no quorum")
+        self.expect(10, "doctor", "n1 has no quorum", "Do not delete a data directory")
+        self.responses["nodes"] = ControllerUnavailable(NO_QUORUM_LEFT)
+        self.expect(10, "doctor", "rescue", without=["the missing nodes"])
+
+
+class NodeTests(DoctorCase):
+    def test_figures_of_a_node(self):
+        """If this failed, a node that a quorum needs would be called safe to stop, or a slow one quick."""
+        for fields, findings in (
+            ({"sync_ms": None}, {}),
+            ({"sync_ms": SLOW_SYNC_MS}, {"pace n3": "unknown"}),
+            ({"stall_ms": SLOW_MS}, {"pace n3": "unknown"}),
+            ({"stall_ms": None}, {"pace n3": "unknown"}),
+            ({"long_turns": 1, "longest_turn": "1 s"}, {"turns n3": "unknown"}),
+            ({"kernel": "Python"}, {"kernel n3": "unknown"}),
+            ({"may_stop": False}, {"stopping n3": "unknown"}),
+        ):
+            self.add_node(3, **fields)
+            self.assert_findings(0, findings)
+        self.assertRegex(self.expect(0, "doctor -v").out, "n3 +must not be stopped")
+
+    def test_a_node_that_is_down(self):
+        """If this failed, the details would not name the missing node."""
+        self.verdict["status"] = "warn"
+        self.stop_node(3)
+        for state in ("away", "silent"):
+            self.nodes[3].update(state=state, drained=True)
+            self.assert_findings(10, {"cluster": "warn", "runs n3": "bad"})
+
+    def test_a_node_that_clients_cannot_reach(self):
+        """If this failed, a wrong advertised address would pass."""
+        for error, check in ((ServerError("it has not caught up"), "ready n3"), (ConnectionRefused(), "address n3")):
+            self.unreachable[3] = error
+            self.assert_findings(10, {"cluster": "warn", check: "bad"})
+        self.expect(10, "doctor", "n3 needs attention", "--advertise")
+
+    def test_a_node_that_is_not_ready(self):
+        """If this failed, a node that is catching up would pass, or a brief delay would raise an alarm."""
+        self.reports["ready"] = lambda node: {"missing": ["it lags"] if node == 3 else []}
+        self.assert_findings(10, {"cluster": "warn", "ready n3": "bad"})
+        self.reports["ready"] = in_turn({"missing": ["it lags"]}, {"missing": []})
+        self.assert_findings(0, {})
+        self.reports["ready"] = {1: {"missing": []}, 2: {"missing": []}}.get
+        self.assert_findings(0, {"ready n3": "unknown"})
+
+    def test_a_drained_node(self):
+        """If this failed, the command would advise removing a node that still has replicas."""
+        for replicas, phrase in ((1, "Finish with `nebula members drain n3`"), (0, "Stop and remove")):
+            self.add_node(3, drained=True, replicas=replicas)
+            self.expect(0, "doctor", phrase)
+
+    def test_a_nearly_empty_node(self):
+        """If this failed, a new node would stay unused, or a balance be advised that moves nothing."""
+        for counts, findings in (((3, 2, 1), {}), ((2, 0, 0), {}), ((2, 1, 0), {"balance n3": "warn"})):
+            owners = [node for node, count in enumerate(counts, 1) for _ in range(count)]
+            self.topics["orders"] = [partition(number, (node,)) for number, node in enumerate(owners)]
+            for node, row in self.nodes.items():
+                row["replicas"] = owners.count(node)
+            self.assert_findings(0, findings)
+        self.topics.clear()
+        self.assert_findings(0, {})
+
+    def test_the_verdict_comes_from_a_majority(self):
+        """If this failed, an unregistered node or one half of a cluster would speak for all."""
+        self.add_node(4)
+        good = self.cluster_report()
+        bad = good | {"verdict": self.verdict | {"status": "bad"}}
+        half = [row | {"state": "up" if row["id"] < 3 else "away"} for row in good["nodes"]]
+        for first in (bad | {"seen_from": "new"}, bad | {"nodes": half}):
+            self.reports["cluster"] = ({None: first} | dict.fromkeys(self.nodes, good)).get
+            self.assert_findings(0, {})
+
+
+class KafkaTests(DoctorCase):
+    """Brokers without reports."""
+
+    FOREIGN = {"readiness": "unknown"}
+
+    def setUp(self):
+        super().setUp()
+        self.reports.clear()
+
+    def test_partitions(self):
+        """If this failed, an unavailable or under-replicated partition of Kafka would pass."""
+        for fields, status, findings in (
+            ({"leader": 0}, 0, {}),
+            ({"leader": -1}, 10, {"every partition has a leader": "bad"}),
+            ({"in_step": [1, 2]}, 10, {"every replica is in sync": "bad"}),
+        ):
+            self.topics["__own"] = [partition(0), partition(1, **fields)]
+            self.assert_findings(status, self.FOREIGN | findings)
+        self.expect(10, "doctor", "1 of 2 failed this check: __own-1;", "reachable as advertised")
+
+    def test_brokers(self):
+        """If this failed, a slow or unreachable broker, or a missing controller, would pass."""
+        self.stop_node(3)
+        nodes = self.client.nodes()
+        self.responses |= {"leader": TimedOut(), "nodes": lambda: self.time.sleep(0.5) or nodes}
+        failed = ("the cluster responds", "a controller is elected", "address 3")
+        self.assert_findings(10, self.FOREIGN | dict.fromkeys(failed, "bad"))
+
+    def test_an_upgrade_from_the_first_release(self):
+        """If this failed, nodes of the first release would be taken for Kafka."""
+        self.reports["levels"] = self.levels | {"finalized": 1, "nodes": {"n1": 1}}
+        self.assert_findings(10, {"upgrade": "warn"})

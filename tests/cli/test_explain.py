@@ -1,0 +1,132 @@
+"""The statements of `nebula explain` and `nebula raft` about partitions and groups."""
+
+from nebula.cli.raft import PAGE
+from nebula.cli.reports import fetch_report_rows
+from nebula.client import GroupInfo, Lag, MemberInfo, OpenTransaction, TopicPartition
+from nebula.errors.client import NotAuthorised, TimedOut
+from tests.cli.fake_cluster import NOW, FakeClusterCase, in_turn, partition
+
+TIER = "quick"
+
+FIRST, SECOND = TopicPartition("orders", 0), TopicPartition("orders", 1)
+
+
+class PartitionTests(FakeClusterCase):
+    def setUp(self):
+        super().setUp()
+        self.topics["orders"] = [partition(0), partition(1, leader=2, low=0, high=0)]
+        self.configs["orders"] = {"min.insync.replicas": "1"}
+
+    def test_a_healthy_topic(self):
+        """If this failed, a healthy topic would be described wrongly."""
+        self.expect(0, "explain orders", "orders is healthy", "20 records in 2", without=["accepts no", "Group"])
+        self.expect(0, "explain orders-0", "2 of them must", "offsets 10 to 29", "is healthy", without=["preferred"])
+        self.expect(0, "explain orders-1", "no records; the next one gets offset 0", "preferred leader is n1")
+        self.expect(1, "explain orders-2", "has 2 partitions")
+        self.expect(2, "explain order", "Did you mean 'orders'")
+
+    def test_closed_topics(self):
+        """If this failed, a topic that refuses producers would be called healthy without a remark."""
+        self.configs["orders"] |= {"nebula.mirror": "old/1", "nebula.restoring": "false"}
+        self.expect(0, "explain orders", "nebula mirror status old`", without=["restore"])
+        self.configs["orders"]["nebula.restoring"] = "true"
+        for name in ("orders", "orders-0"):
+            self.expect(0, f"explain {name}", "until its restore is finished", without=["healthy"])
+
+    def test_remaining_fault_tolerance(self):
+        """If this failed, a user would stop a node that writes depend on."""
+        for replicas, in_sync, minimum, phrase in (
+            (5, 4, 1, "can lose 1 more"),
+            (4, 3, 1, "One more failure"),
+            (3, 2, 1, "One more failure"),
+            (3, 2, 3, "Too few replicas"),
+            (3, 2, 9, "3 of them must"),
+        ):
+            self.configs["orders"]["min.insync.replicas"] = str(minimum)
+            self.topics["orders"][0] = partition(0, range(1, replicas + 1), in_step=list(range(1, in_sync + 1)))
+            self.expect(0, "explain orders", "1 of 2 partitions of orders are healthy", phrase)
+
+    def test_kafka_needs_no_quorum(self):
+        """If this failed, Raft's rules would be applied to Kafka."""
+        self.responses["node_configs"] = {1: TimedOut(), 2: {"log.dirs": None}, 3: TimedOut()}.get
+        self.topics["orders"] = [partition(0, in_step=[1, 2]), partition(1, leader=-1, in_step=[2])]
+        self.expect(0, "explain orders", "can lose 1 more", "was in the ISR: n2", without=["on disk"])
+        self.responses["node_configs"] = TimedOut()
+        self.expect(0, "explain orders-0", "One more failure")
+
+    def test_advice_without_a_leader(self):
+        """If this failed, a user would wait for an election that cannot happen."""
+        self.topics["orders"][0] = partition(leader=-1)
+        self.add_node(4)
+        self.summary["lost"] = [{"name": "other-0", "new_disks": ["n1", "n2", "n3"], "empty": True}]
+        for node, phrase in ((4, "should elect"), (3, "should elect"), (2, "Start n2, n3: a quorum needs 2 of 3")):
+            self.stop_node(node)
+            self.expect(0, "explain orders", "It has no leader", phrase, without=["is healthy"])
+        self.summary["lost"][0]["name"] = "orders-0"
+        self.expect(0, "explain orders-0", "topic recreate")
+
+    def test_many_unhealthy_partitions(self):
+        """If this failed, a summary would hide partitions with a different or worse problem."""
+        self.topics["orders"] = [partition(number, in_step=[1, 2]) for number in range(11)]
+        self.expect(0, "explain orders", "11 of 11 partitions of orders have the same", without=["orders-1", "healthy"])
+        for other in (partition(1, in_step=[1, 3]), partition(1, in_step=[1, 2], leader=-1)):
+            self.topics["orders"][1] = other
+            self.expect(0, "explain orders", "orders-9 is", "1 more partitions are unhealthy", without=["orders-10"])
+
+    def test_blocking_transactions(self):
+        """If this failed, the command would advise aborting a transaction that blocks nothing."""
+        self.responses["open_transactions"] = [
+            OpenTransaction("bills", "", 7, 0, NOW * 1000, 9, {FIRST: 0, SECOND: -1})
+        ]
+        self.expect(0, "explain orders-0", "blocked at offset 0: transaction bills")
+        self.expect(0, "explain orders-1", without=["blocked"])
+        self.responses["open_transactions"] = NotAuthorised()
+        self.expect(0, "explain orders-0", without=["transaction"])
+
+
+class GroupTests(FakeClusterCase):
+    def group(self, assignments, *lags):
+        members = [MemberInfo("app-1", "app", "", None, each) for each in assignments]
+        self.responses["describe_group"] = GroupInfo("billing", "Stable", "consumer", "range", members)
+        self.responses["group_lag"] = [Lag("orders", n, 0, 9, lag, "", "", age) for n, (lag, age) in enumerate(lags)]
+
+    def test_lag_and_unread_partitions(self):
+        """If this failed, records that no member reads would go unnoticed."""
+        self.group([[FIRST], []], (2, 30.0), (5, None), (0, None), (-1, None))
+        phrases = "total lag is 7", "in orders-1 (5)", "leaves out 1 partition", "at least 30", "1 of them are idle"
+        self.expect(0, "explain billing", *phrases, "No member is consuming orders-1, although")
+        self.group([[FIRST]], (0, None))
+        self.expect(0, "explain billing", "only member", "is 0 records.", without=["leaves out", "oldest", "idle"])
+        self.group([], (-1, None))
+        self.expect(0, "explain billing", "not committed any")
+
+    def test_a_group_that_is_held_up(self):
+        """If this failed, a stuck group would be said to consume."""
+        self.group([[FIRST]], (2, 30.0))
+        self.expect(0, "explain billing", "are consuming", "published 30")
+        for report in ({"trouble": "a cause"}, {"queue": {"limits": ["a cause"]}}):
+            self.reports["groups/billing"] = report
+            self.expect(0, "explain billing", "held up: a cause", without=["are consuming"])
+        self.reports["groups/billing"] = {"queue": {"delayed": 2}, "seconds": 0}
+        self.expect(0, "explain billing", "2 delayed jobs", without=["oldest"])
+
+
+class RaftTests(FakeClusterCase):
+    def test_lag_of_replicas(self):
+        """If this failed, a lagging or silent replica would seem to have caught up."""
+        self.expect(1, "raft", "not Nebula")
+        states = (("n1", "leader", 12), ("n2", "follower", 7), ("n3", None, None))
+        replicas = [{"node": n, "role": r, "match": m, "term": 1, "commit": 0, "heard": 0} for n, r, m in states]
+        self.topics["orders"] = []
+        self.reports |= {"map": {}, "raft?": {"rows": [{"name": "orders-0", "commit": 10, "replicas": replicas}]}}
+        rows = self.columns(0, "raft orders-0", "behind", "peers_behind")
+        self.assertEqual(rows, [(0, {"n2": 3}), (3, None), (None, None)])
+        self.assertIn("topic=orders&partition=0", self.paths[-1])
+
+    def test_all_pages_are_fetched(self):
+        """If this failed, a large cluster's lists would end after the first page."""
+        pages = [{"at": 1, "rows": [{"replicas": []}] * count} for count in (PAGE, 1)]
+        self.reports |= {"map": {}, "raft?": in_turn(*pages, *pages)}
+        self.assertEqual(len(fetch_report_rows(self.client, "raft")[1]), PAGE + 1)
+        self.expect(0, "raft")
+        self.assertEqual([path.partition("page=")[2] for path in self.paths], ["1", "2", "", "1", "2"])

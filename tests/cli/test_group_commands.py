@@ -1,0 +1,182 @@
+"""The changes, dry runs and exit statuses of `nebula group`, `txn` and `schedule`."""
+
+from types import SimpleNamespace
+
+from nebula.backup.cluster_access import ClusterAccess
+from nebula.client import GroupInfo, GroupRow, Lag, MemberInfo, OpenTransaction, PendingSchedule, TopicPartition
+from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED
+from nebula.errors.client import GroupNotEmpty, NoSuchTopic, NotAuthorised, TimedOut
+from nebula.records.schedules import schedule_topic
+from tests.cli.fake_cluster import NOW, FakeClusterCase, configs, partition, schedules
+
+TIER = "quick"
+
+FIRST, SECOND = TopicPartition("orders", 0), TopicPartition("orders", 1)
+MEMBER = MemberInfo("app-1", "app", "/127.0.0.1", None, [FIRST])
+
+
+class GroupTests(FakeClusterCase):
+    def setUp(self):
+        super().setUp()
+        self.responses |= {
+            "groups": [GroupRow("billing", "Stable", "consumer")],
+            "describe_group": GroupInfo("billing", "Stable", "consumer", "range", [MEMBER]),
+            "group_offsets": {FIRST: 5, SECOND: 20},
+            "group_lag": [Lag(*FIRST, 0, 9, 9, "", "", 2.0), Lag(*SECOND, -1, 4, -1, "", "", None)],
+            "reset_group": {FIRST: 12, SECOND: 12},
+            "remove_group_member": MEMBER,
+        }
+
+    def test_delete_needs_yes(self):
+        """If this failed, a dry run would delete a group's offsets."""
+        deletion = [("delete_group", "billing")]
+        self.expect(0, "group delete billing", "would delete group billing with offsets of 2")
+        self.expect(0, "group delete billing --yes", "deleted group", changes=deletion)
+        self.responses["delete_group"] = GroupNotEmpty()
+        self.expect(1, "group delete billing --yes", changes=deletion)
+
+    def test_remove_member_needs_yes(self):
+        """If this failed, a dry run would cause a rebalance."""
+        self.expect(0, "group remove-member billing app", "would remove app-1")
+        removal = [("remove_group_member", "billing", "app")]
+        self.expect(0, "group remove-member billing app --yes", "removed app-1", changes=removal)
+
+    def test_reset_needs_yes(self):
+        """If this failed, a dry run would move offsets, or hide that records are skipped."""
+        reset = "group reset billing -t orders --to 12"
+        self.expect(0, reset, "would skip up to 7 ", "1 active member", "nothing was", without=["range", "new group"])
+        self.assertEqual(self.columns(0, reset, "from", "to"), [(5, 12), (20, 12)])
+        for option, chosen in (("", None), ("-p 0", [0])):
+            changes = [("reset_group", "billing", "orders", 12, chosen)]
+            self.expect(0, f"{reset} {option} --yes", "skips up to 7 ", without=["nothing", "active"], changes=changes)
+        self.responses |= {"group_offsets": {}, "reset_group": {FIRST: 0, SECOND: 3}}
+        self.expect(0, "group reset new -t orders --to 0", "out of range", "new group", without=["skip", "active"])
+
+    def test_reset_of_a_new_queue(self):
+        """If this failed, --queue would create a consumer group, or act without --yes."""
+        self.patch(ClusterAccess, "begin_share", lambda _access, *change: self.client.changes.append(change))
+        reset = "group reset jobs -t orders --to 12 --queue"
+        self.expect(0, reset)
+        self.expect(0, f"{reset} --yes", changes=[("jobs", {FIRST: 12, SECOND: 12})])
+
+    def test_alter(self):
+        """If this failed, a forgotten name would change all groups."""
+        self.responses["group_configs"] = configs({"foreign": "1"})
+        change = ("alter_group_configs", "jobs", {"a": "1", "foreign": None})
+        self.expect(0, "group alter jobs -c a=1 --unset foreign", changes=[change])
+        self.expect(0, "group alter --defaults -c a=1", changes=[("alter_group_configs", None, {"a": "1"})])
+        for arguments in ("-c a=1", "jobs --defaults -c a=1", "jobs", "jobs --unset x", "--defaults --unset x"):
+            self.expect(2, f"group alter {arguments}")
+
+    def test_lists_that_may_be_incomplete(self):
+        """If this failed, a script would take a part of the groups for all."""
+        for node, status in ((3, 0), (2, 10)):
+            self.stop_node(node)
+            self.expect(status, "group list", "billing")
+            self.expect(status, "group lag", "billing")
+        self.expect(0, "group lag billing")
+        for error, status in ((TimedOut(), 10), (NotAuthorised(), 1)):
+            self.responses["leader"] = error
+            self.expect(status, "group list")
+
+    def test_lag_is_current(self):
+        """If this failed, an outdated or unknown lag would be shown as the current one."""
+        rows = [{"topic": "orders", "partition": 0, "committed": 9, "end": 9, "lag": 0, "member": None, "seconds": 0}]
+        for response in (TimedOut(), {"current": False, "partitions": rows}):
+            self.reports["groups/billing?current=1"] = response
+            self.assertEqual(self.columns(0, "group lag billing", "committed", "lag"), [(0, 9), (None, None)])
+            self.assertEqual(self.columns(0, "group lag", "lag", "seconds", "partitions"), [(9, 2.0, 1)])
+        self.reports["groups/billing?current=1"] = {"current": True, "partitions": [*rows, rows[0] | {"lag": None}]}
+        self.assertEqual(self.columns(0, "group lag billing", "committed", "lag"), [(9, 0), (None, None)])
+        self.assertEqual(self.columns(0, "group lag", "lag", "partitions"), [(0, 1)])
+
+    def test_describe_names_silent_members(self):
+        """If this failed, a dead member would look alive, or a joining one dead."""
+        alive = {"member": "app-1", "client": "app", "instance": None, "host": "h", "given_up_in_s": 9}
+        alive |= {"heard_s": 9.9, "connected": None, "joining": False}
+        for change, is_silent in (
+            ({}, False),
+            ({"heard_s": 10}, True),
+            ({"connected": False}, True),
+            ({"heard_s": 30, "joining": True}, False),
+        ):
+            self.responses["group_portrait"] = {"members": [alive | change], "waits_s": None, "rebalances": []}
+            for command in ("group describe billing", "explain billing"):
+                ran = self.expect(0, command, "Stable")
+                self.assertEqual("no member consumes orders-0" in ran.out + ran.err, is_silent, change)
+
+
+class TransactionTests(FakeClusterCase):
+    OPEN = OpenTransaction("bills", "Ongoing", 7, 0, (NOW - 5) * 1000, 60_000, {FIRST: 0, SECOND: -1})
+    HANGING = OpenTransaction("", "Hanging", 8, 0, -1, -1, {SECOND: 3})
+
+    def test_abort_needs_yes_and_ends_only_the_named_transaction(self):
+        """If this failed, the records of another producer would be discarded."""
+        hanging = [self.HANGING, self.HANGING._replace(producer_epoch=1)]
+        self.responses["open_transactions"] = [self.OPEN, *hanging]
+        self.expect(0, "txn abort bills", "would abort")
+        self.expect(0, "txn abort bills --yes", "aborted", changes=[("abort_transaction", self.OPEN)])
+        self.expect(0, "txn abort 8 --yes", changes=[("abort_transaction", each) for each in hanging])
+        self.expect(2, "txn abort bill --yes")
+        self.responses["open_transactions"] = [self.OPEN._replace(state="PrepareCommit")]
+        self.expect(1, "txn abort bills --yes", "is committed")
+
+    def test_list(self):
+        """If this failed, a transaction that blocks consumers would be overlooked."""
+        self.topics["__own"] = [partition(leader=0)]
+        self.expect(0, "txn list", "no open transactions")
+        self.topics["__own"] = [partition(leader=-1)]
+        self.expect(0, "txn list", "left out", without=["no open transactions"])
+        self.responses["open_transactions"] = [self.OPEN, self.HANGING]
+        self.assertEqual(
+            self.columns(0, "txn list", "transaction", "open_s", "timeout_s", "holds_up"),
+            [("bills", 5, 60, ["orders-0"]), ("8", None, None, ["orders-1"])],
+        )
+
+
+class ScheduleTests(FakeClusterCase):
+    TOPIC = schedule_topic("mails")
+
+    def setUp(self):
+        super().setUp()
+        self.responses["schedules"] = [schedules("mails")]
+
+    def test_status_fails_with_any_topic(self):
+        """If this failed, monitoring would miss failing deliveries."""
+        for state, status in (("running", 0), ("paused", 0), ("failing", 1), ("unknown", 1)):
+            self.responses["schedules"] = [schedules("other"), schedules("mails", state)]
+            self.expect(status, "schedule status", state)
+
+    def test_list_says_what_it_lacks(self):
+        """If this failed, an unknown or shortened list would look complete."""
+        self.expect(0, "schedule list mails", "no schedule is pending", without=["listed"])
+        self.responses["schedules"] = [schedules("mails", pending=2, upcoming=[PendingSchedule("a", None, 0)])]
+        self.expect(0, "schedule list mails", "1 of 2 pending")
+        self.responses["schedules"] = [schedules("mails", "unknown", None)]
+        self.expect(1, "schedule list mails", "are unknown")
+
+    def test_cancel_discards_only_the_named_schedules(self):
+        """If this failed, other scheduled records would be discarded."""
+        self.expect(0, "schedule cancel mails a b", changes=[("cancel_schedule", "mails", each) for each in "ab"])
+        self.responses["consume"] = [SimpleNamespace(key=key) for key in (b"\xff", b"\xfe", b"\xff" * 200)]
+        changes = [("cancel_schedule", "mails", r"\xff"), ("publish", self.TOPIC, b"\xff", None)]
+        self.expect(0, r"schedule cancel mails '\xff'", changes=changes)
+        self.expect(
+            0, "schedule cancel mails " + r"\\xff" * 200, changes=[("publish", self.TOPIC, b"\xff" * 200, None)]
+        )
+        self.responses["schedules"] = NoSuchTopic()
+        self.expect(1, "schedule cancel mail a")
+
+    def test_reconcile_waits_for_restores_and_promotions(self):
+        """If this failed, deliveries would resume early, or a failed reconciliation would succeed."""
+        self.expect(0, "schedule reconcile mails", "are reconciled")
+        self.topics[self.TOPIC] = []
+        for values, status, phrase in (
+            ({PROMOTION: UNFINISHED}, 1, "cannot be reconciled yet"),
+            ({UNRECONCILED: "invalid"}, 1, "not reconciled"),
+            ({PROMOTION: "{}"}, 0, "are reconciled"),
+        ):
+            self.configs[self.TOPIC] = {"nebula.mirror": ""} | values
+            self.expect(status, "schedule reconcile mails", phrase)
+        self.responses["schedules"] = [schedules("mails", "paused")]
+        self.expect(1, "schedule reconcile mails", "cannot be reconciled yet")

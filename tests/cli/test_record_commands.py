@@ -1,0 +1,153 @@
+"""The records that `nebula produce` sends, and those that `nebula consume` prints and commits."""
+
+from concurrent.futures import Future
+from contextlib import AbstractContextManager
+
+from nebula.client import Message, TopicPartition
+from nebula.errors.client import DeliveryUnknown, NotAuthorised, RecordTooLarge
+from tests.cli.fake_cluster import FakeClusterCase, in_turn, partition, respond
+
+TIER = "quick"
+
+STORED = {"partition": 0, "offset": 7}
+
+
+def finished(outcome):
+    future = Future()
+    (future.set_exception if isinstance(outcome, Exception) else future.set_result)(outcome)
+    return future
+
+
+class ProduceTests(FakeClusterCase):
+    def setUp(self):
+        super().setUp()
+        self.topics["orders"], self.partitions = [partition(0), partition(1)], []
+        self.responses["publish_many"] = lambda _topic, rows, partition: [self.store(partition) for _ in rows]
+        self.responses["publish_later"] = lambda *_record, partition, **_more: finished(self.store(partition))
+
+    def store(self, number):
+        self.partitions.append(number)
+        return STORED
+
+    def test_tombstones_need_the_null_option(self):
+        """If this failed, a line would delete its key in a compacted topic."""
+        for option, empty in (("", b""), ("-Z", None)):
+            rows = [(key, value, [("h", b"1")]) for key, value in ((b"a", empty), (b"b", b"c=d"), (b"k", b"e"))]
+            command, changes = f"produce orders-1 -K = -k k -H h=1 {option}", [("publish_many", "orders", rows)]
+            self.expect(0, command, "3 records published", stdin="a=\nb=c=d\r\ne", changes=changes)
+        self.assertEqual(set(self.partitions), {1})
+
+    def test_only_acknowledged_records_count(self):
+        """If this failed, a user would discard lines that were not stored, or repeat those that were."""
+        error = self.responses["publish_many"] = RecordTooLarge()
+        lines = '{"value": "v"}\n' * 4
+        self.expect(1, "produce orders", "line 1. 0 records were published", stdin=lines, changes=None)
+        error.results = [STORED, error, STORED, DeliveryUnknown()]
+        self.responses["publish_later"] = in_turn(*map(finished, error.results))
+        phrases = (
+            "line 2. 2 records were published. 1 other record may",
+            "1 record of them came after",
+            "RecordTooLarge",
+        )
+        for option in ("", "-J"):
+            self.expect(1, f"produce orders {option}", *phrases, stdin=lines, changes=None)
+        self.responses["publish_later"] = in_turn(finished(STORED), error, finished(STORED))
+        self.expect(1, "produce orders -J", "line 2. 1 record was published.\n", stdin=lines)
+
+    def test_partitions_of_json_lines(self):
+        """If this failed, a copy would change partitions, or an existing topic would get more."""
+        line = '{"value": "v", "partition": %d}'
+        for option in ("", "--by-key", "-p 0"):
+            self.expect(0, f"produce orders -J {option}", "offset 7", stdin=line % 1)
+        self.assertEqual(self.partitions, [1, None, 0])
+        self.expect(1, "produce orders -J", "belongs to partition 2", stdin=line % 2)
+        self.responses["offsets"] = {0: (0, 0), 1: (0, 0)}
+        growth = [("create_topic", "new"), ("add_partitions", "new", 3)]
+        for number in range(3):
+            self.expect(0, "produce new -J", stdin=line % number, changes=growth[:number])
+
+    def test_options_that_would_be_ignored(self):
+        """If this failed, records would be stored without the keys or headers that were asked for."""
+        conflicts = [f"{form} {option}" for form in ("-J", "--csv") for option in ("-K =", "-k ''", "-H a=b")]
+        for options in (*conflicts, "-J -Z", "-J --csv", "--whole-rows", "--normalize-json", "-H a", "-H =b"):
+            self.expect(2, f"produce orders {options}")
+
+    def test_a_benchmark_counts_only_acknowledged_records(self):
+        """If this failed, refused records would be reported as throughput."""
+        self.responses["publish_later"] = finished(NotAuthorised())
+        for command in ("publish orders -n 2", "latency orders -r 10 -t 0.1"):
+            self.assertEqual(self.expect(1, f"bench {command}", "NotAuthorised", changes=None).out, "")
+
+
+class FakeRecords(AbstractContextManager):
+    """A consumer of one partition."""
+
+    def __init__(self, records, changes):
+        self._records, self._changes, self._position = records, changes, 0
+
+    def __exit__(self, *_error):
+        pass
+
+    def __iter__(self):
+        while self._position < len(self._records):
+            self._position += 1
+            yield respond(self._records[self._position - 1])
+
+    def assignment(self):
+        return [TopicPartition("orders", 0)]
+
+    def position(self, _topic, _partition):
+        return self._position
+
+    def seek(self, _topic, _partition, offset):
+        self._position = offset
+
+    def commit(self):
+        self._changes.append(("commit", self._position))
+
+
+class ConsumeTests(FakeClusterCase):
+    def setUp(self):
+        super().setUp()
+        self.topics["orders"] = [partition()]
+        self.records = [Message("orders", 0, n, 50 + n, b"k%d" % (n % 2), b"v%d" % n, ()) for n in range(4)]
+        self.responses["consume"] = self.consume
+
+    def consume(self, _topics, partitions=None, start=None, until=None, **_options):
+        self.selection = partitions, start, until
+        return FakeRecords(self.records, self.client.changes)
+
+    def test_a_group_commits_what_was_printed(self):
+        """If this failed, the next run would skip or repeat a record."""
+        self.assertEqual(self.expect(0, "consume orders -g a -n 2", changes=[("commit", 2)]).out, "v0\nv1\n")
+        self.records[1] = NotAuthorised()
+        self.assertEqual(self.expect(1, "consume orders -g a").out, "v0\n")
+
+    def test_selection_of_records(self):
+        """If this failed, other records would be printed than were asked for."""
+        for arguments, selection in (("orders-0 -e", ([0], "earliest", "latest")), ("orders -s 1 -u 0", (None, 1, 0))):
+            self.expect(0, f"consume {arguments}", without=["no topic"])
+            self.assertEqual(self.selection, selection)
+        for options, printed in (
+            ("-s -2 -e", "v2 v3"),
+            ("-s -2", "v2 v3"),
+            ("--key k1 -n 2", "v1 v3"),
+            ("--key k1 --grep [23]", "v3"),
+            ("-s -1 -f %t,%p,%o,%T,%k,%S,%%", "orders,0,3,53,k1,2,%"),
+        ):
+            self.assertEqual(self.expect(0, f"consume orders {options}").out.split(), printed.split())
+        self.expect(0, "consume order", "Did you mean 'orders'")
+
+    def test_contradicting_options(self):
+        """If this failed, a group would commit records outside the range that was named."""
+        for options in (
+            "-g a -p 0", "-g a -e", "-g a -u 5", "-g a -s -5", "--protocol share", "-e -u 5", "-s -5 -u 5",
+            "--from-beginning -s 5", "--grep (", "-f %x",
+        ):  # fmt: skip
+            self.expect(2, f"consume orders {options}")
+
+    def test_a_benchmark_needs_records(self):
+        """If this failed, the benchmark would report records that it has not read."""
+        self.expect(0, "bench consume orders -n 3 -o json", '"records": 3')
+        self.records.clear()
+        self.expect(1, "bench consume orders", "has no records")

@@ -1,0 +1,79 @@
+"""The output files and exit statuses of `nebula sql`."""
+
+import json
+from types import SimpleNamespace
+
+from nebula.buckets import StoreError
+from nebula.cli import sql
+from nebula.errors.client import RecordSchemaMismatch
+from nebula.tables.writing import TableWriter
+from nebula.testing import Broker
+from tests.cli.fake_cluster import CommandCase, FakeClusterCase, respond
+
+TIER = "quick"
+
+
+class OutputTests(FakeClusterCase):
+    def test_overwriting_needs_yes(self):
+        """If this failed, an export would replace a file without a confirmation."""
+        path = self.folder / "out.csv"
+        self.expect(0, f"""sql "select '=1' a" -o {path}""", "1 row written", "before 1 cell")
+        self.expect(1, f"sql 'select 2 a' -o {path}", "already exists")
+        self.assertIn("'=1", path.read_text())
+        self.expect(0, f"""sql "select '=3' a" -o {path} --yes --no-escape-formulas""")
+        self.assertEqual(path.read_text().replace('"', "").split(), ["a", "=3"])
+
+    def test_a_failed_export_keeps_the_previous_file(self):
+        """If this failed, a part of a result would replace a whole one."""
+        path = self.file("out.csv", "previous")
+        self.patch(TableWriter, "close", lambda _writer: respond(RuntimeError("it has failed")))
+        self.expect(1, f"sql 'select 1' -o {path} --yes", "it has failed", without=["written"])
+        self.assertEqual([each.read_text() for each in self.folder.iterdir()], ["previous"])
+
+    def test_an_object_in_a_bucket(self):
+        """If this failed, an object would be overwritten without --yes, or a failed upload would succeed."""
+        objects, command = {}, "sql 'select 1 a' -o s3://bucket/folder/out.ndjson"
+        bucket = SimpleNamespace(exists=objects.get, upload=lambda name, file: objects.update({name: json.load(file)}))
+        self.patch(sql, "bucket_at", lambda *_arguments: bucket)
+        self.expect(0, command)
+        self.assertEqual(objects, {"out.ndjson": {"a": 1}})
+        self.expect(1, command, "already exists")
+        bucket.upload = lambda _name, _file: respond(StoreError("it is refused"))
+        self.expect(1, f"{command} --yes", "it is refused", without=["written"])
+        for options in ("-o s3://out.csv", "--s3-keys-file keys", "-o out.txt", "--type a=int --type b"):
+            self.expect(2, f"sql 'select 1' {options}")
+
+    def test_a_shortened_table_says_so(self):
+        """If this failed, the first rows would be taken for all."""
+        self.patch(sql, "SHOWN", 2)
+        self.expect(0, "sql 'from range(2)'", without=["showing"])
+        self.assertEqual(self.expect(0, "sql 'from range(3)'", "showing the first 2").out.split(), ["range", "0", "1"])
+
+    def test_a_query_is_repeated_only_before_any_output(self):
+        """If this failed, rows would be printed twice, or a small sample would fail a query."""
+        for has_printed, status in ((False, 0), (True, 1)):
+
+            def answer(query, thorough, has_printed=has_printed, **_options):
+                query.printed = has_printed
+                respond(None if thorough else RecordSchemaMismatch())
+
+            self.patch(sql.SqlQuery, "answer", answer)
+            self.expect(status, "sql 'select 1'")
+
+    def test_unknown_and_ambiguous_topics(self):
+        """If this failed, a query would read another topic than was meant."""
+        self.topics = {"orders": [], "Orders": []}
+        self.expect(1, "sql 'from ORDERS'", "differ only by case")
+        self.expect(1, "sql 'from ordres'", 'Did you mean "orders"')
+
+
+class TopicTests(CommandCase):
+    def test_bounds_and_invalid_records(self):
+        """If this failed, a result would cover other records than were asked for, or silently lack some."""
+        broker = self.enterContext(Broker())
+        self.address, client = broker.bootstrap, broker.client()
+        client.create_topic("orders", 1)
+        client.publish_many("orders", [(None, json.dumps({"n": n})) for n in range(4)] + [(None, "no JSON")])
+        query = "sql 'select n from Orders' --values json"
+        self.assertEqual(self.columns(0, f"{query} -s 1 -u 3", "n"), [(1,), (2,)])
+        self.expect(1, f"{query} --thorough", "RecordSchemaMismatch")

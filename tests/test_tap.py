@@ -1,0 +1,130 @@
+"""The options of `twistd nebula`, the services that they attach to a node, and its exit status."""
+
+import os
+from contextlib import redirect_stderr
+from importlib import import_module
+from io import StringIO
+from unittest import mock
+
+import twisted.internet
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import tap
+from nebula.broker import node
+from nebula.broker.process import blocked_loop, reactor, signals
+from nebula.broker.process.supervisor import Supervisor
+from nebula.cli.first_start import FirstStart
+from nebula.model import AddressUnavailable, StartRefused
+from nebula.supervisor.machine import Machine
+
+TIER = "quick"
+
+
+class TapCase(SynchronousTestCase):
+    def setUp(self):
+        import_module("twisted.internet.reactor")  # with a reactor, the options install no other
+        self.enterContext(mock.patch.dict(os.environ, clear=True))
+        self.stderr = self.enterContext(redirect_stderr(StringIO()))
+
+    def options(self, text="", parent=None):
+        options = tap.Options()
+        options.parent = parent
+        options.parseOptions(["--id", "n1", "--port", "11550", "--data-dir", self.mktemp(), *text.split()])
+        return options
+
+
+class OptionTests(TapCase):
+    def test_flags_are_off_unless_given(self):
+        """If this failed, a node would be open to the network without --insecure."""
+        self.assertEqual([self.options(text).settings.insecure for text in ("", "--insecure")], [False, True])
+
+    def test_invalid_arguments_exit_with_1(self):
+        """If this failed, a node would start although a part of its command line was not understood."""
+        for text, phrase in (("stray", "'stray'"), ("--peerz a", "--peers?"), ("--port 62535 --workers 2", "worker 2")):
+            self.assertEqual(self.assertRaises(SystemExit, self.options, text).code, 1)
+            self.assertIn(phrase, self.stderr.getvalue())
+        self.assertTrue(self.options("--port 62534 --workers 2").supervises)
+
+    def test_supervisor_or_worker_node(self):
+        """If this failed, a worker node would start more of them, or use the data of another."""
+        for text, supervises, name in (
+            ("", False, "n1"),
+            ("--workers 2", True, "n1"),
+            ("--workers 3 --worker 2", False, "n1.w2"),
+            ("--worker 2", False, "n1.w2"),
+        ):
+            options = self.options(text)
+            self.assertEqual((options.supervises, options.settings.node), (supervises, name))
+
+    def test_the_flags_of_twistd_are_kept(self):
+        """If this failed, two nodes would share a PID file, or a named one or a log would be ignored."""
+        for log in ({"logger": "own"}, {"syslog": True}, {"logfile": "-"}):
+            for given, used in (("twistd.pid", ""), ("own.pid", "own.pid")):
+                self.assertEqual(self.options(parent=log | {"pidfile": given}).parent, log | {"pidfile": used})
+
+
+class ServiceTests(TapCase):
+    """`makeService` with a fake node, and without its changes to the process."""
+
+    def setUp(self):
+        super().setUp()
+        self.node, self.process = mock.Mock(trust=None), mock.Mock(environ=os.environ)
+        self.enterContext(mock.patch.multiple(tap, gc=self.process, os=self.process, time=self.process))
+        self.patch(twisted.internet, "reactor", self.process)
+        self.patch(reactor, "tune_process", self.process.tune)
+        self.patch(signals, "stop_on_signals", self.process.stop_on_signals)
+        self.patch(blocked_loop, "BlockedLoopWatch", self.process.watch)
+        self.patch(node, "NebulaNode", lambda _settings, _reactor: self.node)
+
+    def start(self, text=""):
+        options = self.options(f"--listen-http off {text}")
+        self.process.reset_mock()
+        self.node.settings, self.node.attached = options.settings, []
+        return tap.makeService(options)
+
+    def attached(self, text=""):
+        return [type(each) for each in self.start(text).attached if not isinstance(each, mock.Mock)]
+
+    def test_the_exit_status_is_that_of_the_service(self):
+        """If this failed, a node whose disk has failed would look like one that was stopped."""
+        for text in ("", "--workers 2"):
+            service = self.start(text)
+            self.assertEqual(isinstance(service, Machine), bool(text))
+            self.process.stop_on_signals.assert_called_once()
+            phase, event, function, *arguments = self.process.addSystemEventTrigger.call_args.args
+            for status in (0, 3):
+                service.exit_code = status
+                function(*arguments)
+            self.process._exit.assert_called_once_with(3)
+            self.assertEqual((phase, event, self.process._exitSignal), ("after", "shutdown", None))
+
+    def test_a_refused_start(self):
+        """If this failed, systemd would retry an invalid setting, or give up on an address that comes late."""
+        for error, socket, status, pauses in (
+            (StartRefused("why"), "/unused", 1, False),
+            (AddressUnavailable("why"), "/unused", 75, True),
+            (AddressUnavailable("why"), "", 75, False),
+        ):
+            self.node.begin.side_effect, os.environ["NOTIFY_SOCKET"] = error, socket
+            self.assertEqual(
+                (self.assertRaises(SystemExit, self.start).code, self.process.sleep.called), (status, pauses)
+            )
+        self.assertEqual(self.stderr.getvalue(), "nebula: why\n" * 3)
+
+    def test_optional_services(self):
+        """If this failed, a node would accept injected faults, replace a saved context, or not notify systemd."""
+        self.assertEqual(self.attached(), [])
+        self.node.trust = object()
+        self.assertEqual(self.attached(), [FirstStart])
+        self.assertEqual(self.attached("--join token --peers n2:127.0.0.1:11551"), [])
+        os.environ["NOTIFY_SOCKET"] = "/unused"
+        self.assertEqual(self.attached("--secret-file secret"), [Supervisor])
+
+    def test_a_blocked_node_disconnects_clients_only_if_it_has_peers(self):
+        """If this failed, clients would wait for a blocked node, or lose their only one."""
+        self.start()
+        _call_from_thread, disconnect = self.process.watch.call_args.args
+        self.node.server.shut_down_sockets.return_value = 5
+        for nodes, count in ((["n1"], 0), (["n1", "n2"], 5)):
+            self.node.view.state.nodes = nodes
+            self.assertEqual(disconnect(), count)
