@@ -10,6 +10,7 @@ from nebula.broker.http.rest.posted import MAX_RECORDS, PostedBody, PostedRecord
 from nebula.broker.http.source import MAX_BODY_BYTES, HttpCall, RecordRequestRefused, parse_query
 from nebula.broker.settings import allowed_origins
 from nebula.model import StartRefused
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -109,6 +110,7 @@ class PostedTests(SynchronousTestCase):
         self.assertEqual([self.status(each, "", GZIP) for each in invalid], [413, 400, 400, 400, 400])
         self.assertEqual(self.status(b"", "", ("content-encoding", b"br")), 415)
 
+    @in_tier("gate")
     def test_record_limit(self) -> None:
         """If this failed, the documented limit would depend on blank lines or on the last line's end."""
         body = b'{"value":1}\n\n\n' * MAX_RECORDS

@@ -7,12 +7,13 @@ import tempfile
 import time
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console.chaos import Chaos
-from nebula.broker.http.console.injected_faults import InjectedFault, current, note
+from nebula.broker.http.console.chaos import MAX_FAULT_S, Chaos
+from nebula.broker.http.console.injected_faults import SLOW_S, InjectedFault, InjectedFaults, current, note
 from nebula.broker.http.console.tables import BadRequest
 from nebula.testing.breaking import Breaker
 from nebula.testing.processes import ProcessCluster
@@ -72,6 +73,30 @@ class ChaosTests(SynchronousTestCase):
         self.code = -9
         self.successResultOf(self.act("heal"))
         self.assertEqual((self.chaos.status()["mishaps"], self.signals), ([], ["n1"]))
+
+    def test_a_node_applies_only_its_own_faults(self) -> None:
+        """If this failed, a fault would hit another node, end with a preview of healing, or outlast the healing."""
+        node = Mock(breaker=self.path, identity=Mock(node="n1"), peers=Mock(addresses=["n2"], apart=frozenset()))
+        node.peers.part = lambda apart: setattr(node.peers, "apart", apart)
+        node.gossip.cluster.members = lambda: {"n2": Mock(member=Mock(host="127.0.0.1", port=2))}
+        node.data.space.full = False
+        faults = InjectedFaults(node)
+        for do, more, wanted in (
+            ("fill", {"node": "n2"}, (set(), 0, False)),
+            ("slow", {"seconds": MAX_FAULT_S}, (set(), SLOW_S, False)),
+            ("cut", {"node": "n2"}, ({"n2"}, SLOW_S, False)),
+            ("heal", {"preview": True}, ({"n2"}, SLOW_S, False)),
+            ("fill", {}, ({"n2"}, SLOW_S, True)),
+            ("heal", {}, (set(), 0, False)),
+        ):
+            self.successResultOf(self.act(do, **more))
+            faults.tick()
+            self.assertEqual((node.peers.apart, node.data.log_syncs.slower_s, node.data.space.shut), wanted, do)
+        node.data.space.ran_out.assert_called_once()
+        self.failureResultOf(self.act("slow", seconds=MAX_FAULT_S + 1), BadRequest)
+        self.failureResultOf(self.act("cut", other="n9"), BadRequest)
+        self.path = ""
+        self.assertEqual(self.failureResultOf(self.act("heal"), BadRequest).value.status, 403)
 
     def test_who_is_apart(self) -> None:
         """Broken: only one end of a link is cut, so that a node hears others who do not hear it."""

@@ -49,6 +49,7 @@ from nebula.storage.background import ImmediateBackground
 from tests.broker.http.responses import misfits, unlike
 from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.threads import JobsAtOnce
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -81,7 +82,7 @@ class ConsoleCase(SynchronousTestCase):
         self.memory = EventArchive(
             self.mktemp(), self.events, ImmediateBackground(), JobsAtOnce(), partial(led_by, node.replicas), time.time
         )
-        searcher = PartitionSearcher(node.replicas, JobsAtOnce(), hide=False)
+        searcher = PartitionSearcher(node.replicas, JobsAtOnce(), hide=not node.settings.console_values)
         readers = ConsoleUsers(node.broker.authorizer, node.broker.authenticator)
         broker = node.broker
         delivery = TransactionCalls(
@@ -124,12 +125,15 @@ class ConsoleCase(SynchronousTestCase):
         self.wait(node.cluster.wait_until(lambda: bool(node.groups.shards()), 9))
 
     def wait(self, outcome: Deferred[Any]) -> Any:
+        return self.successResultOf(self.settled(outcome))
+
+    def settled(self, outcome: Deferred[Any]) -> Deferred[Any]:
         """Let time pass until it fires."""
         for _ in range(100):
             if outcome.called:
                 break
             self.node.step_on(0.01)
-        return self.successResultOf(outcome)
+        return outcome
 
     def get(self, *path: str, **query: str) -> Any:
         answer = self.console.answer([*path], {name: [value] for name, value in query.items()}, self.me)
@@ -137,18 +141,14 @@ class ConsoleCase(SynchronousTestCase):
 
     def fired(self, *path: str) -> Deferred[Any]:
         asked = Deferred.fromCoroutine(self.console.answer([*path], {}, self.me))
-        for _ in range(100):
-            self.node.step_on(0.01)
-        return asked
+        return self.settled(asked)
 
     def act(self, name: str, /, **body: Any) -> Any:
         return self.wait(Deferred.fromCoroutine(self.console.act(name, body, self.me)))
 
     def refused(self, name: str, /, **body: Any) -> BadRequest:
         acted = Deferred.fromCoroutine(self.console.act(name, body, self.me))
-        for _ in range(100):
-            self.node.step_on(0.01)
-        return self.failureResultOf(acted, BadRequest).value
+        return self.failureResultOf(self.settled(acted), BadRequest).value
 
 
 class ConsoleTests(ConsoleCase):
@@ -445,6 +445,7 @@ class SearchTests(ConsoleCase):
         self.wait(following)
         self.assertEqual(found, [102, 101])
 
+    @in_tier("gate")
     def test_many_small_records(self) -> None:
         """Broken: a download lacks records, without a word, where a piece of the log has very many."""
         for second in range(5):

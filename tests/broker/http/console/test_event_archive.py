@@ -16,6 +16,7 @@ from nebula.broker.http.console.merged_events import recent_changes
 from nebula.broker.monitoring.observer import EventLog
 from nebula.storage.background import ImmediateBackground
 from tests.support.simulator.threads import JobsAtOnce
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -83,6 +84,7 @@ class MemoryTests(SynchronousTestCase):
         self.assertEqual(self.events.recent[-1]["id"], 200)
         self.assertEqual(self.past(990, 2000).kept_from, 1000.0)
 
+    @in_tier("gate")
     def test_a_flipped_bit_costs_at_most_its_lines(self) -> None:
         """Broken: one flipped bit in a node's history keeps it from starting,
         or makes `doctor` and the console fail on all nodes."""
@@ -98,6 +100,37 @@ class MemoryTests(SynchronousTestCase):
                 for events in (self.events.recent, self.past(999, 1001).events):
                     self.assertEqual((events[-1]["group"], bool(recent_changes(events))), ("a-4", True))
                 self.assertEqual(self.past(1001, 1002).events[1:], [])
+
+    def test_lines_of_the_wrong_form_are_skipped(self) -> None:
+        """If this failed, a corrupt line that is still JSON would make the console fail."""
+        self.memory.flush()
+        self.events.emit("raft", "elected", group="a-2")
+        self.memory.stop()
+        intact = Path(self.path).read_text()
+        for old, new, led in (
+            ("", "", {"a": [0, 1, 2]}),
+            ('"type"', '"typo"', {"a": [0, 1]}),
+            ('"a-2"', "2", {"a": [0, 1]}),
+            ('"a-2"', '"a-x"', {"a": [0, 1]}),
+            ('"raft"', '"group"', {"a": [0, 1]}),
+            ('"raft"', "raft", {"a": [0, 1]}),
+            ("[0, 1]", "1", None),
+            ("1000.000", "1000x000", None),
+        ):
+            Path(self.path).write_text(intact.replace(old, new))
+            self.assertEqual(self.past(1001, 1002).led, led, new)
+
+    def test_the_bounds_of_a_period(self) -> None:
+        """If this failed, adjacent periods would repeat or miss an event, or a rotation would lose the newest ones."""
+        self.patch(event_archive, "HALF", 1)
+        for _ in range(3):
+            self.now += 1
+            self.events.emit("node", "x")
+        self.memory.flush()
+        self.assertEqual(os.stat(f"{self.path}.old").st_mode & 0o777, 0o600)
+        self.assertEqual([event["ts"] for event in self.past(1001, 1002).events], [1002])
+        self.patch(event_archive, "MAX_EVENTS", 2)
+        self.assertEqual(len(self.past(1000, 1009).events), 2)
 
     def test_cost(self) -> None:
         """Broken: a long memory is read in one piece, and the reactor waits for it."""

@@ -10,11 +10,11 @@ from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.process.clock import pause
 from nebula.testing.embedded import EmbeddedCluster
 
-TIER = "quick"
+TIER = "gate"
 
 
 class SeveralCase(TestCase):
-    """The fixture of `SeveralTests`, here and in the long suite."""
+    """The fixture of `SeveralTests`, here and in `test_several_nodes`."""
 
     timeout = 600
 

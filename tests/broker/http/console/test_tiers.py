@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.broker.http.responses import unlike
 from tests.support.simulator.cluster.tiers import TIERED, TieredScene
 
-TIER = "quick"
+TIER = "gate"
 
 
 def get(scene: TieredScene, path: str) -> Any:

@@ -1,0 +1,162 @@
+"""The credentials and the permission that each page and each action of the console needs."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+from twisted.internet.defer import succeed
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http.console import console, transactions
+from nebula.broker.http.console.console_users import ConsoleUsers
+from nebula.broker.http.console.schedules import ScheduleHandlers
+from nebula.broker.http.console.tables import BadRequest
+from nebula.broker.kafka.auth.exchange import AuthenticatedUser, Reply
+from nebula.cluster.access.quotas import AlterQuotas
+from tests.broker.http.console.test_console import ConsoleCase
+from tests.broker.http.nodes import ALICE, ROOT, SECURED, allow_all_but, allow_only, append, finish
+
+TIER = "quick"
+ORDERS, GROUP, NODE = {"topic": "orders"}, {"group": "g"}, {"node": "n1"}
+ACL = {"user": "bob", "do": "read", "kind": "topic", "name": "orders"}
+SEARCH = {"topic": ["orders"]}
+
+
+class AccessCase(ConsoleCase):
+    me = ALICE
+
+    def status(self, request):
+        try:
+            finish(self.node, request)
+        except BadRequest as refused:
+            return refused.status
+        return 200
+
+    async def search(self):
+        return [line async for line in self.console.records(SEARCH, self.me)]
+
+
+class PermissionTests(AccessCase):
+    settings = {**SECURED, "console": "write"}
+
+    def assert_needs(self, permissions, request, *arguments):
+        """Each of the permissions is necessary, and together they are sufficient."""
+        for permission in permissions:
+            allow_all_but(self.node, permission)
+            self.assertEqual(self.status(request(*arguments)), 403, (permission, arguments))
+        allow_only(self.node, *permissions)
+        self.assertNotEqual(self.status(request(*arguments)), 403, arguments)
+
+    def test_actions(self):
+        """If this failed, a user could make or preview a change without the permission that a client needs."""
+        for name, body, *permissions in (
+            ("publish", ORDERS, "write topic orders"),
+            ("topic-resend", ORDERS, "read topic orders", "read group orders-resent"),
+            ("topic-configure", ORDERS, "alter_configs topic orders"),
+            ("topic-delete", ORDERS, "delete topic orders"),
+            ("group-reset", GROUP | ORDERS | {"to": "latest"}, "read group g", "read topic orders"),
+            ("group-configure", GROUP, "alter_configs group g"),
+            ("group-delete", GROUP, "delete group g"),
+            ("transaction-abort", {"transaction": "7"}, "describe transactional_id 7", "alter cluster"),
+            *((f"node-{verb}", NODE, "alter cluster") for verb in ("yield", "drain", "remove")),
+            *((f"right-{verb}", ACL, "alter cluster") for verb in ("add", "remove")),
+        ):
+            self.assert_needs(permissions, self.console.act, name, body | {"preview": True}, ALICE)
+        allow_only(self.node, "describe cluster")
+        self.assertIn("nebula acl add alice alter cluster", str(self.refused("chaos")))
+        self.assertEqual(self.refused("topic-create", topic="new").status, 403)
+
+    def test_pages(self):
+        """If this failed, a page would need another permission than the manual says."""
+        for path in "topics/orders", "tiers/orders", "schedules/orders":
+            self.assert_needs(["describe topic orders"], self.console.report, path, ALICE)
+        self.assert_needs(["describe group a/b"], self.console.report, "groups/a%2Fb", ALICE)
+        self.assert_needs(["read topic orders"], self.search)
+        self.assert_needs(["describe cluster"], self.console.report, "nodes", ALICE)
+        allow_all_but(self.node, "describe cluster")
+        for path in "stop", "map", "transactions", "history", "timeline", "events", "rights", "users", "may", "chaos":
+            self.assertEqual(self.status(self.console.report(path, ALICE)), 403, path)
+
+    def test_lists_have_only_what_the_user_may_see(self):
+        """If this failed, lists would reveal the groups, transactions or quotas of other users."""
+        for name in "mine", "other":
+            finish(self.node, self.console.act("group-reset", ORDERS | {"group": name, "to": "latest"}, ROOT))
+        report = {"coordinated": [(1, 1, "mine", "Ongoing", 60), (1, 2, "other", "Ongoing", 60)], "held": []}
+        self.patch(transactions, "open_everywhere", lambda *_: succeed({"n1": report}))
+        self.node.submit(AlterQuotas((("client-id", None),), (("consumer_byte_rate", 7.0),)))
+        allow_only(self.node, "describe group mine")
+        self.assertEqual([row["group"] for row in self.get("groups")["rows"]], ["mine"])
+        self.assertEqual([self.get("me")[name] for name in ("sees_groups", "sees_topics")], [True, False])
+        allow_only(self.node, "describe cluster", "describe transactional_id mine", "describe topic orders")
+        self.assertEqual([row["topic"] for row in self.get("topics")["rows"]], ["orders"])
+        self.assertEqual([row["transaction"] for row in self.get("transactions")["rows"]], ["mine"])
+        users = self.get("users")
+        self.assertEqual((users["other_quotas"], users["rows"][0]["quotas"]), ([], None))
+        allow_only(self.node, "read topic order")
+        self.assertEqual(self.assertRaises(BadRequest, self.console.records, {"topic": ["order"]}, ALICE).remedy, "")
+
+    def test_streams_of_two_users_share_no_response(self):
+        """If this failed, a user would get the page that was built for an administrator."""
+        latest = {}
+        for user in ALICE, ROOT:
+            begin = self.console.follow({"watch": ["/api/topics/orders"]}, "", user)
+            self.addCleanup(begin(lambda _name, _id, data, name=user.principal: latest.update({name: "error" in data})))
+        for _ in range(5):
+            self.node.step_on(0.5)
+        self.assertEqual(latest, {"User:alice": True, "User:root": False})
+
+    def test_a_node_that_has_not_caught_up(self):
+        """If this failed, a starting node would show and change an outdated cluster, or not help to diagnose it."""
+        self.me, self.node.cluster.caught_up = ROOT, False
+        requests = self.console.report("topics", ROOT), self.search(), self.console.act("topic-delete", ORDERS, ROOT)
+        self.assertEqual([*map(self.status, requests)], [503] * 3)
+        for path, status in {"nodes": 200, "stop?node=n1": 200, "stop?node=n1&node=n9": 400, "stop": 400}.items():
+            self.assertEqual(self.status(self.console.report(path, ROOT)), status, path)
+
+
+class RestrictedConsoleTests(AccessCase):
+    settings = {"console_values": False}
+
+    def test_contents_are_hidden(self):
+        """If this failed, `console_values = false` would still show keys, values, headers or IDs of schedules."""
+        append(self.node, "orders", b"secret", key=b"secret", headers=[("h", b"secret")])
+        record = finish(self.node, self.search())[0]["record"]
+        hidden = {"kind": "hidden", "text": "", "bytes": 6, "cut": False}
+        self.assertEqual([record["key"], record["value"], record["headers"][0]["value"]], [hidden] * 3)
+        me = self.get("me")
+        self.assertEqual([me["values"], me["writes"], self.get("topics", "orders")["may_publish"]], [False] * 3)
+        schedules = Mock(status=lambda _topic, count, _user: succeed(count > 0))
+        for shows in False, True:
+            self.assertEqual(
+                self.successResultOf(ScheduleHandlers(None, schedules, shows).one("a", {}, ROOT)), {"status": shows}
+            )
+
+    def test_concurrent_searches_are_limited(self):
+        """If this failed, searches would take all of a node's disk time, or closed ones would block new ones."""
+        self.patch(console, "MAX_SEARCHES", 1)
+
+        async def search_twice():
+            async for _line in self.console.records(SEARCH, self.me):
+                self.assertEqual(self.assertRaises(BadRequest, self.console.records, SEARCH, self.me).status, 503)
+            return await self.search()
+
+        self.assertEqual(self.status(search_twice()), 200)
+
+
+class TokenTests(SynchronousTestCase):
+    def test_a_token_is_valid_until_it_expires(self):
+        """If this failed, an expired token would keep working, or a starting node would reject a valid one for good."""
+        authenticator = Mock(
+            lacks_acls=False, wall_ms=lambda: 999, by_bearer=lambda token: Reply(b"", AuthenticatedUser(token, 1000))
+        )
+        users, request = ConsoleUsers(Mock(enabled=True), authenticator), ("Bearer alice", "127.0.0.9")
+        self.successResultOf(users.prove(*request))
+        caller = users.reader(*request)
+        self.assertEqual((caller.principal, caller.host), ("User:alice", "/127.0.0.9"))
+        authenticator.succeeded.assert_called_once_with("127.0.0.9", "HTTP", "alice")
+        self.assertIsNone(users.prove("Digest YTpi", "127.0.0.9"))
+        authenticator.wall_ms = lambda: 1000
+        self.assertEqual(self.assertRaises(BadRequest, users.reader, *request).status, 401)
+        authenticator.lacks_acls = True
+        self.assertEqual(self.assertRaises(BadRequest, users.reader, *request).status, 503)
+        self.assertEqual(self.assertRaises(BadRequest, users.reader, "", "127.0.0.9").status, 401)

@@ -1,0 +1,144 @@
+"""What the console's actions change, and that their previews and refusals change nothing."""
+
+from __future__ import annotations
+
+import time
+
+from twisted.internet.defer import succeed
+
+from nebula.broker.http.console.internal_calls import InternalCalls
+from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource
+from nebula.wire import errors
+from tests.broker.http.console.test_console import ConsoleCase
+from tests.broker.http.nodes import ROOT, SECURED, InterceptedCalls, acl, append, stored
+
+TIER = "quick"
+LIMIT = "share.delivery.count.limit"
+READ = {"user": "alice", "do": "read", "kind": "topic", "name": "orders"}
+
+
+class EffectTests(ConsoleCase):
+    """Partition 0 of `orders` has records of the seconds 1, 2 and 3, and the group g has committed offset 1."""
+
+    settings = {**SECURED, "console": "write"}
+    me = ROOT
+
+    def setUp(self):
+        super().setUp()
+        for second in 1, 2, 3:
+            append(self.node, "orders", b"v", time_ms=1000 * second)
+        self.act("group-reset", group="g", topic="orders", to={"0": 1})
+        self.state = self.node.cluster.state
+
+    def offsets(self):
+        groups = (group for shard in self.node.groups.shards() for group in shard.groups.values())
+        return {partition: each.offset for group in groups for (_topic, partition), each in group.offsets.items()}
+
+    def test_a_preview_changes_nothing(self):
+        """If this failed, opening a dialog would make its change, or confirming it would not."""
+        topics = self.state.topics.topics
+        for name, body, observe, wanted in (
+            ("publish", {"topic": "orders", "partition": 0}, lambda: len(stored(self.node, "orders")), 4),
+            (
+                "topic-configure",
+                {"topic": "orders", "configs": {"retention.ms": -1}},
+                lambda: topics["orders"].own,
+                {"retention.ms": "-1"},
+            ),
+            (
+                "group-configure",
+                {"group": "g", "configs": {LIMIT: 3}},
+                lambda: self.state.group_configs.get("g"),
+                {LIMIT: "3"},
+            ),
+            ("group-reset", {"group": "g", "topic": "orders", "to": 2.5, "partition": 0}, self.offsets, {0: 2}),
+            ("group-delete", {"group": "g"}, self.offsets, {}),
+            ("right-add", READ, lambda: set(self.state.access.acls.rules), {acl("read topic orders")}),
+            ("right-remove", READ, lambda: set(self.state.access.acls.rules), set()),
+            ("topic-delete", {"topic": "orders"}, lambda: "orders" in topics, False),
+        ):
+            before = observe()
+            self.assertEqual((self.act(name, **body, preview=True)["done"], observe()), (False, before), name)
+            done = self.act(name, **body)
+            self.assertEqual((done["done"], observe()), (True, wanted), name)
+            self.assertEqual(self.events.recent[-1]["cause"], f"root: {done['text']}")
+
+    def test_a_misspelt_name_is_refused(self):
+        """If this failed, a typing error would turn a preview into a deletion, or reset all partitions."""
+        for name, body in (
+            ("topic-delete", {"topic": "orders", "previev": True}),
+            ("group-reset", {"group": "g", "topic": "orders", "to": "latest", "partitions": 1}),
+            ("topic-configure", {"topic": "orders", "configs": {"retention.mss": None}}),
+            ("group-configure", {"group": "g", "configs": {f"{LIMIT}s": None}}),
+        ):
+            self.assertIn("Did you mean", self.refused(name, **body).remedy, name)
+        for name, body in (
+            ("topic-configure", {"topic": "orders", "configs": {"cleanup.policy": "never"}}),
+            ("group-configure", {"group": "g", "configs": {LIMIT: 0}}),
+            ("group-reset", {"group": "g", "topic": "orders", "to": True}),
+            ("group-reset", {"group": "g", "topic": "orders", "to": "latest", "partition": -1}),
+            ("group-reset", {"group": "g", "topic": "orders", "to": "latest", "partition": True}),
+            ("publish", {"topic": "orders", "value": {"base64": "!"}}),
+            ("right-add", READ | {"name": ""}),
+            ("right-add", READ | {"do": "any"}),
+            ("right-add", READ | {"user": ""}),
+        ):
+            self.assertIn(self.refused(name, **body, preview=True).status, (400, 409), body)
+        self.assertTrue(self.act("group-delete", group="g", zzz=1)["done"])
+
+    def test_counts_and_offsets_after_a_deletion(self):
+        """If this failed, a dialog would understate what is deleted, or a group be reset to a deleted offset."""
+        append(self.node, "orders", b"new", time_ms=int(time.time() * 1000))
+        topics = [{"name": "orders", "partitions": [{"partition_index": 0, "offset": 2}]}]
+        self.wait(self.node.ask("DeleteRecords", 1, {"topics": topics, "timeout_ms": 1000}, ROOT.principal))
+        self.node.step_on(2)
+        self.assertIn("its 2 records would", self.act("topic-delete", topic="orders", preview=True)["text"])
+        self.assertIn(
+            ": 1 record right now",
+            self.act("topic-configure", topic="orders", configs={"retention.ms": "1d"}, preview=True)["warning"],
+        )
+        for to, offset in ({"0": 0}, 2), (1, 2), (1 << 39, 4), ("earliest", 2):
+            self.act("group-reset", group="g", topic="orders", to=to, partition=0)
+            self.assertEqual(self.offsets(), {0: offset}, to)
+
+    def test_only_the_named_acl_is_removed(self):
+        """If this failed, removing one ACL would remove similar ones, or a new one would apply to all hosts."""
+        rule = acl("read topic orders")
+        differences = {
+            "principal": "User:bob",
+            "operation": Operation.WRITE,
+            "resource": Resource.GROUP,
+            "pattern": Pattern.PREFIXED,
+            "name": "*",
+            "allow": False,
+        }
+        others = {rule._replace(**{name: value}) for name, value in differences.items()}
+        self.node.submit(AddRules((rule, *others)))
+        self.act("right-add", **READ, host="127.0.0.9", prefix=True)
+        self.act("right-add", **READ, host="127.0.0.9")
+        self.act("right-remove", **READ)
+        others |= {rule._replace(host="127.0.0.9", pattern=each) for each in (Pattern.LITERAL, Pattern.PREFIXED)}
+        self.assertEqual(self.state.access.acls.rules, others)
+
+    def test_a_published_record_keeps_its_bytes(self):
+        """If this failed, an empty value would become a tombstone, or binary data would be stored as text."""
+        for value in None, "", {"base64": "AP8="}:
+            done = self.act("publish", topic="orders", partition=1, key="k", value=value)
+        self.assertEqual(
+            [(each.key, each.value) for each in stored(self.node, "orders", 1)],
+            [(b"k", None), (b"k", b""), (b"k", b"\0\xff")],
+        )
+        self.assertIn('"value": "base64:AP8="', done["command"])
+
+    def test_resetting_a_share_group(self):
+        """If this failed, a preview would skip a queue's jobs, or a refused reset would be reported as done."""
+        kafka = InterceptedCalls(self.node)
+        self.patch(self.node.calls, "dispatch", kafka.dispatch)
+        self.patch(InternalCalls, "group", lambda *_, **__: succeed({"protocol": "share", "partitions": []}))
+        refusal = {"responses": [{"partitions": [{"error_code": errors.NON_EMPTY_GROUP}]}]}
+        kafka.handlers["AlterShareGroupOffsets"] = lambda *_: refusal
+        reset = {"group": "jobs", "topic": "orders", "to": "latest", "partition": 0}
+        self.act("group-reset", **reset, preview=True)
+        self.assertEqual(self.refused("group-reset", **reset).status, 409)
+        topics = [{"topic_name": "orders", "partitions": [{"partition_index": 0, "start_offset": 3}]}]
+        self.assertEqual(kafka.bodies("AlterShareGroupOffsets"), [{"group_id": "jobs", "topics": topics}])

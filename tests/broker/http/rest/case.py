@@ -1,0 +1,159 @@
+"""The REST API of a `ManualBroker`, without sockets, threads or worker processes."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.http.console.console_users import CredentialsRequired, http_caller
+from nebula.broker.http.rest import records, registry
+from nebula.broker.http.rest.service import RestService, run_in_thread
+from nebula.broker.http.rest.table_process import TableResponse
+from nebula.broker.http.source import HttpCall, parse_query
+from nebula.broker.schedules.service import Schedules
+from nebula.broker.schedules.transactions import TransactionCalls
+from nebula.schemas.__main__ import do
+from tests.broker.http.nodes import InterceptedCalls, finish
+from tests.support.simulator.broker import ManualBroker
+from tests.support.simulator.threads import JobsAtOnce
+
+
+class LocalTasks:
+    """A `TaskProcess` whose tasks run in this process."""
+
+    def __init__(self, started, module="nebula.schemas", remembers=False):
+        self.run = do if module == "nebula.schemas" else TableResponse().do
+        self.stopped = False
+        started.append(self)
+
+    def do(self, *task):
+        return json.loads(json.dumps(self.run(*json.loads(json.dumps(task)))))
+
+    def stop(self):
+        self.stopped = True
+
+
+class RestCase(SynchronousTestCase):
+    """One node with the topic `orders`, which has two partitions."""
+
+    settings = {}
+    user = "root"
+    """The sender of requests; None if the credentials are invalid."""
+
+    def setUp(self):
+        self.processes = []
+        for module in records, registry:
+            self.patch(module, "TaskProcess", partial(LocalTasks, self.processes))
+        self.node = node = ManualBroker(**self.settings)
+        self.kafka, broker = InterceptedCalls(node), node.broker
+        in_thread = partial(run_in_thread, JobsAtOnce(), False)
+        self.registry = registry.SchemaRegistry(
+            broker.schemas,
+            node.cluster,
+            broker.topics,
+            broker.authorizer,
+            node.peer_calls,
+            node.clock,
+            http_caller,
+            in_thread,
+        )
+        self.registry.serve_peers()
+        delivery = TransactionCalls(
+            cluster=node.cluster,
+            clock=node.clock,
+            replicas=node.replicas,
+            topics=broker.topics,
+            transactions=broker.transactions,
+            schemas=broker.schemas,
+        )
+        self.schedules = Schedules(delivery, node.replicas, broker.authorizer, node.peer_calls, broker.turns)
+        self.schedules.serve_peers()
+        self.serve(node.settings, node.peer_calls)
+        node.create("orders", 2)
+
+    def serve(self, settings, peer_calls):
+        node, broker = self.node, self.node.broker
+        self.rest = RestService(
+            cluster=node.cluster,
+            authorizer=broker.authorizer,
+            settings=settings,
+            registry=self.registry,
+            topics=broker.topics,
+            peer_calls=peer_calls,
+            calls=self.kafka,
+            clock=node.clock,
+            jobs=JobsAtOnce,
+            reader=self._authenticate,
+            caller=http_caller,
+            identity=broker.identity,
+            schedules=self.schedules,
+        )
+
+    def _authenticate(self, _authorization, host):
+        if self.user is None:
+            raise CredentialsRequired("Sign in.", "", 401)
+        return http_caller(f"User:{self.user}", host)
+
+    def send(self, line, body=b"", **headers):
+        """Send a request such as "GET /subjects". A body that is not bytes is sent as JSON."""
+        method, uri = line.split()
+        call = HttpCall(
+            method,
+            uri.partition("?")[0].split("/")[1:],
+            parse_query(uri.encode(), "surrogateescape"),
+            {name.replace("_", "-"): value for name, value in headers.items()},
+            body if isinstance(body, bytes) else json.dumps(body).encode(),
+            ("", "127.0.0.7"),
+        )
+        return Deferred.fromCoroutine(self.rest.answer(call))
+
+    def reply(self, line, body=b"", **headers):
+        return finish(self.node, self.send(line, body, **headers))
+
+    def status(self, line, body=b"", **headers):
+        return self.reply(line, body, **headers).status
+
+    def json(self, line, body=b""):
+        return json.loads(self.reply(line, body).body)
+
+    def body_of(self, reply):
+        """The rest of a streamed response."""
+
+        async def read():
+            return b"".join([piece async for piece in reply.body])
+
+        self.assertEqual(reply.status, 200, reply.body)
+        return finish(self.node, read())
+
+    def next_piece(self, reply):
+        """The next bytes of a streamed response."""
+
+        async def read():
+            async for piece in reply.body:
+                if piece:
+                    return piece.decode()
+
+        return finish(self.node, read())
+
+    def register(self, subject, schema):
+        """Register an Avro schema. Returns its ID, or the error code."""
+        found = self.json(f"POST /subjects/{subject}/versions", {"schema": json.dumps(schema)})
+        return found.get("id") or found["error_code"]
+
+    def throttle(self, api, milliseconds):
+        """Report an exceeded quota in the responses of an API."""
+        self.kafka.handlers[api] = lambda _body, execute: maybeDeferred(execute).addCallback(
+            lambda response: response | {"throttle_time_ms": milliseconds}
+        )
+
+
+def lines(*rows):
+    return "\n".join(map(json.dumps, rows)).encode()
+
+
+def framed(schema_id, payload):
+    """A value as Confluent's serializers write it."""
+    return b"\0" + schema_id.to_bytes(4) + payload

@@ -1,0 +1,245 @@
+"""POST /topics/TOPIC/records and /topics/TOPIC/schedules: what is stored, acknowledged and refused."""
+
+from __future__ import annotations
+
+import base64
+import json
+
+from twisted.internet.defer import Deferred
+
+from nebula import wire
+from nebula.broker.http.rest import posted
+from nebula.broker.http.rest.calls import forward_kafka_request
+from nebula.broker.http.rest.records import RETRY_TIMEOUT_S
+from nebula.broker.schedules.service import MAX_LISTED
+from nebula.cluster.commands import CreateTopic, DeleteTopic
+from nebula.levels import SCHEDULES
+from nebula.model import NebulaError
+from nebula.records.partitioner import partition_of
+from nebula.records.schedules import AT, MAX_ID_BYTES, Schedule, schedule_topic
+from nebula.wire import errors
+from tests.broker.http.nodes import SECURED, allow_all_but, allow_only, finish, stored, stored_values
+from tests.broker.http.rest.case import RestCase, lines
+
+TIER = "quick"
+POST = "POST /topics/orders/records"
+SCHEDULED = "/topics/orders/schedules"
+
+
+class PublishingTests(RestCase):
+    def refuse(self, code, partition=0):
+        """Respond to the produce requests for one partition with an error."""
+
+        def respond(body, execute):
+            if body["topic_data"][0]["partition_data"][0]["index"] != partition:
+                return execute()
+            row = {"index": partition, "error_code": code, "base_offset": -1, "record_errors": []}
+            return {"responses": [{"name": "orders", "partition_responses": [row]}], "throttle_time_ms": 0}
+
+        self.kafka.handlers["Produce"] = respond
+
+    def test_the_response_has_each_records_offset(self):
+        """If this failed, a record would be acknowledged without a quorum, or with the offset of another."""
+        self.assertEqual(self.json(f"{POST}?partition=1&key=k&header=h=1", b"a"), {"partition": 1, "offset": 0})
+        body = lines(
+            *({"value": value, "partition": at, "timestamp": 0} for value, at in (("b", 1), ("c", 0), ("d", 1)))
+        )
+        found = self.json(f"{POST}?lines", body)["records"]
+        self.assertEqual([(row["partition"], row["offset"]) for row in found], [(1, 1), (0, 0), (1, 2)])
+        self.assertEqual(
+            [(each.key, each.value, list(each.headers), each.timestamp) for each in stored(self.node, "orders", 1)],
+            [(b"k", b"a", [("h", b"1")], 1000), (None, b"b", [], 0), (None, b"d", [], 0)],
+        )
+        self.assertEqual(self.json(f"{POST}?partition=1", b"e")["offset"], 3)
+        self.assertEqual({body["acks"] for body in self.kafka.bodies("Produce")}, {-1})
+        self.assertEqual(self.kafka.callers(), {("User:root", "/127.0.0.7", "http")})
+        self.assertEqual(len(set(self.kafka.producer_ids)), 1)
+
+    def test_the_choice_of_a_partition(self):
+        """If this failed, a key would have another partition than with Kafka's clients, or keyless records only one."""
+        found = self.json(f"{POST}?lines", lines(*({"key": key, "value": 1} for key in "abcdef")))["records"]
+        self.assertEqual([row["partition"] for row in found], [partition_of(key.encode(), 2) for key in "abcdef"])
+        requests = [self.json(f"{POST}?lines", lines({"value": 1}, {"value": 2}))["records"] for _ in range(2)]
+        self.assertCountEqual([[row["partition"] for row in rows] for rows in requests], [[0, 0], [1, 1]])
+
+    def test_a_lost_response_creates_no_duplicate(self):
+        """If this failed, a failover would store a record twice, or concurrent requests would share a producer."""
+        self.reply(f"{POST}?partition=0", b"a")
+
+        def lose_response(_body, execute):
+            self.kafka.handlers.clear()
+            execute()
+            return Deferred()
+
+        self.kafka.handlers["Produce"] = lose_response
+        waiting = self.send(f"{POST}?partition=0", b"b")
+        self.reply(f"{POST}?partition=0", b"c")
+        self.assertNoResult(waiting)
+        self.assertEqual(json.loads(finish(self.node, waiting).body)["offset"], 1)
+        self.assertEqual(stored_values(self.node, "orders"), [b"a", b"b", b"c"])
+        self.assertEqual(len(set(self.kafka.producer_ids)), 2)
+
+    def test_permanent_errors_are_not_retried(self):
+        """If this failed, a refused record would be acknowledged, or its producer reused with a sequence gap."""
+        statuses = {
+            errors.TOPIC_AUTHORIZATION_FAILED: 403,
+            errors.CLUSTER_AUTHORIZATION_FAILED: 403,
+            errors.MESSAGE_TOO_LARGE: 413,
+            errors.INVALID_RECORD: 422,
+            errors.INVALID_TIMESTAMP: 422,
+            errors.INVALID_TOPIC_EXCEPTION: 400,
+            errors.INVALID_REQUIRED_ACKS: 503,
+        }
+        for code, status in statuses.items():
+            self.refuse(code)
+            self.assertEqual(self.status(f"{POST}?partition=0"), status, code)
+        self.assertEqual([len(self.kafka.producer_ids), len(set(self.kafka.producer_ids))], [len(statuses)] * 2)
+
+    def test_a_partial_failure_lists_the_stored_records(self):
+        """If this failed, a client would not know which records to send again, or would wait for ever."""
+        self.refuse(errors.NOT_ENOUGH_REPLICAS, partition=1)
+        began = self.node.clock.seconds()
+        reply = self.reply(f"{POST}?lines", lines({"value": 1, "partition": 0}, {"value": 2, "partition": 1}))
+        self.assertEqual((reply.status, reply.headers), (503, {"retry-after": "1"}))
+        self.assertEqual(json.loads(reply.body)["records"], [{"partition": 0, "offset": 0}, None])
+        self.assertApproximates(self.node.clock.seconds() - began, RETRY_TIMEOUT_S, 2)
+
+    def test_a_retry_does_not_write_to_a_recreated_topic(self):
+        """If this failed, a record for a deleted topic would appear in its successor."""
+        self.refuse(errors.NOT_LEADER_OR_FOLLOWER)
+        waiting = self.send(f"{POST}?partition=0")
+        self.node.step_on()
+        self.node.submit(DeleteTopic("orders"), CreateTopic("orders", "1" * 32, ((0, ("n1",)),)))
+        self.kafka.handlers.clear()
+        self.assertEqual(finish(self.node, waiting).status, 404)
+
+    def test_an_invalid_request_stores_nothing(self):
+        """If this failed, the records before an invalid one would be stored, although the request is refused."""
+        self.node.create("small", cleanup_policy="compact", max_message_bytes="200")
+        self.patch(posted, "MAX_TOTAL_BYTES", 1000)
+        self.patch(posted, "MAX_RECORDS", 3)
+        self.patch(posted, "MAX_HEADERS", 1)
+        valid, small = {"key": "k", "value": "v" * 90}, "POST /topics/small/records?lines"
+        for line, body, status in (
+            (small, lines(valid, {"value": 1}), 422),
+            (small, lines(valid, valid | {"value": "v" * 150}), 413),
+            (small, lines(valid, valid | {"partition": 1}), 400),
+            (small, lines(valid, valid | {"other": 1}), 400),
+            (small, lines(*[valid] * 4), 413),
+            (f"{POST}?lines&header=h={'x' * 400}", lines(valid, valid), 413),
+            (f"{POST}?header=a&header=b", b"", 400),
+            (f"{POST}?partition=-1", b"", 400),
+            (f"{POST}?lines=maybe", b"", 400),
+            (f"{POST}?limit=1", b"", 400),
+            ("POST /topics/a+b/records", b"", 400),
+            ("POST /topics/orders/record", b"", 404),
+            (f"{POST}/1", b"", 404),
+            ("DELETE /topics/orders/records", b"", 405),
+        ):
+            self.assertEqual(self.status(line, body), status, (line, body))
+        self.assertEqual(self.kafka.bodies("Produce"), [])
+        found = self.json(f"{small}&header=a&token=1&ignore_unknown", lines(*[valid] * 3))["records"]
+        self.assertEqual(([row["offset"] for row in found], len(self.kafka.producer_ids)), ([0, 1, 2], 3))
+
+    def test_a_quota_delays_only_its_user(self):
+        """If this failed, HTTP clients would evade quotas, or one user's quota would stop the others."""
+        self.throttle("Produce", 2500)
+        self.assertEqual(self.status(POST), 200)
+        self.user = "alice"
+        self.assertEqual(self.status(POST), 200)
+        self.user = "root"
+        reply = self.reply(POST)
+        self.assertEqual((reply.status, reply.headers), (429, {"retry-after": "3"}))
+        self.assertEqual(self.status("GET /topics/orders/records"), 200)
+        self.node.step_on(2.6)
+        self.assertEqual(self.status(POST), 200)
+
+    def test_only_requests_for_records_are_forwarded(self):
+        """If this failed, the call that forwards records between nodes could delete a topic."""
+        body = {"topic_names": ["orders"], "timeout_ms": 1000}
+        frame = base64.b64encode(b"".join(wire.encode_request(wire.NUMBERS["DeleteTopics"], 4, 0, "c", body))[4:])
+        asked = self.node.peer_calls.ask("n1", forward_kafka_request, frame.decode(), "User:root", "127.0.0.1")
+        self.assertIn("not forwarded", str(self.assertRaises(NebulaError, finish, self.node, asked)))
+
+
+class PermissionTests(RestCase):
+    settings = {**SECURED, "auto_create": True}
+    user = "alice"
+
+    def test_each_method_needs_its_permission(self):
+        """If this failed, HTTP would allow more or less than the ACLs do."""
+        for line, permission in (
+            (POST, "write topic orders"),
+            ("GET /topics/orders/records", "read topic orders"),
+            (f"GET {SCHEDULED}", "describe topic orders"),
+            (f"POST {SCHEDULED}?at=1h", "write topic orders"),
+            (f"DELETE {SCHEDULED}?id=a", "write topic orders"),
+        ):
+            allow_all_but(self.node, permission)
+            before = len(self.kafka.bodies("Produce"))
+            self.assertEqual((self.status(line), len(self.kafka.bodies("Produce"))), (403, before), line)
+            allow_only(self.node, permission)
+            self.assertEqual(self.status(line), 200, line)
+
+    def test_creating_a_topic_needs_a_permission(self):
+        """If this failed, a user who may only write, or a request that only reads, would create topics."""
+        for line, permission, status in (
+            ("POST /topics/a/records", "create topic other", 404),
+            ("POST /topics/a/schedules?at=1h", "create topic other", 404),
+            (f"POST /topics/{schedule_topic('a')}/records", "create cluster", 404),
+            ("DELETE /topics/a/schedules?id=1", "create cluster", 404),
+            ("GET /topics/a/schedules", "create cluster", 404),
+            ("GET /topics/a/records", "all topic a", 404),
+            ("POST /topics/a/records", "create topic a", 200),
+            ("POST /topics/b/records", "create cluster", 200),
+        ):
+            allow_only(self.node, "write topic *", permission)
+            self.assertEqual(self.status(line), status, line)
+            self.assertEqual(self.node.cluster.topic(line.split("/")[2]) is not None, status == 200, line)
+
+
+class ScheduleTests(RestCase):
+    settings = {"auto_create": False}
+
+    def test_scheduling_and_cancelling(self):
+        """If this failed, a record would be due at another time, replace another one, or not be cancelled."""
+        self.patch(self.node.clock, "wall_ms", lambda: 1_800_000_000_000)
+        found = self.json(f"POST {SCHEDULED}?at=10m&id=a&key=k&partition=1", b"v")
+        due_ms = found.pop("due_ms")
+        self.assertApproximates(due_ms, 1_800_000_600_000, 1)
+        self.assertEqual(found, {"id": "a", "offset": 0})
+        ids = [row["id"] for row in self.json(f"POST {SCHEDULED}?at=1h&lines", lines(*[{"value": 1}] * 2))["records"]]
+        self.assertEqual(self.json(f"DELETE {SCHEDULED}?id=a"), {"id": "a"})
+        records = stored(self.node, schedule_topic("orders"))
+        self.assertEqual(([each.key.decode() for each in records], len(set(ids))), (["a", *ids, "a"], 2))
+        self.assertEqual(Schedule.of(records[0])._replace(headers=()), Schedule(due_ms, b"k", b"v", (), 1))
+        self.assertIsNone(records[-1].value)
+
+    def test_invalid_schedules(self):
+        """If this failed, a schedule that cannot be delivered or cancelled would be acknowledged."""
+        for query, body in (
+            ("", b""),
+            ("at=soon", b""),
+            ("at=1h&id=", b""),
+            ("at=1h&id=a&id=b", b""),
+            ("at=1h&id=%FF", b""),
+            (f"at=1h&id={'a' * (MAX_ID_BYTES + 1)}", b""),
+            ("at=1h&limit=1", b""),
+            (f"at=1h&header={AT}=1", b""),
+            ("at=1h&lines", lines({"value": 1}, {"value": 1, "partition": 2})),
+            ("at=1h&lines&id=a", lines({"value": 1}, {"value": 2})),
+            ("at=1h&lines", lines({"value": 1, "timestamp": 5})),
+        ):
+            self.assertEqual(self.status(f"POST {SCHEDULED}?{query}", body), 400, (query, body))
+        for line, status in {
+            f"DELETE {SCHEDULED}": 400,
+            f"PUT {SCHEDULED}": 405,
+            f"GET {SCHEDULED}?limit={MAX_LISTED}": 200,
+            f"GET {SCHEDULED}?limit={MAX_LISTED + 1}": 400,
+            "GET /topics/__consumer_offsets/schedules": 400,
+            "POST /topics/new/schedules?at=1h": 404,
+            f"POST {SCHEDULED}?at=1h&id={'a' * MAX_ID_BYTES}": 200,
+        }.items():
+            self.assertEqual(self.status(line), status, line)
+        self.node.cluster.state.level = SCHEDULES - 1
+        self.assertEqual(self.status(f"POST {SCHEDULED}?at=1h"), 501)

@@ -1,0 +1,205 @@
+"""GET /topics/TOPIC/records: ranges, event streams and tables."""
+
+from __future__ import annotations
+
+import json
+import re
+
+from nebula.broker.http.console.console_users import CredentialsRequired
+from nebula.broker.http.rest import records, table_process
+from nebula.broker.http.source import EVENTS, RecordRequestRefused
+from nebula.cluster.commands import AddPartitions, DeleteTopic
+from nebula.levels import TAGGED_EVENT_IDS
+from nebula.model import NebulaError
+from tests.broker.http.nodes import SECURED, allow_only, append, end_transaction, finish
+from tests.broker.http.rest.case import RestCase, framed
+from tests.schemas.test_kinds import ID, record
+
+TIER = "quick"
+GET = "GET /topics/orders/records"
+
+
+class ReadingCase(RestCase):
+    """Partition 0 has the values a, b and c, and partition 1 has x."""
+
+    settings = SECURED
+
+    def setUp(self):
+        super().setUp()
+        append(self.node, "orders", b"a", b"b", b"c")
+        append(self.node, "orders", b"x", partition=1)
+
+    def rows(self, query, topic="orders"):
+        return [*map(json.loads, self.body_of(self.reply(f"GET /topics/{topic}/records?{query}")).splitlines())]
+
+    def values(self, reply):
+        return "".join(re.findall(r'"_?value": ?"(\w)"', self.body_of(reply).decode()))
+
+
+class RangeTests(ReadingCase):
+    def test_ranges(self):
+        """If this failed, a response would lack records of the requested range, or have others."""
+        for query, wanted in {
+            "": "abcx",
+            "partition=1": "x",
+            "limit=2": "ab",
+            "limit=0": "",
+            "from=latest": "",
+            "from=-1": "cx",
+            "from=0:1": "bcx",
+            "from=0:3,1:0": "x",
+            "until=0:2": "abx",
+            "until=0:9,1:0": "abc",
+        }.items():
+            for form in "lines", "ndjson":
+                self.assertEqual(self.values(self.reply(f"{GET}?{query}&format={form}")), wanted, (query, form))
+
+    def test_a_range_ends_where_the_topic_ended(self):
+        """If this failed, a download of a busy topic would never end, or lose records between two pieces."""
+        self.patch(records, "PIECE", 1)
+        append(self.node, "orders", b"d")
+        reply = self.reply(GET)
+        append(self.node, "orders", b"e")
+        self.assertEqual(self.values(reply), "abcdx")
+
+    def test_only_committed_records_are_read(self):
+        """If this failed, readers would get markers, or records of aborted or open transactions."""
+        for producer, value, committed in (1, b"d", True), (2, b"e", False):
+            append(self.node, "orders", value, producer=producer)
+            end_transaction(self.node, "orders", producer, committed)
+        append(self.node, "orders", b"f", producer=3)
+        self.assertEqual([row["value"] for row in self.rows("")], [*"abcdx"])
+        self.assertEqual([row["_value"] for row in self.rows("format=ndjson")], [*"abcdx"])
+
+    def test_invalid_parameters(self):
+        """If this failed, a mistake in a request would look like a topic with other records."""
+        for query in (
+            "format=xml",
+            "limit=x",
+            "partition=2",
+            "from=soon",
+            "key=k",
+            "form=1&ignore_unknown",
+            "values=%FF",
+            "format=events&until=latest",
+            "format=csv&type=int",
+            "format=csv&values=xml",
+        ):
+            self.assertEqual(self.status(f"{GET}?{query}"), 400, query)
+        for query in "from=0:4", "from=0:1@00000000":
+            self.assertEqual(self.status(f"{GET}?{query}"), 416, query)
+        partitions = [{"partition_index": 0, "offset": 2}]
+        deletion = {"topics": [{"name": "orders", "partitions": partitions}], "timeout_ms": 1000}
+        finish(self.node, self.node.ask("DeleteRecords", 1, deletion, "User:root"))
+        self.assertEqual([self.status(f"{GET}?from=0:{offset}") for offset in (1, 2)], [416, 200])
+
+    def test_an_interrupted_response_fails(self):
+        """If this failed, a removed user would keep reading, or an incomplete response would look complete."""
+        self.patch(table_process, "KEPT", 0)
+        self.user = "alice"
+        allow_only(self.node, "read topic orders")
+        table, *replies = self.reply(f"{GET}?format=csv"), *(self.reply(GET) for _ in range(4))
+        self.user = None
+        for reply in table, replies.pop():
+            self.assertRaises(CredentialsRequired, self.body_of, reply)
+        self.user = "alice"
+
+        def unreachable(_body, _execute):
+            raise NebulaError("the leader is unreachable")
+
+        for interrupt, status in (
+            (lambda: allow_only(self.node), 403),
+            (lambda: self.kafka.handlers.update(Fetch=unreachable), 503),
+            (lambda: self.node.submit(DeleteTopic("orders")), 404),
+        ):
+            interrupt()
+            self.assertEqual(self.assertRaises(RecordRequestRefused, self.body_of, replies.pop()).status, status)
+
+    def test_a_quota_delays_the_next_fetch(self):
+        """If this failed, one long response would evade the consumer's quota."""
+        self.throttle("Fetch", 3000)
+        began = self.node.clock.seconds()
+        self.assertEqual(self.values(self.reply(GET)), "abcx")
+        self.assertGreaterEqual(self.node.clock.seconds() - began, 3)
+        self.assertEqual(self.status(GET), 429)
+
+    def test_concurrent_responses_are_limited(self):
+        """If this failed, readers would exhaust a node's memory, or finished ones would keep others out."""
+        for limit, form in ("MAX_READERS", "lines"), ("MAX_TABLE_RESPONSES", "csv"):
+            self.patch(records, limit, 1)
+            line = f"{GET}?format={form}"
+            first = self.reply(line)
+            self.next_piece(first)
+            self.assertEqual(self.status(line), 503)
+            self.body_of(first)
+            second = self.reply(line)
+            self.assertEqual(second.status, 200)
+        self.assertEqual([each.stopped for each in self.processes[-2:]], [True, False])
+        self.rest.stop()
+        self.assertTrue(self.processes[-1].stopped)
+
+
+class StreamTests(ReadingCase):
+    def test_a_stream_resumes_after_its_last_event(self):
+        """If this failed, a browser that reconnects would miss records or get them twice."""
+        first = self.body_of(self.reply(f"{GET}?from=earliest&limit=2", accept=EVENTS)).decode()
+        ids = re.findall("^id: (.*)", first, re.M)
+        self.assertEqual([each[:8] for each in ids], ["0:0,1:0@", "0:1,1:0@", "0:2,1:0@"])
+        self.assertTrue(first.endswith(records.NO_RECONNECT.decode()))
+        self.assertEqual(
+            self.values(self.reply(f"{GET}?from=earliest&limit=2", accept=EVENTS, last_event_id=ids[-1])), "cx"
+        )
+        self.assertEqual(self.values(self.reply(GET, last_event_id=ids[-1])), "abcx")
+        self.patch(records, "EXACT", 1)
+        wide = self.body_of(self.reply(f"{GET}?from=earliest&limit=2&topic_tag=false", accept=EVENTS))
+        self.assertEqual(re.findall(b"^id: (.*)", wide, re.M)[:2], [b"0:0,1:0", b"0:2,1:0"])
+        self.node.cluster.state.level = TAGGED_EVENT_IDS - 1
+        self.assertIn("id: 0:3,1:1\n", self.next_piece(self.reply(GET, accept=EVENTS)))
+
+    def test_a_stream_follows_new_records_and_partitions(self):
+        """If this failed, a stream would begin with old records, miss a new partition, or be closed as idle."""
+        whole, chosen = (self.reply(f"{GET}?format=events&{query}") for query in ("limit=2", "partition=0"))
+        self.node.submit(AddPartitions("orders", 2, ((0, ("n1",)),)))
+        self.node.step_on()
+        append(self.node, "orders", b"y", partition=1)
+        append(self.node, "orders", b"z", partition=2)
+        self.assertEqual(self.values(whole), "yz")
+        self.next_piece(chosen)
+        self.assertEqual(self.next_piece(chosen), ": still here\n\n")
+
+    def test_a_stream_of_a_deleted_topic(self):
+        """If this failed, a browser would skip the first records of a recreated topic, or stop trying."""
+        resuming = {"accept": EVENTS, "last_event_id": "0:2@00000000"}
+        self.assertRegex(self.next_piece(self.reply(GET, **resuming)), r"id: 0:0,1:0@\w+\nevent: reset\n")
+        gone = "GET /topics/gone/records"
+        self.assertEqual([self.status(gone, **resuming), self.status(gone, accept=EVENTS)], [503, 404])
+
+
+class TableTests(ReadingCase):
+    def test_types_hold_all_records(self):
+        """If this failed, a late record would be truncated, or a table would fail after its status was sent."""
+        self.node.create("t")
+        self.patch(records, "PIECE", 1)
+        for value in b'{"n": 1}', b'{"n": 1.5}', b"=text":
+            append(self.node, "t", value)
+        self.assertIn(b'"n"', self.body_of(self.reply("GET /topics/t/records?format=csv&from=latest")))
+        escaped, plain = (
+            self.reply(f"GET /topics/t/records?format=csv&values=text{more}") for more in ("", "&escape_formulas=false")
+        )
+        self.assertEqual(
+            [(b"'=text" in self.body_of(each), bool(each.headers)) for each in (escaped, plain)],
+            [(True, True), (False, False)],
+        )
+        for kept in table_process.KEPT, 0:
+            self.patch(table_process, "KEPT", kept)
+            self.assertEqual(self.status("GET /topics/t/records?format=ndjson"), 422)
+            for query, wanted in ("on_invalid=skip", [1, 1.5]), ("limit=2&type=n=text", ["1", "1.5"]):
+                self.assertEqual([row["n"] for row in self.rows(f"format=ndjson&{query}", "t")], wanted)
+
+    def test_values_with_a_schema(self):
+        """If this failed, records would be decoded without a request for that, or not at all."""
+        append(self.node, "orders", framed(self.register("orders-value", record(ID)), b"\x0e"))
+        last = "partition=0&from=-1"
+        self.assertEqual(self.rows(f"{last}&decode")[0]["value"], {"id": 7})
+        self.assertIsInstance(self.rows(last)[0]["value"], str)
+        self.assertEqual(self.rows(f"{last}&format=ndjson")[0]["id"], 7)
