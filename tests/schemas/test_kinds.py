@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.errors.extras import install_hint
 from nebula.schemas import RegistryRefusal, SchemaText, parsed
 from nebula.schemas.__main__ import do
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -184,6 +185,7 @@ class KindTests(SynchronousTestCase):
                 self.assertEqual(" ".join(name for name, _text in found), why, (written, read))
                 self.assertEqual(schema(kind, read).cannot_read(schema(kind, read)), [])
 
+    @in_tier("gate")
     def test_wide_record(self) -> None:
         """If this failed, a record with thousands of fields could be registered, and never get a second version."""
         fields, began = [ID | {"name": f"f{n}"} for n in range(8000)], time.process_time()

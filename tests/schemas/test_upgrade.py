@@ -16,6 +16,7 @@ from nebula.schemas.store import GLOBAL, SCHEMAS_TOPIC, SchemaStore
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.cli.running import nebula
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -45,6 +46,7 @@ class RegistryUpgradeTests(SynchronousTestCase):
         founding.restore()
         return broker
 
+    @in_tier("gate")
     def test_settings_keep_their_reach(self) -> None:
         """If this failed, subjects in other contexts would lose their compatibility level or their read-only
         mode in the upgrade."""
@@ -76,6 +78,7 @@ class RegistryUpgradeTests(SynchronousTestCase):
         self.assertEqual(store.settings["CONFIG", GLOBAL]["compatibilityLevel"], "FULL")
         self.assertEqual(store.globalizing_records(), [])
 
+    @in_tier("gate")
     def test_insecure_node_keeps_its_registry(self) -> None:
         """If this failed, serializers would lose the registry of an open cluster,
         or a port would be opened that never had one."""

@@ -28,8 +28,9 @@ from nebula.tables.shapes import Shape
 from nebula.tables.writing import TableWriter
 from tests.native.test_functions import compiled_extension
 from tests.support.fuzzing.inputs import mutated
+from tests.support.tiers import in_tier
 
-TIER = "full"
+TIER = "quick"
 
 PLACE = TopicPartition("t", 3)
 CELLS = (None, b"", b"k", b'{"a":\n1}', b" {}\r\n", b"{", b"\xff" * 200)
@@ -97,6 +98,7 @@ def table_of(values: list[Any], /, **how: Any) -> pa.Table:
 class BatchTests(SynchronousTestCase):
     """Columns of bytes."""
 
+    @in_tier("gate")
     def test_both_ways_agree(self) -> None:
         """If this failed, a table would have other records than a consumer gets,
         or hang on whether there is a compiler."""
@@ -110,6 +112,7 @@ class BatchTests(SynchronousTestCase):
             damaged += found == "damaged"
         self.assertTrue(100 < damaged < 700, damaged)
 
+    @in_tier("gate")
     def test_a_wrong_checksum(self) -> None:
         """If this failed, a byte that changed on its way would stand in a table."""
         batch = build_batch([(None, b"value", (), 0)] * 5)
@@ -177,6 +180,7 @@ class ShapeTests(SynchronousTestCase):
         ):
             self.assertRaises(InvalidArgument, Shape, "t", **how)
 
+    @in_tier("gate")
     def test_odd_records(self) -> None:
         """If this failed, one wrong record would shift the fields of others to wrong offsets, or go without a word."""
         for odd in (
@@ -218,6 +222,7 @@ class ShapeTests(SynchronousTestCase):
             self.assertIsNone(shape.widened(late))
             self.assertEqual(len(shape.rows(late)), 1)
 
+    @in_tier("gate")
     def test_names_without_end(self) -> None:
         """If this failed, values whose names are data would take memory for rows times names."""
         table = table_of([{"by_user": {f"u{n}": n}} for n in range(500)])
@@ -226,6 +231,7 @@ class ShapeTests(SynchronousTestCase):
             "1000 columns", str(self.assertRaises(RecordSchemaMismatch, table_of, [{f"u{n}": n} for n in range(1100)]))
         )
 
+    @in_tier("gate")
     def test_values_of_strangers(self) -> None:
         """If this failed, a value could end the program that makes a table, or change the rows of others."""
         good = {"n": 1, "s": "é\n", "o": {"l": [1.5, None], "t": True}}

@@ -18,9 +18,10 @@ from nebula.errors import RecordSchemaMismatch
 from nebula.tables import json_reading, shapes
 from nebula.tables.shapes import Shape
 from nebula.tables.writing import TableWriter
+from tests.support.tiers import in_tier
 from tests.tables.test_batches import raw_of, table_of, written
 
-TIER = "full"
+TIER = "quick"
 
 SAMPLES = r"""
     0 -1 255 300 1.0 1e2 1.5 0.1 1.10 1.234 1e30 1e40 1e400 1e-400 4.9e-324 3e-324 NaN -Infinity true null 9007199254740993
@@ -44,6 +45,7 @@ def column(kind: Any, *sources: str) -> pa.ChunkedArray:
 
 
 class ReaderTests(SynchronousTestCase):
+    @in_tier("gate")
     def test_shortcut_changes_nothing(self) -> None:
         """If this failed, a record's value would depend on its neighbours,
         which decide whether Arrow's parser reads the batch."""
@@ -61,6 +63,7 @@ class ReaderTests(SynchronousTestCase):
                         self.assertEqual(shape.rows(raw), defined, (kind, first, source))
         self.assertGreater(taken, 150)
 
+    @in_tier("gate")
     def test_inferred_numbers_keep_their_digits(self) -> None:
         """If this failed, a number would be rounded without the user having asked for floats."""
         rng = random.Random(1)

@@ -1,0 +1,229 @@
+"""Each rule of compatibility in both directions, and each rule of validity at its boundary."""
+
+from __future__ import annotations
+
+import json
+from itertools import product
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.schemas import RegistryRefusal, SchemaText
+from nebula.schemas.__main__ import do
+from tests.schemas.test_kinds import ENUM, ID, LATEST, NULL, NUMBER, TEXT, WHOLE, closed, message, record, schema
+
+TIER = "quick"
+DRAFT_4 = {"$schema": "http://json-schema.org/draft-04/schema#"}
+ARRAY, OBJECT = {"type": "array"}, {"type": "object"}
+INTS, INTS_BY_NAME = {"type": "array", "items": "int"}, {"type": "map", "values": "int"}
+
+
+def reads(kind, reader, writer):
+    return not schema(kind, reader).cannot_read(schema(kind, writer))
+
+
+class CompatibilityTests(SynchronousTestCase):
+    def assert_widens(self, kind, *schemas):
+        """Each schema reads itself and those before it, and none after it."""
+        for (at, reader), (other, writer) in product(enumerate(schemas), repeat=2):
+            self.assertEqual(reads(kind, reader, writer), at >= other, f"reader {reader}, writer {writer}")
+
+    def test_json_keywords(self):
+        """If this failed, a schema that rejects old records would be approved, or a laxer one refused."""
+        for base, keyword, *values in (
+            (TEXT, "maxLength", 1, 2),
+            (TEXT, "minLength", 2, 1),
+            (NUMBER, "maximum", 0, 0.5),
+            (NUMBER, "minimum", 1, 0),
+            (NUMBER, "exclusiveMaximum", 1, 2),
+            (NUMBER, "exclusiveMinimum", 2, 1),
+            (NUMBER, "multipleOf", 4, 2),
+            (DRAFT_4 | {"maximum": 1}, "exclusiveMaximum", True),
+            (ARRAY, "maxItems", 1, 2),
+            (ARRAY, "minItems", 2, 1),
+            (ARRAY, "uniqueItems", True),
+            (ARRAY, "items", WHOLE, NUMBER),
+            (ARRAY, "items", [WHOLE, TEXT], [WHOLE], [NUMBER]),
+            (ARRAY, "contains", WHOLE, NUMBER),
+            (LATEST | ARRAY, "prefixItems", [WHOLE], [NUMBER]),
+            ({"items": [TEXT]}, "additionalItems", False, WHOLE, NUMBER),
+            (LATEST | {"prefixItems": [TEXT]}, "items", False, WHOLE, NUMBER),
+            (OBJECT, "maxProperties", 1, 2),
+            (OBJECT, "minProperties", 2, 1),
+            (OBJECT, "required", ["a", "b"], ["a"]),
+            (OBJECT, "additionalProperties", False, WHOLE, NUMBER),
+            (OBJECT, "patternProperties", {"^a": WHOLE}, {"^a": NUMBER}),
+            (OBJECT, "propertyNames", {"maxLength": 1}, {"maxLength": 2}),
+            (OBJECT, "dependencies", {"a": ["b", "c"]}, {"a": ["b"]}),
+            (OBJECT, "dependencies", {"a": {"maxProperties": 1}}, {"a": {"maxProperties": 2}}),
+            ({"additionalProperties": NUMBER}, "properties", {"a": WHOLE}),
+            ({"if": NUMBER}, "then", WHOLE),
+            ({"if": TEXT}, "else", WHOLE, NUMBER),
+            ({}, "not", NUMBER, WHOLE),
+            ({}, "enum", [1], [1, 2]),
+            ({"maxLength": 1}, "type", "string"),
+            ({}, "anyOf", [WHOLE], [WHOLE, TEXT], [TEXT, NUMBER], [TEXT, NUMBER, NULL]),
+            ({}, "allOf", [WHOLE, {"minimum": 0}, {"maximum": 9}], [WHOLE, {"minimum": 0}], [NUMBER]),
+        ):
+            self.assert_widens("JSON", *(base | {keyword: each} for each in values), base)
+        self.assert_widens("JSON", False, WHOLE, {"oneOf": [WHOLE, TEXT]}, {"anyOf": [WHOLE, TEXT]}, True)
+
+    def test_json_changes_that_break_both_directions(self):
+        """If this failed, a change would be approved after which each schema rejects records of the other."""
+        for base, keyword, *values in (
+            (TEXT, "pattern", "^a", "^b"),
+            ({}, "const", 1, True),
+            ({"then": {"minimum": 0}, "else": TEXT}, "if", WHOLE, NUMBER),
+            (LATEST | {"maxContains": 1}, "contains", WHOLE, NUMBER),
+        ):
+            one, other = (base | {keyword: each} for each in values)
+            self.assertEqual([reads("JSON", one, other), reads("JSON", other, one)], [False, False], keyword)
+
+    def test_leniency_covers_only_new_properties_of_open_objects(self):
+        """If this failed, the policy LENIENT would approve a change of a property's type."""
+        reader = schema("JSON", OBJECT | {"properties": {"a": TEXT}})
+        for writer in closed(a=WHOLE), closed(a={}), OBJECT | {"additionalProperties": WHOLE}:
+            self.assertTrue(reader.cannot_read(schema("JSON", writer), lenient=True), writer)
+
+    def test_a_failed_comparison_approves_nothing(self):
+        """If this failed, any schema could follow an imported one that has an unusable keyword."""
+        reader, writer = (SchemaText("JSON", json.dumps({"maxLength": each})) for each in (1, "many"))
+        self.assertEqual(do("compare", reader, writer)[0][0], "NOT_COMPARABLE")
+
+    def test_avro_resolution(self):
+        """If this failed, compatibility would differ from schema resolution in Avro's specification."""
+        self.assert_widens("AVRO", "int", "long", "float", "double", ["null", "double"])
+        self.assert_widens("AVRO", INTS, INTS | {"items": "long"})
+        self.assert_widens("AVRO", ["null", INTS_BY_NAME], ["null", INTS_BY_NAME | {"values": "long"}])
+        self.assert_widens("AVRO", ENUM, ENUM | {"symbols": ["B"], "default": "B"})
+        self.assertTrue(reads("AVRO", "bytes", "string") and reads("AVRO", "string", "bytes"))
+        self.assertFalse(reads("AVRO", record(ID | {"aliases": ["b"]}), record(ID, ID | {"name": "b"})))
+        self.assertFalse(reads("AVRO", *({"type": "fixed", "name": "F", "size": size} for size in (1, 2))))
+
+    def test_protobuf_encodings(self):
+        """If this failed, a field could change to a type that misreads its bytes."""
+        families = (
+            ("int32", "uint64", "bool"),
+            ("sint32", "sint64"),
+            ("string", "bytes"),
+            ("fixed32", "sfixed32"),
+            ("fixed64", "sfixed64"),
+            ("float",),
+            ("double",),
+        )
+        typed = [(family, message(f"{kind} a = 1;")) for family in families for kind in family]
+        for (one, reader), (other, writer) in product(typed, repeat=2):
+            self.assertEqual(reads("PROTOBUF", reader, writer), one == other, (reader, writer))
+        for writer, reader, compatible in (
+            (message("required bool a = 1;", "proto2"), message("", "proto2"), False),
+            (message("bool a = 1;"), message("required bool a = 1;", "proto2"), False),
+            (message("repeated bool a = 1 [packed = false];"), message("bool a = 1;"), True),
+            (message("repeated string a = 1;"), message("string a = 1;"), True),
+            (message("message B { bool a = 1; }"), message("message B { string a = 1; }"), False),
+            (message("message B {}"), message("enum B { X = 0; }"), False),
+            (message("oneof o { bool a = 1; }"), message("oneof o { bool b = 2; }"), False),
+            (message("bool a = 1;"), message("oneof o { bool a = 1; bool b = 2; }"), True),
+        ):
+            self.assertEqual(reads("PROTOBUF", reader, writer), compatible, (writer, reader))
+
+
+class ValidityTests(SynchronousTestCase):
+    def assert_boundary(self, kind, valid, *invalid):
+        valid, *invalid = (
+            SchemaText(kind, each if kind == "PROTOBUF" else json.dumps(each)) for each in (valid, *invalid)
+        )
+        do("validate", valid)
+        for each in invalid:
+            self.assertRaises(RegistryRefusal, do, "validate", each)
+
+    def test_avro(self):
+        """If this failed, a schema would be registered that Avro for Java cannot load."""
+        for kind, *defaults in (
+            ("int", -(1 << 31), -(1 << 31) - 1, True),
+            ("long", (1 << 63) - 1, 1 << 63),
+            ("boolean", False, 0),
+            ("string", "", None),
+            (INTS, [1], [1, "a"], {}),
+            (INTS_BY_NAME, {"a": 1}, {"a": 1, "b": "c"}),
+        ):
+            self.assert_boundary("AVRO", *(record(ID | {"type": kind, "default": each}) for each in defaults))
+        self.assert_boundary("AVRO", ["int"], ["int", "int"], [["int"]])
+        self.assert_boundary(
+            "AVRO",
+            *(
+                ENUM | each
+                for each in (
+                    {"default": "A"},
+                    {"default": "B"},
+                    {"symbols": ["A", "A"]},
+                    {"symbols": "A"},
+                    {"symbols": ["1"]},
+                )
+            ),
+        )
+        self.assert_boundary("AVRO", *({"type": "fixed", "name": "F", "size": size} for size in (0, -1, 1.0, 1 << 31)))
+        self.assert_boundary(
+            "AVRO",
+            record(ID),
+            record(ID, ID),
+            record(name="int"),
+            record(namespace="a.1"),
+            record(ID | {"order": "up"}),
+        )
+
+    def test_json(self):
+        """If this failed, a schema would be registered that Confluent's validators cannot load."""
+        self.assert_boundary(
+            "JSON",
+            True,
+            [],
+            {"allOf": [1]},
+            {"required": [1]},
+            {"dependencies": {"a": [1]}},
+            {"patternProperties": {"(": {}}},
+        )
+        self.assert_boundary(
+            "JSON", DRAFT_4 | {"additionalProperties": True}, DRAFT_4 | {"not": True}, DRAFT_4 | {"exclusiveMaximum": 1}
+        )
+        self.assert_boundary("JSON", {"maxLength": (1 << 31) - 1}, {"maxLength": 1 << 31})
+        self.assert_boundary("JSON", LATEST | {"maxLength": 1.0}, LATEST | {"maxLength": 1.5})
+
+    def test_protobuf(self):
+        """If this failed, a schema without a clear encoding would be registered, or a valid one refused."""
+        for template, *values in (
+            ("bool a = %d;", 18999, 19000),
+            ("bool a = %d;", 20000, 19999),
+            ("bool a = %d;", (1 << 29) - 1, 1 << 29),
+            ("reserved 2 to 3; bool a = %d;", 4, 3, 2),
+            ('reserved "a"; bool %s = 1;', "b", "a"),
+            ("bool a = 1; bool %s = 2;", "b", "a"),
+            ("message B {} message %s {}", "C", "B"),
+            ("map<%s, bool> a = 1;", "bool", "bytes", "float"),
+            ("oneof o { %s bool a = 1; }", "", "repeated"),
+        ):
+            self.assert_boundary("PROTOBUF", *(message(template % each) for each in values))
+
+
+class ResolutionTests(SynchronousTestCase):
+    def test_an_old_avro_value_gets_new_names_and_defaults(self):
+        """If this failed, a renamed field would lose its value, or a default would replace one."""
+        item = record(ID | {"aliases": ["number"], "default": 0}, {"name": "data", "type": "bytes", "default": "ÿ"})
+        old, new = {"number": 7, "dropped": 1}, {"id": 7, "data": b"\xff"}
+        for kind, value, wanted in (
+            (["null", item], old, new),
+            (["null", item], None, None),
+            (["null", INTS | {"items": item}], [old], [new]),
+            (INTS_BY_NAME | {"values": item}, {"a": old}, {"a": new}),
+            ([item, INTS_BY_NAME], old, old),
+            (INTS | {"items": ENUM | {"symbols": ["A", "B"], "default": "A"}}, ["B", "C"], ["B", "A"]),
+            (
+                record({"name": "a", "type": ["null", INTS | {"items": item}], "default": [{"id": 7}]}, name="Sale"),
+                {},
+                {"a": [new]},
+            ),
+        ):
+            self.assertEqual(schema("AVRO", kind).resolved(value), wanted, kind)
+        self.assertRaises(ValueError, schema("AVRO", record(ID)).resolved, {})
+        for kind, wanted in ("int", ({"number": "id"}, {"data": b"\xff"})), ("string", ({}, {})):
+            self.assertEqual(
+                schema("AVRO", item).evolution(schema("AVRO", record({"name": "number", "type": kind}))), wanted
+            )

@@ -1,0 +1,258 @@
+"""The type that a column gets from values or from a schema, and which values it refuses."""
+
+from __future__ import annotations
+
+import io
+from datetime import UTC, date, datetime
+from decimal import Decimal
+
+import fastavro
+import pyarrow as pa
+from google.protobuf.message_factory import GetMessageClass
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.errors import InvalidArgument, RecordSchemaMismatch
+from nebula.records.branches import BRANCH_KEY
+from nebula.tables import column_types, conversion, shapes
+from nebula.tables.column_types import REAL, TEXT, WHOLE, NumberKind, arrow_type_of, wider_kind
+from nebula.tables.shapes import Shape
+from nebula.tables.writing import TableWriter, unique_names
+from tests.schemas.test_kinds import ID, message, record, schema
+from tests.tables.test_batches import raw_of, table_of
+from tests.tables.test_exact_values import column
+
+TIER = "quick"
+
+
+class InferenceTests(SynchronousTestCase):
+    def test_the_common_type_holds_both(self):
+        """If this failed, a column with values of two types would round or truncate one of them."""
+        for one, other, wanted in (
+            (pa.int32(), pa.uint32(), WHOLE),
+            (pa.uint32(), pa.uint64(), pa.uint64()),
+            (WHOLE, pa.uint64(), TEXT),
+            (WHOLE, pa.float32(), REAL),
+            (WHOLE, pa.bool_(), TEXT),
+            (NumberKind.LARGE_INT, WHOLE, WHOLE),
+            (NumberKind.LARGE_INT, REAL, TEXT),
+            (NumberKind.LARGE_INT, pa.uint64(), TEXT),
+            (NumberKind.LARGE_INT, NumberKind.LONG, TEXT),
+            (pa.decimal128(5, 4), pa.decimal128(35, 1), pa.decimal128(38, 4)),
+            (pa.decimal128(38, 0), pa.decimal128(1, 1), pa.decimal256(39, 1)),
+            (pa.decimal256(76, 0), pa.decimal128(1, 1), TEXT),
+            (pa.timestamp("ms"), pa.timestamp("ns"), pa.timestamp("ns")),
+            (pa.timestamp("ms"), pa.timestamp("ms", "UTC"), TEXT),
+            ([WHOLE], [REAL], pa.list_(REAL)),
+            ([WHOLE], WHOLE, TEXT),
+            ((TEXT, WHOLE), (TEXT, REAL), pa.map_(TEXT, REAL)),
+            ((TEXT, WHOLE), (WHOLE, WHOLE), TEXT),
+            ({"a": WHOLE}, {"a": REAL, "b": WHOLE}, pa.struct({"a": REAL, "b": WHOLE})),
+        ):
+            for pair in (one, other), (other, one):
+                self.assertEqual(arrow_type_of(wider_kind(*pair), 76), wanted, pair)
+
+    def test_a_late_value_is_never_rounded(self):
+        """If this failed, a number that a double cannot hold would lose digits in a column of floats."""
+        for text, fits in {
+            "9007199254740992": True,
+            "9007199254740993": False,
+            "-9007199254740993": False,
+            "0.30000000000000004": True,
+            "99999999999999.99": False,
+            "1.123456789012345678": False,
+            "1e-400": False,
+            "1e400": False,
+            "true": False,
+            '"1"': False,
+        }.items():
+            shape, late = Shape("t"), raw_of([b'{"a": [{"b": %s}]}' % text.encode()])
+            shape.find([raw_of([{"a": [{"b": 0.5}]}])])
+            if not fits:
+                self.assertRaises(RecordSchemaMismatch, shape.rows, late)
+            self.assertEqual(shape.widened(late) is not None, fits, text)
+            self.assertEqual(shape.rows(late)["a"][0].as_py(), [{"b": float(text) if fits else text.strip('"')}])
+
+    def test_the_bounds_of_inferred_types(self):
+        """If this failed, a valid record would be refused, or names that are data would fill the memory."""
+        self.patch(column_types, "MAX_FIELDS", 2)
+        self.patch(shapes, "MAX_DEPTH", 2)
+        for *values, wanted in (
+            (-(1 << 63), (1 << 63) - 1, WHOLE),
+            (1 << 63, TEXT),
+            (1, [1], TEXT),
+            ([[[1]]], pa.list_(pa.list_(TEXT))),
+            ({"a": 1}, {"b": 1}, {"a": 1}, pa.struct({"a": WHOLE, "b": WHOLE})),
+            ({"a": 1}, {"b": 1, "c": 1}, TEXT),
+            (Decimal("0.125"), Decimal("1.5"), pa.decimal128(38, 3)),
+            (Decimal(10**38), TEXT),
+        ):
+            table = table_of([*range(len(values))], values=lambda index: {"a": values[int(index)]})
+            self.assertEqual(table["a"].type, wanted, values)
+        self.assertEqual(
+            [table_of([{"a": 1}, *[b"text"] * count], on_invalid="skip").column_names for count in (1, 2)],
+            [["a"], ["_value"]],
+        )
+
+    def test_notices(self):
+        """If this failed, a column would be empty, renamed or text without an explanation, or be rounded unasked."""
+        long = b'{"a": [0.12345678901234567891]}'
+        for value, options, notice in (
+            (long, {}, "round_fractions"),
+            ({"ID": 1}, {"types": {"id": int}}, "did you mean 'ID'"),
+            ({"_key": 1}, {}, "'_key_'"),
+        ):
+            shape = Shape("t", **options)
+            shape.find([raw_of([value])])
+            (found,) = shape.notices()
+            self.assertIn(notice, found)
+        for types, wanted in (None, [0.12345678901234568]), ({"a": str}, "[0.12345678901234567891]"):
+            self.assertEqual(table_of([long], types=types, round_fractions=True)["a"][0].as_py(), wanted)
+
+    def test_names_that_differ_only_by_case(self):
+        """If this failed, one column would hide another in SQL."""
+        self.assertEqual(unique_names(["a", "A", "a_1", "a", "b"]), ["a", "A_2", "a_1", "a_3", "b"])
+
+
+class InvalidRecordTests(SynchronousTestCase):
+    def test_the_policies(self):
+        """If this failed, a valid record would be skipped, or an invalid one would go uncounted."""
+        self.patch(shapes, "FEW", 2)
+        for invalid in b"[1]", b'{"n": 1.5}', b'{"n": 300}', b'{"n":1}{"n":2}', b'{"other": "\xff"}':
+            raw = raw_of([{"n": 0}, None, {"n": 2}, invalid, {"n": 4}, invalid])
+            strict, skipping, keeping = (
+                Shape("t", values="json", columns={"n": "int8"}, on_invalid=each) for each in ("error", "skip", "keep")
+            )
+            self.assertIn("offset 3 of t-3", str(self.assertRaises(RecordSchemaMismatch, strict.rows, raw)))
+            self.assertIsNone(strict.widened(raw))
+            for skipped in 2, 4:
+                self.assertEqual((skipping.rows(raw)["n"].to_pylist(), skipping.skipped), ([0, None, 2, 4], skipped))
+            kept = keeping.rows(raw)
+            self.assertEqual(
+                (kept["_value"].to_pylist(), kept["_error"].null_count), ([None] * 3 + [invalid, None, invalid], 4)
+            )
+
+    def test_a_stated_type_changes_no_value(self):
+        """If this failed, a value would be truncated or reinterpreted to fit its column."""
+        for kind, valid, wanted, *invalid in (
+            ("int", "1e2", 100, "true", '"1_0"'),
+            ("bool", '"false"', False, "1", '"yes"'),
+            ("decimal(3,1)", '" 99.9"', Decimal("99.9"), "100", "0.25", "NaN"),
+            ("float", '"-inf"', float("-inf"), "1e400"),
+            ("date", "1", date(1970, 1, 2), "1.5", "true"),
+            ("time64[us]", "null", None, "1.5"),
+            (pa.list_(TEXT), "[1]", ["1"], '"ab"'),
+            (pa.map_(TEXT, WHOLE), '{"k": 1}', [("k", 1)], "[]"),
+            (pa.struct({"x": WHOLE}), '{"x": 1, "y": 2}', {"x": 1}, "1"),
+        ):
+            self.assertEqual(column(kind, valid).to_pylist(), [wanted], kind)
+            for each in invalid:
+                self.assertRaises(RecordSchemaMismatch, column, kind, each)
+
+    def test_other_refusals(self):
+        """If this failed, a table would silently lack a value, or be written in no format."""
+        self.patch(shapes, "MAX_COLUMNS", 1)
+        self.patch(conversion, "MAX_COLUMNS", 1)
+        self.assertRaises(RecordSchemaMismatch, table_of, [{"a": 1}, {"b": 1}])
+        self.assertRaises(RecordSchemaMismatch, table_of, [b"\xff"], values="text")
+        self.assertRaises(RecordSchemaMismatch, table_of, [b"a"], values={}.__getitem__)
+        self.assertRaises(InvalidArgument, Shape, "t", values="text", types={"a": int})
+        self.assertRaises(InvalidArgument, TableWriter, "xml", pa.schema({}))
+
+
+class SchemaTests(SynchronousTestCase):
+    def setUp(self):
+        self.schemas = []
+
+    def registered(self, schema_id, _subject, _of_any_topic):
+        return self.schemas[-1] if schema_id is None else dict(enumerate(self.schemas, 1)).get(schema_id)
+
+    def framed(self, parsed, payload):
+        """Register a schema as the newest one, and return a value that names it."""
+        self.schemas.append(parsed)
+        return b"\0" + len(self.schemas).to_bytes(4) + payload
+
+    def avro(self, definition, value):
+        payload = io.BytesIO()
+        fastavro.schemaless_writer(payload, definition, value)
+        return self.framed(schema("AVRO", definition), payload.getvalue())
+
+    def protobuf(self, fields, **values):
+        parsed = schema("PROTOBUF", message(fields))
+        return self.framed(parsed, b"\0" + GetMessageClass(parsed.message_type(b"\0")[0])(**values).SerializeToString())
+
+    def table(self, *values, **options):
+        return table_of([*values], registered=self.registered, **options)
+
+    def test_declared_avro_types(self):
+        """If this failed, a column's type would depend on the values, or an empty topic would have no columns."""
+        for kind, value, wanted in (
+            (["null", "int"], None, pa.int32()),
+            ({"type": "array", "items": "float"}, [0.5], pa.list_(pa.float32())),
+            ({"type": "map", "values": "long"}, {"k": 1}, pa.map_(TEXT, WHOLE)),
+            (["null", "Order"], None, TEXT),
+            (
+                {"type": "bytes", "logicalType": "decimal", "precision": 5, "scale": 2},
+                Decimal("1.50"),
+                pa.decimal128(5, 2),
+            ),
+            (
+                {"type": "long", "logicalType": "timestamp-millis"},
+                datetime(2026, 1, 1, tzinfo=UTC),
+                pa.timestamp("ms", "UTC"),
+            ),
+        ):
+            found = self.table(self.avro(record(ID | {"type": kind}), {"id": value}))["id"]
+            self.assertEqual((found.combine_chunks(), self.table(None)["id"].type), (pa.array([value], wanted), wanted))
+        large = self.avro(record(ID | {"type": ["long", "double"]}), {"id": (1 << 53) + 1})
+        self.assertEqual(self.table(large)["id"].to_pylist(), ["9007199254740993"])
+
+    def test_old_records_follow_the_newest_avro_schema(self):
+        """If this failed, a renamed field would be two columns, or a time would be read in a later schema's unit."""
+        times = [
+            {"name": "at", "type": {"type": "long", "logicalType": f"timestamp-{unit}"}}
+            for unit in ("millis", "micros")
+        ]
+        old = self.avro(record(ID, times[0]), {"id": 1, "at": 10**15})
+        renamed, added = (
+            {"name": "n", "type": "long", "aliases": ["id"]},
+            {"name": "note", "type": "string", "default": "-"},
+        )
+        table = self.table(old, self.avro(record(renamed, times[1], added), {"n": 1 << 40, "at": 5, "note": "x"}))
+        self.assertEqual(table.drop_columns("at").to_pydict(), {"n": [1, 1 << 40], "note": ["-", "x"]})
+        self.assertEqual([each.value for each in table["at"]], [10**18, 5])
+
+    def test_a_union_of_records_names_its_branch(self):
+        """If this failed, two kinds of events with the same fields could not be told apart."""
+        value = self.avro([record(ID, name="Paid"), record(ID, name="Refunded")], ("Refunded", {"id": 1}))
+        self.assertEqual(self.table(value).to_pylist(), [{BRANCH_KEY: "Refunded", "id": 1}])
+        self.assertEqual(self.table(value, as_declared=True).to_pylist(), [{"id": 1}])
+
+    def test_declared_protobuf_types(self):
+        """If this failed, a Protobuf field would lose its sign, its scale or its nanoseconds."""
+        for kind, value, wanted in (
+            ("uint64", 1 << 63, pa.uint64()),
+            ("repeated sint32", [-1], pa.list_(pa.int32())),
+            ("map<int64, double>", {1: 0.5}, pa.map_(WHOLE, REAL)),
+            ("google.protobuf.Int64Value", {"value": 1}, WHOLE),
+            ("google.protobuf.Value", {"bool_value": True}, TEXT),
+            ("repeated confluent.type.Decimal", [{"value": b"\1", "scale": 2}], pa.list_(pa.decimal128(38, 2))),
+            ("google.protobuf.Timestamp", {"nanos": 1000}, pa.timestamp("us", "UTC")),
+            ("google.protobuf.Timestamp", {"nanos": 1}, pa.timestamp("ns", "UTC")),
+            ("repeated google.protobuf.Timestamp", [{"nanos": 1}, {"seconds": 10**11}], pa.list_(TEXT)),
+        ):
+            self.assertEqual(self.table(self.protobuf(f"{kind} a = 1;", a=value))["a"].type, wanted, kind)
+
+    def test_keys_headers_and_undecodable_records(self):
+        """If this failed, a record that its schema cannot decode would become a row of nulls."""
+        key, value = self.avro("string", "k"), self.avro(record(ID), {"id": 7})
+        shape, by_header = (
+            Shape("t", registered=self.registered),
+            raw_of([value[5:]], headers=[("__value_schema_id", value[:5])]),
+        )
+        samples = raw_of([value]), raw_of([{}], key), by_header, raw_of([None]), raw_of([{}, None])
+        self.assertEqual([shape.may_name_schemas([each]) for each in samples], [True] * 4 + [False])
+        shape.find([raw_of([value], key)])
+        self.assertEqual(shape.rows(raw_of([value], key))["_key"].to_pylist(), ["k"])
+        self.assertEqual(shape.rows(by_header)["id"].to_pylist(), [7])
+        for invalid in raw_of([value + b"\0"]), raw_of([b"\0\0\0\0\x09\2"]), raw_of([value], b"plain"):
+            self.assertRaises(RecordSchemaMismatch, shape.rows, invalid)
