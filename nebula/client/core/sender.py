@@ -387,7 +387,10 @@ class Sender:
         for index in reversed(bad):
             target, which = batch.take_out(index)
             text = f"publishing to {queue.tp}: {named[index]}" if named[index] else error.text
-            target.failed(which, from_kafka(error.kafka_code or 0, text))
+            refused = from_kafka(error.kafka_code or 0, text)
+            if self._transactions is not None:
+                self._transactions.fail(refused)
+            target.failed(which, refused)
         if batch.targets:
             queue.put_back(batch)
         else:
