@@ -338,6 +338,8 @@ class Producer:
         error = self._cluster.not_found.get(promise.topic) or self._retry_error_of(promise) or self._sender.last_error
         unsent = self.withdraw(promise.topic, promise)
         left = sorted(set(range(promise.count)) - set(unsent))
+        if isinstance(promise, Publications):
+            left = [index for index in left if promise.results[index] is None]
         for kind, indices in ((DeliveryTimeout, unsent), (DeliveryUnknown, left)):
             for index in indices:
                 self.spoil(kind())
